@@ -1,9 +1,9 @@
-// Judges the registers of one of our histories with Porcupine, a public linearizability checker that shares nothing with
-// ours: its own search, its own language. See ../README.md, "A second opinion".
+// Checks the registers of a run's history with Porcupine, a public linearizability checker that shares no code with
+// the harness. See ../README.md, "Cross-checking with Porcupine".
 //
 //	go run . RUN_FOLDER/history.edn...
 //
-// Prints one line a file. Ends with 0 when every register is linearizable, 1 when one is not, 2 when a file can't be
+// Prints one line per file. Exits with 0 when every register is linearizable, 1 when one is not, 2 when a file can't be
 // read or a register can't be decided in time.
 package main
 
@@ -20,21 +20,21 @@ import (
 
 const nothing = "nil"
 
-// patience is for one file.
+// patience is the time limit per file.
 const patience = 5 * time.Minute
 
-// action is an operation on one register; to and from are texts of numbers, or nothing.
+// action is an operation on one register; to and from are decimal numbers or "nil".
 type action struct {
 	kind, key, from, to string
 }
 
-// outcome says what came of an action: known is false when nobody was told.
+// outcome is the result of an action; known is false if the client got no response.
 type outcome struct {
 	known, matched bool
 	value          string
 }
 
-// The lines that concern registers, as the README describes them.
+// line matches the register events of a history, in the format that the README describes.
 var line = regexp.MustCompile(
 	`:process (\d+), :type :(\w+), :f :(read|write|cas), ` +
 		`:value \[(\d+) (?:(nil|-?\d+)|\[(-?\d+) (-?\d+)\])\](?:, :error "(mismatch)?)?`)
@@ -74,7 +74,7 @@ func partition(events []porcupine.Event) [][]porcupine.Event {
 	return parts
 }
 
-// read gives the operations of a history. Those that surely had no effect are left out; those nobody knows of end last.
+// read parses a history. Failed operations are omitted, and operations with unknown outcomes return at the end.
 func read(path string) ([]porcupine.Event, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -102,7 +102,7 @@ func read(path string) ([]porcupine.Event, error) {
 			running[process] = id
 			event = porcupine.Event{ClientId: client, Kind: porcupine.CallEvent, Value: act, Id: id}
 		case !known:
-			return nil, fmt.Errorf("line %d: process %s ends what it has not begun", id+1, process)
+			return nil, fmt.Errorf("line %d: process %s completes an operation that it never invoked", id+1, process)
 		case kind == "ok":
 			event.Value = outcome{known: true, matched: true, value: act.to}
 		case kind == "fail" && act.kind == "cas" && found[8] != "":
@@ -114,7 +114,7 @@ func read(path string) ([]porcupine.Event, error) {
 			unknown = append(unknown, begun)
 			continue
 		default:
-			return nil, fmt.Errorf("line %d: %s begins twice", id+1, process)
+			return nil, fmt.Errorf("line %d: process %s already has a pending operation", id+1, process)
 		}
 		events = append(events, event)
 	}
@@ -136,7 +136,7 @@ func read(path string) ([]porcupine.Event, error) {
 func main() {
 	worst := 0
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "which histories? go run . RUN_FOLDER/history.edn...")
+		fmt.Fprintln(os.Stderr, "usage: go run . RUN_FOLDER/history.edn...")
 		worst = 2
 	}
 	for _, path := range os.Args[1:] {

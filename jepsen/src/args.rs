@@ -15,7 +15,7 @@ use riftmesh_jepsen::run::binary;
 use riftmesh_jepsen::site::SiteLayout;
 use riftmesh_jepsen::workload::Workload;
 
-/// Starts a cluster of the real binary, breaks it, and judges what its clients were told.
+/// Starts a cluster of the real binary, injects faults, and checks the responses that its clients received.
 #[derive(Parser)]
 #[command(
     after_help = "Exit codes: 0 valid, 1 invalid, 2 unknown (nothing proven), 3 the harness itself failed."
@@ -29,9 +29,9 @@ pub struct Cli {
 pub enum HarnessCommand {
     /// Run a cluster under faults
     Run(RunPlanArgs),
-    /// Judge histories again: those of runs, or any of registers (EDN, or a text log of Jepsen)
+    /// Check the history of a run, or any register history (EDN or a Jepsen text log)
     Check(CheckArgs),
-    /// Do a finished run again, in a new folder beside it
+    /// Repeat a finished run in a new folder next to it
     Replay {
         /// The run's folder
         folder: PathBuf,
@@ -42,11 +42,11 @@ pub enum HarnessCommand {
     },
     /// List workloads and faults
     List,
-    /// Run after run, over all workloads and faults, for hours
+    /// Cycle through all workloads and faults for hours
     Campaign(CampaignArgs),
-    /// Eight machines in network namespaces, one of them behind NAT: membership under cuts, loss, moves and ends
+    /// Test membership under partitions, loss, address changes and crashes: eight namespaced nodes, one behind NAT
     Mesh {
-        /// Where the nodes' files are kept, which must not be there yet
+        /// Folder for the nodes' files; must not exist yet
         #[arg(long)]
         folder: PathBuf,
         /// The binary under test [default: `riftmesh` beside this program]
@@ -55,32 +55,32 @@ pub enum HarnessCommand {
         #[arg(long, hide = true)]
         in_room: bool,
     },
-    /// Members of a mesh of real nodes in namespaces end or pause, again and again; the figures as a line of JSON
+    /// Repeatedly stop or pause real nodes in namespaces, and print the measurements as one line of JSON
     MeshTrials(MeshTrialsArgs),
-    /// Draw the timeline and the charts of a run again
+    /// Redraw the timeline and charts of a run
     Report {
         /// The run's folder
         folder: PathBuf,
-        /// Draw the messages between its nodes around this second, too
+        /// Also draw the messages between nodes around this second
         #[arg(long)]
         at: Option<f64>,
-        /// So many milliseconds of them
+        /// Milliseconds of messages to draw
         #[arg(long = "for", default_value_t = 200, requires = "at")]
         ms: u64,
     },
-    /// Find fewer faults on which an invalid run still fails; done again and again, since processes race
+    /// Find a shorter fault schedule on which an invalid run still fails; retries, because processes race
     Shrink {
         /// The run's folder
         folder: PathBuf,
-        /// Runs at most
+        /// Maximum number of runs
         #[arg(long, default_value_t = 30)]
         tries: usize,
         #[command(flatten)]
         binaries: BinaryArgs,
     },
-    /// Does the alarm ring? Run a build that breaks rules on purpose until each is found out; the table in Markdown
+    /// Run a build with planted bugs until each is detected, and print a Markdown table
     Mutants(MutantsArgs),
-    /// Ends processes when the harness is gone; it starts this by itself
+    /// Kill leftover processes when the harness exits; started by the harness itself
     #[command(name = reaper::COMMAND, hide = true)]
     Reap,
 }
@@ -96,10 +96,10 @@ pub struct BinaryArgs {
 }
 
 impl BinaryArgs {
-    /// Where they are.
+    /// Resolves the paths of the binaries.
     ///
     /// # Errors
-    /// A path cannot be made absolute, or this program does not know where it is.
+    /// Fails if a path cannot be made absolute or this program's own path is unknown.
     pub fn find(self) -> anyhow::Result<Binaries> {
         Ok(Binaries {
             other: self.other()?,
@@ -115,42 +115,42 @@ impl BinaryArgs {
 
 #[derive(Args)]
 pub struct RunPlanArgs {
-    /// How nodes are kept apart; only namespaces have faults of networks and disks
+    /// Node isolation; disk faults need namespaces
     #[arg(long)]
     pub net: Isolation,
-    /// What the clients do
+    /// Client workloads
     #[arg(long, value_delimiter = ',', default_value = "register")]
     pub workload: Vec<Workload>,
-    /// Which faults, each once in every turn: names and groups, see `list`
+    /// Fault names and groups (see `list`); each is injected once per round
     #[arg(long, default_value = "kill-leader,kill-follower,pause")]
     pub nemesis: String,
-    /// Voters
+    /// Number of voters
     #[arg(long, default_value_t = 3)]
     pub nodes: u16,
-    /// Workers, for the queue workload
+    /// Number of workers, for the queue workload
     #[arg(long, default_value_t = 0)]
     pub workers: u16,
-    /// Threads of clients for each workload
+    /// Client threads per workload
     #[arg(long, default_value_t = 6)]
     pub clients: usize,
     /// Seconds of faults
     #[arg(long, default_value_t = 60)]
     pub time: u64,
-    /// Choices of clients and nemesis follow from it
+    /// Seed for the random choices of clients and nemesis
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// First of the ports on loopback, one for each node
+    /// First loopback port; each node uses one
     #[arg(long, default_value_t = 17_700)]
     pub port: u16,
-    /// These faults and no others, as `shrink` and `plan.json` write them; instead of --nemesis
+    /// Exact fault schedule, in the format of `shrink` and `plan.json`; replaces --nemesis
     #[arg(long, conflicts_with = "nemesis")]
     pub schedule: Option<String>,
-    /// What the cluster learns
+    /// The configuration that the cluster trains on
     #[arg(long, default_value = "hex8_2p")]
     pub configuration: String,
     #[command(flatten)]
     pub binaries: BinaryArgs,
-    /// Where runs are kept, each in a folder of its own, and `latest` points to the newest
+    /// Folder with one subfolder per run; `latest` links to the newest
     #[arg(long, default_value = "jepsen-store")]
     pub store: PathBuf,
     #[arg(long, hide = true)]
@@ -158,10 +158,10 @@ pub struct RunPlanArgs {
 }
 
 impl RunPlanArgs {
-    /// The run that is asked for.
+    /// Builds the run plan.
     ///
     /// # Errors
-    /// Names the fault that is none, or the path that cannot be made absolute.
+    /// Fails if a fault is unknown or a path cannot be made absolute.
     pub fn plan(&self) -> anyhow::Result<RunPlan> {
         let schedule = read_schedule(self.schedule.as_deref().unwrap_or_default())?;
         let faults = match schedule.as_slice() {
@@ -189,34 +189,34 @@ impl RunPlanArgs {
 
 #[derive(Args)]
 pub struct CheckArgs {
-    /// Folders of runs, or histories
+    /// Run folders or history files
     #[arg(required = true)]
     pub histories: Vec<PathBuf>,
     /// Values of the histories are `[key value]`, one register for each key
     #[arg(long)]
     pub keyed: bool,
-    /// Seconds spent on all registers of a history at most; the verdict of one that is not decided by then is unknown
+    /// Time limit for all registers of a history; undecided registers get the verdict unknown
     #[arg(long, default_value_t = 60)]
     pub seconds: u64,
 }
 
 #[derive(Args)]
 pub struct CampaignArgs {
-    /// How long in all, in hours; the run that is on is finished. One that was stopped goes on, given the same again
+    /// Total duration; the last run is allowed to finish. Repeat the command to resume a stopped campaign
     #[arg(long)]
     pub hours: f64,
-    /// How nodes are kept apart
+    /// Node isolation
     #[arg(long)]
     pub net: Isolation,
-    /// Seconds of faults of each run
+    /// Seconds of faults per run
     #[arg(long, default_value_t = 60)]
     pub time: u64,
-    /// Of the first run; each has the next
+    /// Seed of the first run; incremented for each run
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     #[command(flatten)]
     pub binaries: BinaryArgs,
-    /// Where runs are kept
+    /// Folder that stores the runs
     #[arg(long, default_value = "jepsen-store")]
     pub store: PathBuf,
 }
@@ -226,41 +226,41 @@ pub struct MutantsArgs {
     /// A build with the feature `mutants`
     #[arg(long)]
     pub binary: PathBuf,
-    /// Seconds for each rule; the run that is on is finished
+    /// Time limit per mutant; the last run is allowed to finish
     #[arg(long, default_value_t = 600)]
     pub seconds: u64,
-    /// Only these rules
+    /// Test only these mutants
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Of the first run of each rule
+    /// Seed of each mutant's first run
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Where runs are kept
+    /// Folder that stores the runs
     #[arg(long, default_value = "jepsen-store")]
     pub store: PathBuf,
 }
 
 #[derive(Args)]
 pub struct MeshTrialsArgs {
-    /// How members end
+    /// The failure to inject
     #[arg(long)]
     pub ending: Ending,
-    /// Nodes, three of them voters
+    /// Number of nodes, including three voters
     #[arg(long, default_value_t = 36)]
     pub members: u8,
-    /// How often a member ends
+    /// Total number of member failures
     #[arg(long, default_value_t = 50)]
     pub trials: usize,
-    /// So many at the same moment
+    /// Number of members that fail simultaneously
     #[arg(long, default_value_t = 1)]
     pub at_once: usize,
-    /// Threads that keep the processors busy meanwhile
+    /// Number of threads that generate CPU load
     #[arg(long, default_value_t = 0)]
     pub busy_threads: usize,
-    /// Jobs are held and compute nothing, so that the nodes do not share this machine with them
+    /// Keep jobs leased but idle, so that they do not compete with the nodes for CPU
     #[arg(long)]
     pub jobs_rest: bool,
-    /// Where the nodes' files are kept, which must not be there yet
+    /// Folder for the nodes' files; must not exist yet
     #[arg(long)]
     pub folder: PathBuf,
     /// The binary under test [default: `riftmesh` beside this program]

@@ -1,4 +1,4 @@
-//! Runs as processes of their own, one after the other: what one leaves behind by mistake ends with it.
+//! Executes each run in its own process, so that anything a run leaks is released when it exits.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt as _;
@@ -13,30 +13,30 @@ use crate::reaper::Reaper;
 use crate::report::run_folders;
 use crate::verdict::Validity;
 
-/// Starts runs, and ends the one that is on when this process is killed.
+/// Starts runs. The current run is killed if this process is killed.
 pub struct Runner {
     program: PathBuf,
     binaries: Binaries,
     store: PathBuf,
     reaper: Reaper,
-    /// The rule that the binary is to break, if it was built for that.
+    /// The planted bug to enable, for a binary built with the `mutants` feature.
     mutant: Option<&'static str>,
 }
 
-/// One run that is over.
+/// The result of a finished run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {
-    /// Its folder's name in the store; none when it did not come so far.
+    /// The name of the run's folder in the store, or `None` if the run failed before creating it.
     pub folder: Option<String>,
-    /// None for the harness's own trouble.
+    /// The verdict, or `None` if the harness failed.
     pub validity: Option<Validity>,
 }
 
 impl Runner {
-    /// Runs are kept in `store`, which is made if needed.
+    /// Creates a runner that keeps runs in `store`, creating the folder if needed.
     ///
     /// # Errors
-    /// The store cannot be made, or a second process cannot be started.
+    /// Fails if the store cannot be created or the reaper cannot be started.
     pub fn new(binaries: &Binaries, store: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(store)
             .with_context(|| format!("cannot make {}", store.display()))?;
@@ -50,20 +50,20 @@ impl Runner {
         })
     }
 
-    /// Where runs are kept.
+    /// Returns the folder that stores the runs.
     pub fn store(&self) -> &Path {
         &self.store
     }
 
-    /// From now on every node breaks this rule.
+    /// Enables this planted bug on every node of later runs.
     pub fn plant(&mut self, mutant: &'static str) {
         self.mutant = Some(mutant);
     }
 
-    /// Does one run.
+    /// Executes one run and waits for it.
     ///
     /// # Errors
-    /// It cannot be started, or did not end by itself.
+    /// Fails if the store cannot be listed, or the process cannot be started or waited for.
     pub fn attempt(&self, plan: &RunPlan) -> anyhow::Result<Attempt> {
         let before = run_folders(&self.store)?;
         let other = self.binaries.other.clone();
@@ -79,7 +79,7 @@ impl Runner {
             .arg("--store")
             .arg(&self.store)
             .stdin(Stdio::null())
-            // Its findings are in its folder.
+            // The run also writes its findings to its folder.
             .stdout(Stdio::null())
             .process_group(0);
         if let Some(mutant) = self.mutant {
@@ -99,7 +99,7 @@ impl Runner {
     }
 }
 
-/// What a run that ended so says of the cluster; nothing if it did not end as runs do.
+/// Maps a run's exit status to its verdict. Returns `None` after a harness error, panic or signal.
 fn validity_of(status: ExitStatus) -> Option<Validity> {
     match status.code() {
         Some(0) => Some(Validity::Valid),
@@ -121,7 +121,7 @@ fn newest(before: &BTreeSet<String>, after: &BTreeSet<String>) -> Option<String>
 mod tests {
     use super::*;
 
-    /// One that was killed or panicked says nothing, and others may follow it.
+    /// A killed or panicked run is not an error, so later runs can continue.
     #[test]
     fn a_run_that_was_killed_has_no_verdict() {
         use std::os::unix::process::ExitStatusExt as _;
@@ -134,7 +134,7 @@ mod tests {
         );
     }
 
-    /// A run that did not come to make its folder is not taken for the one before it.
+    /// A run that failed before creating its folder must not be given the previous run's folder.
     #[test]
     fn a_run_has_its_own_folder_or_none() {
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();

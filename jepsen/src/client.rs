@@ -1,4 +1,4 @@
-//! The HTTP API as any client sees it, with outcomes that say what is known.
+//! An HTTP API client that distinguishes definite failures from unknown outcomes.
 
 use std::io::{BufRead as _, BufReader};
 use std::time::Duration;
@@ -7,20 +7,20 @@ use serde_json::Value;
 
 use crate::cluster::NodePlan;
 
-/// A call is given up on after this long.
+/// The timeout of a request.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// A longer answer is refused: the lists asked for are bounded.
+/// The maximum response size. All requested lists are bounded.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
-/// How the API begins to say that nothing was done, and promises that nothing will be.
+/// The prefix of the API error that guarantees that a request had no effect and never will.
 pub const NO_LEADER: &str = "no leader could be reached";
 
-/// Why a call brought no answer.
+/// The reason a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trouble {
-    /// It surely had no effect: nobody listened, or the request was refused as wrong.
+    /// The request definitely had no effect: the connection failed or the node rejected it.
     Refused(String),
-    /// It may have had its effect, or still have it later.
+    /// The request may have taken effect, or may do so later.
     Unknown(String),
 }
 
@@ -44,19 +44,19 @@ impl Default for Api {
 }
 
 impl Api {
-    /// Asks a node.
+    /// Sends a GET request to `node`.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// Returns [`Trouble`] unless the node responds with success and valid JSON.
     pub fn get(&self, node: &NodePlan, path: &str) -> Result<Value, Trouble> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.get(address).call()))
     }
 
-    /// Sends something to a node.
+    /// Sends a POST request to `node`.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// Returns [`Trouble`] unless the node responds with success and valid JSON.
     pub fn post(&self, node: &NodePlan, path: &str, body: &Value) -> Result<Value, Trouble> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.post(address).send_json(body)))
@@ -64,10 +64,10 @@ impl Api {
 }
 
 impl Api {
-    /// Reads what a node tells line by line, for `time`, or until it stops; whatever ends it once it has begun is no error.
+    /// Passes each line of a streamed response to `take`, until `time` elapses or the stream ends or breaks.
     ///
     /// # Errors
-    /// [`Trouble`]: it did not begin, and nothing is known to have been told.
+    /// Returns [`Trouble`] only if the stream did not start.
     pub fn lines(
         &self,
         node: &NodePlan,
@@ -89,7 +89,7 @@ impl Api {
             }
             let mut lines = BufReader::new(body.reader());
             let mut line = String::new();
-            // What is cut off in the middle was not told.
+            // Ignore a truncated last line.
             while lines.read_line(&mut line).is_ok() && line.ends_with('\n') {
                 take(line.trim_end());
                 line.clear();
@@ -99,7 +99,7 @@ impl Api {
     }
 }
 
-/// Connections are made where the node lives, so that no fault of the wire hides a node from its clients.
+/// Runs `act` in the node's network namespace, so that network faults never separate a node from its clients.
 fn within<T: Send>(
     node: &NodePlan,
     act: impl FnOnce() -> Result<T, Trouble> + Send,
@@ -119,10 +119,9 @@ fn read(outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Resul
     }
     let said = body.read_to_string().unwrap_or_default();
     let text = format!("{status} {}", said.trim());
-    // A request that makes no sense was not carried out, and neither was one that reached no leader; anything else may
-    // have been.
+    // Invalid requests and requests that reached no leader had no effect. Any other request may have had one.
     Err(match status {
-        // It is forgotten what came of it.
+        // The cluster no longer remembers the outcome.
         410 => Trouble::Unknown(text),
         400..=499 => Trouble::Refused(text),
         503 if said.starts_with(NO_LEADER) => Trouble::Refused(text),
@@ -130,7 +129,7 @@ fn read(outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Resul
     })
 }
 
-/// Only what failed before the request could leave is known to have had no effect.
+/// Classifies a transport error. Only a failure before the request was sent is known to have had no effect.
 fn trouble(error: &ureq::Error) -> Trouble {
     let text = error.to_string();
     match error {
@@ -150,7 +149,7 @@ pub(crate) mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::{SocketAddr, TcpListener};
 
-    /// A server for one connection that says `answer`, or nothing and hangs up.
+    /// Starts a server that accepts one connection, sends `answer` (possibly empty) and closes it.
     fn server(answer: &'static str) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -163,7 +162,7 @@ pub(crate) mod tests {
         address
     }
 
-    /// A server that answers each path with a text, for as long as the test lasts.
+    /// Starts a server with a fixed response for each path, which runs until the test process exits.
     pub(crate) fn serve(answers: Vec<(&'static str, String)>) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -202,7 +201,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Lines are told as far as they are whole; one that breaks off was not told.
+    /// Complete lines are delivered, and a truncated last line is dropped.
     #[test]
     fn lines_are_read_as_they_come() {
         let lines = |answer| {
@@ -219,7 +218,6 @@ pub(crate) mod tests {
         assert_eq!(lines(refused), Err(Trouble::Refused("503 busy".to_owned())));
     }
 
-    /// What is not known to have failed stays possible.
     #[test]
     fn outcomes_say_what_is_known() {
         let get = |answer| Api::default().get(&node(server(answer)), "/");

@@ -1,4 +1,4 @@
-//! Real processes of the binary under test: start, kill, pause, wipe, copy.
+//! Manages the node processes of a run: start, kill, pause, wipe and copy.
 
 pub mod copied;
 
@@ -20,33 +20,33 @@ use crate::net::namespace::Namespace;
 use crate::net::wire::Wire;
 use crate::reaper::{Reaper, kill_group};
 
-/// How long a job may be silent before its worker takes it for hung: less than `hang-job` lasts.
+/// The silence after which a worker treats a job as hung. Must be shorter than the `hang-job` fault.
 const JOB_SILENCE: &str = "10s";
 
-/// What a node is started with.
+/// The configuration of one node.
 #[derive(Debug, Clone)]
 pub struct NodePlan {
-    /// Such as `v1` or `w1`.
+    /// The node's name, such as `v1` or `w1`.
     pub name: String,
-    /// Votes, or only works.
+    /// True for a voter, false for a worker.
     pub voter: bool,
-    /// Where other nodes reach it (QUIC).
+    /// The QUIC address advertised to other nodes.
     pub mesh: SocketAddr,
-    /// Where it listens for them.
+    /// The QUIC address that the node binds.
     pub listen: SocketAddr,
-    /// Where clients reach it (HTTP), on the loopback of its namespace.
+    /// The HTTP address for clients, on the loopback interface of the node's namespace.
     pub http: SocketAddr,
-    /// Where it lives, if not in the harness's own.
+    /// The node's network namespace, or `None` if it shares the harness's.
     pub namespace: Option<Arc<Namespace>>,
-    /// Its data's own disk, if it has one.
+    /// The dedicated disk for the data directory, if any.
     pub disk: Option<NodeDisk>,
 }
 
 impl NodePlan {
-    /// Runs `act` where the node lives.
+    /// Runs `act` in the node's network namespace.
     ///
     /// # Errors
-    /// Its namespace cannot be entered.
+    /// Fails if the namespace cannot be entered.
     pub fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> std::io::Result<T> {
         match &self.namespace {
             Some(namespace) => namespace.within(act),
@@ -55,22 +55,22 @@ impl NodePlan {
     }
 }
 
-/// What the nodes of a cluster stand on.
+/// The environment of a cluster: its nodes' addresses and disks, and the network.
 pub struct Site {
     /// The nodes, voters first.
     pub plans: Vec<NodePlan>,
-    /// What lies between them.
+    /// The network between the nodes.
     pub wire: Wire,
-    /// Ends the processes when the harness is killed, where no room does.
+    /// Kills the nodes if the harness is killed. Not needed inside a sandbox.
     pub reaper: Option<Reaper>,
 }
 
-/// What is tested.
+/// The binaries under test.
 #[derive(Debug, Clone)]
 pub struct Binaries {
     /// The build under test.
     pub tested: PathBuf,
-    /// Another one that speaks the same protocol, for a cluster of both.
+    /// A second, protocol-compatible build for mixed-version clusters.
     pub other: Option<PathBuf>,
 }
 
@@ -81,17 +81,17 @@ pub struct Cluster {
     seed: u64,
     site: Site,
     children: Mutex<Vec<Option<Child>>>,
-    /// What each node is started in.
+    /// The launch mode of each node.
     dresses: Mutex<Vec<Dress>>,
-    /// Voters whose disk was lost: they may not found a cluster once more.
+    /// Nodes whose disk was wiped. They must not bootstrap a cluster again.
     wiped: Mutex<BTreeSet<usize>>,
 }
 
 impl Cluster {
-    /// Makes the cluster's credential below `folder`. Nothing is started yet.
+    /// Creates the cluster's credential in `folder`, without starting any node.
     ///
     /// # Errors
-    /// The binary is missing or does not do its part.
+    /// Fails if a binary is missing or `cluster create` fails.
     pub fn create(
         binaries: Binaries,
         folder: &Path,
@@ -129,30 +129,30 @@ impl Cluster {
         })
     }
 
-    /// The nodes, voters first.
+    /// Returns the nodes, voters first.
     pub fn nodes(&self) -> &[NodePlan] {
         &self.site.plans
     }
 
-    /// The wire between the nodes.
+    /// Returns the network between the nodes.
     pub fn wire(&self) -> &Wire {
         &self.site.wire
     }
 
-    /// Another build than the one under test, if there is one.
+    /// Returns the second build, if any.
     pub fn other(&self) -> Option<&Path> {
         self.binaries.other.as_deref()
     }
 
-    /// How many nodes vote.
+    /// Returns the number of voters.
     pub fn voters(&self) -> usize {
         self.nodes().iter().filter(|plan| plan.voter).count()
     }
 
-    /// Starts node `number`, with what is in its data directory. A node that runs is left alone.
+    /// Starts node `number` from its data directory, unless it is already running.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(&self, number: usize) -> anyhow::Result<()> {
         let plan = &self.nodes()[number];
         let mut children = self.lock();
@@ -174,7 +174,7 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Its jobs are in the group too, and end with it.
+            // Jobs inherit the process group, so killing the group kills them too.
             .process_group(0);
         let child = plan
             .within(|| command.spawn())?
@@ -211,7 +211,7 @@ impl Cluster {
                 option("bootstrap-expect", voters.len().to_string());
             }
             option("slots", "0".to_owned());
-            // Both engines are under test, unless a node may become one of another build, which may not know them.
+            // Test both log engines, except in mixed-version runs, because the other build may lack this option.
             if number % 2 == 1 && self.other().is_none() {
                 option("log-engine", "segments".to_owned());
             }
@@ -223,31 +223,31 @@ impl Cluster {
         arguments
     }
 
-    /// Whether node `number` has a process that has not ended.
+    /// True if node `number` is running.
     pub fn is_running(&self, number: usize) -> bool {
         let mut children = self.lock();
         let child = children[number].as_mut();
         child.is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// `kill -9`, and waits for the end.
+    /// Sends SIGKILL to node `number` and waits for it to exit.
     ///
     /// # Errors
-    /// There is no such process.
+    /// Fails if the node has no process.
     pub fn kill(&self, number: usize) -> anyhow::Result<()> {
         let mut children = self.lock();
         let mut child = children[number].take().context("the node does not run")?;
         let id = child.id();
         child.kill()?;
         child.wait()?;
-        // The jobs of a killed worker are orphans now, as they would be on its machine: they end by themselves or never.
+        // Leave the worker's jobs running as orphans, as a real crash would.
         self.orphans(id)
     }
 
-    /// Ends a node that runs or has ended, and everything that it started.
+    /// Kills the process group of node `number`, even if the node itself has exited.
     ///
     /// # Errors
-    /// The operating system does not permit it.
+    /// Fails if the group cannot be signalled.
     pub fn end(&self, number: usize) -> anyhow::Result<()> {
         if let Some(mut child) = self.lock()[number].take() {
             kill_group(child.id())?;
@@ -256,7 +256,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What is left of the group of a killed node stays known to the reaper, which ends it with the run.
+    /// Releases a killed node's process group if it is empty. Otherwise the reaper kills it when the run ends.
     fn orphans(&self, leader: u32) -> anyhow::Result<()> {
         let members = rustix::process::test_kill_process_group;
         let pid = i32::try_from(leader).ok().and_then(Pid::from_raw);
@@ -267,7 +267,7 @@ impl Cluster {
         }
     }
 
-    /// What node `number` is started in from its next start on.
+    /// Sets the launch mode for later starts of node `number`.
     pub fn wear(&self, number: usize, dress: Dress) {
         lock(&self.dresses)[number] = dress;
     }
@@ -276,33 +276,32 @@ impl Cluster {
         lock(&self.dresses)[number].clone()
     }
 
-    /// The id of node `number`'s process, while it has one.
+    /// Returns the process id of node `number`, if it has a process.
     pub fn process(&self, number: usize) -> Option<u32> {
         self.lock()[number].as_ref().map(Child::id)
     }
 
-    /// Whether node `number` runs, and in what it was told to wear.
+    /// True if node `number` is running in its configured launch mode.
     pub fn is_dressed(&self, number: usize) -> bool {
         let dress = self.dress(number);
         let id = self.process(number);
         self.is_running(number) && id.is_some_and(|id| dress.is_worn(id))
     }
 
-    /// Where files of the harness about node `number` may be.
+    /// Returns the path of a harness file for node `number`, next to its data directory.
     pub fn beside(&self, number: usize, name: &str) -> PathBuf {
         self.folder
             .join(format!("{}.{name}", self.nodes()[number].name))
     }
 
-    /// Takes everything from the data directory of a node that does not run. A voter is a stranger then, that has to be
-    /// let in again.
+    /// Empties a stopped node's data directory. A wiped voter restarts with a new id and must be added again.
     ///
     /// # Errors
-    /// It runs, or its files cannot be removed.
+    /// Fails if the node is running or its files cannot be removed.
     pub fn wipe(&self, number: usize) -> anyhow::Result<()> {
         ensure!(!self.is_running(number), "a running node is not wiped");
         let folder = self.folder.join(&self.nodes()[number].name);
-        // The folder itself may be where a disk is mounted.
+        // Keep the folder itself, because it may be a mount point.
         for entry in std::fs::read_dir(&folder)? {
             let path = entry?.path();
             match path.is_dir() {
@@ -314,15 +313,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Why node `number` ended, as it wrote last: its error or panic, or else its last line.
+    /// Returns the last error or panic in the log of node `number`, or else its last line.
     pub fn last_words(&self, number: usize) -> String {
         last_words_in(&log_path(&self.folder, &self.nodes()[number]))
     }
 
-    /// The state that a voter which does not run has on its disk, as `inspect` of the build under test tells it.
+    /// Returns the output of `riftmesh inspect state` for a stopped voter.
     ///
     /// # Errors
-    /// It cannot be read; the text is what the product says.
+    /// Fails if the state cannot be read. The error includes the command's stderr.
     pub fn inspect_state(&self, number: usize) -> anyhow::Result<Value> {
         let output = Command::new(&self.binaries.tested)
             .args(["inspect", "state", "--json"])
@@ -333,26 +332,26 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).with_context(|| said.trim().to_owned())
     }
 
-    /// The state letter of node `number`'s process, such as `T` for stopped; none when it has none.
+    /// Returns the `/proc` state letter of node `number`, such as `T` for stopped, or `None` without a process.
     pub fn process_state(&self, number: usize) -> Option<char> {
         let id = self.lock()[number].as_ref()?.id();
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        // The name before it is in brackets and may hold anything.
+        // The state follows the parenthesised process name, which may contain any character.
         stat.rsplit_once(") ")?.1.chars().next()
     }
 
-    /// Stops the process where it is, as a virtual machine's pause does. Its job children go on.
+    /// Sends SIGSTOP to the node to simulate a VM pause. Its jobs keep running.
     ///
     /// # Errors
-    /// There is no such process.
+    /// Fails if the node has no process.
     pub fn pause(&self, number: usize) -> anyhow::Result<()> {
         self.signal(number, Signal::STOP)
     }
 
-    /// Lets a paused process go on.
+    /// Sends SIGCONT to a paused node.
     ///
     /// # Errors
-    /// There is no such process.
+    /// Fails if the node has no process.
     pub fn resume(&self, number: usize) -> anyhow::Result<()> {
         self.signal(number, Signal::CONT)
     }
@@ -370,12 +369,12 @@ impl Cluster {
     }
 }
 
-/// Why the process ended that wrote this log: its error or panic, or else its last line.
+/// Returns the last error or panic in a log, or else its last line.
 fn last_words_in(log: &Path) -> String {
     let log = std::fs::read(log).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let says_why = |line: &&str| line.starts_with("error:") || line.contains("panicked at");
-    // A panic's backtrace is shorter, and what it said in an earlier life is mostly further up.
+    // 100 lines cover a panic's backtrace and usually exclude errors from before the last restart.
     let last = log.lines().rev().take(100).find(says_why);
     let last = last.or_else(|| log.lines().rfind(|line| !line.trim().is_empty()));
     last.unwrap_or("nothing").trim().to_owned()
@@ -385,13 +384,13 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Where a node's log is.
+/// Returns the path of a node's log file.
 pub fn log_path(folder: &Path, plan: &NodePlan) -> PathBuf {
     folder.join(format!("{}.log", plan.name))
 }
 
 impl Drop for Cluster {
-    /// Nothing outlives a run.
+    /// Kills all nodes and their jobs.
     fn drop(&mut self) {
         let children = self
             .lock()

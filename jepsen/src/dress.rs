@@ -1,6 +1,6 @@
-//! What a node is started in: a clock of its own, another build, or nothing special.
+//! Launch modes of a node: normal, with a skewed clock, or from another build.
 //!
-//! The machine's clock is never touched. A base of its own comes from a time namespace, everything else from libfaketime.
+//! The machine's clock is never changed. Monotonic offsets use a time namespace; other clock faults use libfaketime.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-/// Where distributions put the library.
+/// The paths at which distributions install libfaketime.
 const LIBRARIES: [&str; 4] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
@@ -16,24 +16,24 @@ const LIBRARIES: [&str; 4] = [
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
-/// What is special about a process.
+/// The way a node's process is launched.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Dress {
-    /// The machine's.
+    /// The binary under test with the machine's clocks.
     #[default]
     Plain,
-    /// Its monotonic and boot clocks read so much more.
+    /// The monotonic and boot clocks are ahead by this offset.
     Base(Duration),
-    /// All its clocks run at so many per mille of the real rate.
+    /// All clocks run at this rate, in thousandths of real time.
     Rate(u32),
-    /// Its wall clock reads what this file says, from one moment to the next.
+    /// The wall clock is offset by the current contents of this file.
     Wall(PathBuf),
-    /// It is this program, and not the one under test.
+    /// This binary runs instead of the binary under test.
     Program(PathBuf),
 }
 
 impl Dress {
-    /// Why this machine cannot do it, if it cannot.
+    /// Returns the reason why this machine does not support the mode, or `None` if it does.
     pub fn missing(&self) -> Option<String> {
         match self {
             Self::Plain | Self::Program(_) => None,
@@ -45,7 +45,7 @@ impl Dress {
         }
     }
 
-    /// The command that starts `program` in it.
+    /// Returns the command that starts `program` in this mode.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         match self {
@@ -77,7 +77,7 @@ impl Dress {
         command
     }
 
-    /// Whether the process `id` wears it.
+    /// True if process `id` runs in this mode.
     pub fn is_worn(&self, id: u32) -> bool {
         match self {
             Self::Plain => true,
@@ -97,12 +97,12 @@ impl Dress {
     }
 }
 
-/// Sets the wall clock of processes that follow `file` to be off by `seconds`.
+/// Sets the wall clock offset, in seconds, of the processes that read `file`.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub fn set_wall(file: &Path, seconds: i64) -> anyhow::Result<()> {
-    // Readers never see half a line.
+    // Replace atomically, so that readers never see a partial line.
     let aside = file.with_extension("new");
     std::fs::write(&aside, format!("{seconds:+}\n"))
         .and_then(|()| std::fs::rename(&aside, file))
@@ -125,8 +125,7 @@ mod tests {
         whole.trim().parse().unwrap()
     }
 
-    /// A process sees the clock it was dressed in, and the others do not. Where the machine has not what it takes, that is
-    /// said and not tested.
+    /// Modes that this machine does not support are reported and skipped.
     #[test]
     fn a_dressed_process_sees_another_clock() {
         let base = Dress::Base(Duration::from_secs(1_000_000));
@@ -137,7 +136,7 @@ mod tests {
         let date = |dress: &Dress| seconds(dress.command(Path::new("date")).arg("+%s"));
         match base.missing() {
             Some(why) => eprintln!("not tested: {why}"),
-            // Only root may.
+            // Time namespaces need root.
             None if !rustix::process::geteuid().is_root() => eprintln!("not tested: not root"),
             None => assert!(uptime(&base) - uptime(&Dress::Plain) >= 999_999),
         }

@@ -1,34 +1,34 @@
-//! The part of EDN that histories use: enough for Clojure tools to read ours, and for us to read it back.
+//! Reads and writes the subset of EDN that histories use. Clojure tools can read the output.
 
 use std::fmt;
 
 use serde_json::Value;
 
-/// A value.
+/// An EDN value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edn {
     /// `nil`
     Nil,
     /// `true` or `false`
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
     /// `"text"`
     Str(String),
     /// `:name`
     Keyword(String),
-    /// `[a b]`; a list `(a b)` is read as one too.
+    /// `[a b]`. A list `(a b)` is also parsed as a vector.
     Vector(Vec<Edn>),
     /// `{:a 1}`, in the order written.
     Map(Vec<(Edn, Edn)>),
 }
 
-/// Text that is not the EDN understood here.
+/// The error for invalid or unsupported EDN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseEdnError {
     /// Byte offset in the text.
     pub at: usize,
-    /// What was expected there.
+    /// A description of the expected input.
     pub expected: &'static str,
 }
 
@@ -40,22 +40,22 @@ impl fmt::Display for ParseEdnError {
 
 impl std::error::Error for ParseEdnError {}
 
-/// Values nested deeper than this are refused: no history is, and a parser must not run out of stack.
+/// The nesting limit, which prevents stack overflow. Real histories stay far below it.
 const DEPTH_MAX: usize = 32;
 
 impl Edn {
-    /// `:name`
+    /// Creates the keyword `:name`.
     pub fn keyword(name: impl Into<String>) -> Self {
         Self::Keyword(name.into())
     }
 
-    /// A map with keyword keys.
+    /// Creates a map with keyword keys.
     pub fn map<const N: usize>(entries: [(&str, Edn); N]) -> Self {
         let keyed = entries.map(|(name, value)| (Self::keyword(name), value));
         Self::Map(keyed.into())
     }
 
-    /// The value under the keyword `name`, if this is a map that has it.
+    /// Returns the value for the keyword `name`, if this is a map that contains it.
     pub fn get(&self, name: &str) -> Option<&Edn> {
         let Self::Map(entries) = self else {
             return None;
@@ -67,7 +67,7 @@ impl Edn {
             .map(|(_, value)| value)
     }
 
-    /// The number, if it is one.
+    /// Returns the value of an integer.
     pub fn int(&self) -> Option<i64> {
         match self {
             Self::Int(n) => Some(*n),
@@ -75,7 +75,7 @@ impl Edn {
         }
     }
 
-    /// The text of a string or the name of a keyword.
+    /// Returns the text of a string or the name of a keyword.
     pub fn text(&self) -> Option<&str> {
         match self {
             Self::Str(text) | Self::Keyword(text) => Some(text),
@@ -83,7 +83,7 @@ impl Edn {
         }
     }
 
-    /// The elements, if it is a vector.
+    /// Returns the elements of a vector.
     pub fn items(&self) -> Option<&[Edn]> {
         match self {
             Self::Vector(items) => Some(items),
@@ -91,7 +91,7 @@ impl Edn {
         }
     }
 
-    /// What JSON has, with keywords for the names of fields.
+    /// Converts JSON, turning field names into keywords.
     pub fn from_json(value: &Value) -> Self {
         match value {
             Value::Null => Self::Nil,
@@ -109,10 +109,10 @@ impl Edn {
         }
     }
 
-    /// Reads one value that must fill `text` but for white space.
+    /// Parses `text` as exactly one value, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// Says where and what was expected.
+    /// Returns the offset of the error and the expected input.
     pub fn parse(text: &str) -> Result<Self, ParseEdnError> {
         let mut reader = Reader { text, at: 0 };
         let value = reader.value(0)?;
@@ -169,7 +169,7 @@ impl fmt::Display for Edn {
     }
 }
 
-/// With the escapes that EDN knows; other control characters become spaces, since no fact of a history is in them.
+/// Writes a quoted string. Control characters without an EDN escape become spaces; histories do not depend on them.
 fn write_string(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_str("\"")?;
     for c in text.chars() {
@@ -209,7 +209,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The longest run of characters of a number, a keyword or a word.
+    /// Consumes characters up to the next delimiter.
     fn word(&mut self) -> &str {
         let start = self.at;
         let ends = |c: char| c.is_whitespace() || "\",[](){}:".contains(c);
@@ -265,7 +265,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The values up to `close`.
+    /// Parses values up to the bracket `close`.
     fn sequence(&mut self, close: char, depth: usize) -> Result<Vec<Edn>, ParseEdnError> {
         self.at += 1;
         let mut items = Vec::new();
@@ -331,7 +331,6 @@ mod tests {
     }
 
     proptest! {
-        /// What is written reads back as itself.
         #[test]
         fn values_round_trip(value in values()) {
             prop_assert_eq!(Edn::parse(&value.to_string()).unwrap(), value);

@@ -1,4 +1,4 @@
-//! What happened, in order: operations of clients and faults, one EDN map per line.
+//! The history of a run: client operations and faults in chronological order, one EDN map per line.
 
 use std::fmt;
 use std::io::Write;
@@ -11,21 +11,21 @@ mod text_log;
 
 pub use text_log::MISMATCH;
 
-/// What an event says about its operation.
+/// The type of an event: an invocation or one of three outcomes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It begins.
+    /// The operation starts.
     Invoke,
-    /// It took effect between its invocation and now.
+    /// The operation took effect between its invocation and this event.
     Ok,
-    /// It surely did not take effect and never will.
+    /// The operation did not take effect and never will.
     Fail,
-    /// Nobody knows: it may have taken effect, or still do so at any later time.
+    /// The outcome is unknown: the operation may have taken effect, or may do so at any later time.
     Info,
 }
 
 impl Kind {
-    /// As histories write it.
+    /// Returns the name used in history files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Invoke => "invoke",
@@ -42,12 +42,12 @@ impl Kind {
     }
 }
 
-/// Who did it.
+/// The source of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Actor {
-    /// A client with at most one operation under way. After an unknown outcome it goes on under a new number.
+    /// A client with at most one pending operation. It takes a new number after an unknown outcome.
     Client(i64),
-    /// The one that breaks things.
+    /// The fault injector.
     Nemesis,
 }
 
@@ -75,15 +75,15 @@ pub struct Event {
     pub index: usize,
     /// Nanoseconds since the run began.
     pub time_ns: i64,
-    /// Who.
+    /// The client or nemesis that performed the operation.
     pub actor: Actor,
-    /// Beginning or outcome.
+    /// The event's type: invocation or outcome.
     pub kind: Kind,
     /// The operation's name.
     pub f: String,
-    /// Its argument, or its result.
+    /// The operation's argument or result.
     pub value: Edn,
-    /// Why it failed or is unknown.
+    /// The reason for a failed or unknown outcome.
     pub error: Option<String>,
 }
 
@@ -106,8 +106,8 @@ impl Event {
         Edn::Map(map.into_iter().map(|(k, v)| (Edn::keyword(k), v)).collect())
     }
 
-    /// Reads one line's map. Other tools leave out the index, the time and values that are nil: `position` in the
-    /// history stands for the first two, since all that a checker needs of them is the order.
+    /// Parses one line's map. Other tools omit nil values, the index and the time. The last two default to `position`,
+    /// because the checker needs only the ordering.
     fn from_edn(value: &Edn, position: usize) -> Option<Self> {
         let at = i64::try_from(position).ok()?;
         let index = value.get("index").map_or(Some(at), Edn::int)?;
@@ -135,16 +135,16 @@ impl fmt::Display for Event {
 /// A finished history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
-    /// In the order they happened.
+    /// The events in chronological order.
     pub events: Vec<Event>,
 }
 
 impl History {
-    /// Reads what a [`Recorder`] wrote, the EDN histories of other tools, and the text logs of early Jepsen versions
-    /// (`INFO  jepsen.util - 3 :invoke :write 4`).
+    /// Parses the output of a [`Recorder`], another tool's EDN history, or a text log of early Jepsen versions (`INFO
+    /// jepsen.util - 3 :invoke :write 4`).
     ///
     /// # Errors
-    /// Names the line that is not an event.
+    /// Fails if a line is not an event. The error includes the line number.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let mut events = Vec::new();
         for (number, line) in text.lines().enumerate() {
@@ -166,7 +166,7 @@ impl History {
         Ok(Self { events })
     }
 
-    /// Every operation with its outcome, in the order of the invocations.
+    /// Pairs each invocation with its outcome, in invocation order.
     pub fn operations(&self) -> Vec<Operation<'_>> {
         let mut operations: Vec<Operation<'_>> = Vec::new();
         for event in &self.events {
@@ -189,22 +189,22 @@ impl History {
     }
 }
 
-/// An invocation and what came of it.
+/// An invocation and its outcome.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation<'a> {
-    /// Its beginning.
+    /// The invocation event.
     pub invoke: &'a Event,
-    /// Its end; none when the run ended first.
+    /// The completion event, or `None` if the run ended first.
     pub outcome: Option<&'a Event>,
 }
 
 impl<'a> Operation<'a> {
-    /// What is known of it. No outcome is an unknown one.
+    /// Returns the outcome's type. A missing outcome counts as [`Kind::Info`].
     pub fn kind(&self) -> Kind {
         self.outcome.map_or(Kind::Info, |event| event.kind)
     }
 
-    /// The result, if it surely took effect.
+    /// Returns the result if the operation succeeded.
     pub fn ok_value(&self) -> Option<&'a Edn> {
         self.outcome
             .filter(|event| event.kind == Kind::Ok)
@@ -217,14 +217,14 @@ struct Log {
     history: History,
 }
 
-/// Takes events from all threads of a run and writes each down before anything else happens.
+/// Collects events from all threads of a run, flushing each to the file before returning.
 pub struct Recorder {
     started: Instant,
     log: Mutex<Log>,
 }
 
 impl Recorder {
-    /// Writes to `file`; time counts from now.
+    /// Creates a recorder that writes to `file` and measures time from now.
     pub fn new(file: Box<dyn Write + Send>) -> Self {
         let history = History::default();
         Self {
@@ -233,15 +233,15 @@ impl Recorder {
         }
     }
 
-    /// When time began to count.
+    /// Returns the instant from which event times are measured.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// Writes one event.
+    /// Records one event.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn record(
         &self,
         actor: Actor,
@@ -251,7 +251,7 @@ impl Recorder {
         error: Option<String>,
     ) -> std::io::Result<()> {
         let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
-        // Read under the lock, so that times rise with the index.
+        // Read the clock under the lock, so that times increase with the index.
         let elapsed = self.started.elapsed().as_nanos();
         let event = Event {
             index: log.history.events.len(),
@@ -268,7 +268,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// What was recorded so far.
+    /// Returns a copy of the events recorded so far.
     pub fn history(&self) -> History {
         self.log
             .lock()
@@ -282,7 +282,7 @@ impl Recorder {
 mod tests {
     use super::*;
 
-    /// A file read back gives the same history, and operations find their outcomes through other clients' events.
+    /// Also checks that invocations are paired with outcomes when clients interleave.
     #[test]
     fn histories_round_trip() {
         let path = tempfile::NamedTempFile::new().unwrap();
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(kinds, [Kind::Ok, Kind::Info]);
     }
 
-    /// The text logs of early versions, parted by tabs or by spaces: both are among the public histories.
+    /// The public histories use both tabs and spaces as separators.
     #[test]
     fn text_logs_are_read() {
         let tabs = "INFO  jepsen.util - 1\t:fail\t:cas\t[1 2]";

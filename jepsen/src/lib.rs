@@ -1,8 +1,8 @@
 //! Black-box fault tests of real clusters: histories, independent models, checkers.
 //!
-//! Nothing here knows the product's types: it speaks the HTTP API, sends signals and reads files. A run is put
-//! together in [`run`](mod@run): a [`cluster`] of processes, clients that [`workload`] describes, a [`nemesis`] that
-//! breaks things, and [`checker`]s that judge the [`history`] afterwards.
+//! The harness shares no types with riftmesh: it uses the HTTP API, sends signals and reads files. A [`run`](mod@run)
+//! combines a [`cluster`] of processes, clients that execute a [`workload`], a [`nemesis`] that injects faults, and
+//! [`checker`]s that verify the [`history`] afterwards.
 
 pub mod attempt;
 pub mod campaign;

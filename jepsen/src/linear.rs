@@ -1,11 +1,11 @@
-//! Is a history linearizable? Wing and Gong's search with Lowe's cache of visited configurations.
+//! A linearizability checker: Wing and Gong's search with Lowe's cache of visited configurations.
 //!
-//! A history is linearizable when every operation that was acknowledged can be given one instant between its call and
-//! its return, and every operation of unknown outcome an instant after its call or none at all, so that executed in
-//! that order a sequential object gives the results that were seen.
+//! A history is linearizable if its operations can be ordered so that a sequential object returns the observed results.
+//! Each acknowledged operation must take effect between its call and its return. An operation with an unknown outcome
+//! may take effect at any time after its call, or never.
 //!
-//! An operation that only looks is placed as soon as it can be, and no other place is tried: where there is an order in which it
-//! comes later, there is one in which it comes now. So what many concurrent readers cost is the orders of the writers alone.
+//! Read-only operations are placed as early as possible, without backtracking: if a valid ordering places a read later,
+//! another places it now. The search therefore branches only on writes, however many reads are concurrent.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -13,49 +13,49 @@ use std::time::{Duration, Instant};
 
 /// A sequential object.
 pub trait Sequential {
-    /// Its state.
+    /// The object's state.
     type State: Clone + Eq + Hash;
     /// An operation together with the result that was seen.
     type Op;
 
-    /// The state at the beginning.
+    /// Returns the initial state.
     fn initial(&self) -> Self::State;
 
-    /// The state after `op`, or none when the object would not have given that result.
+    /// Returns the state after `op`, or `None` if the observed result is impossible in `state`.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// Whether `op` leaves every state as it is.
+    /// True if `op` never changes the state.
     fn only_looks(&self, op: &Self::Op) -> bool;
 }
 
-/// An operation and when it ran. Times only need an order; equal times count as concurrent.
+/// An operation with its time interval. Only the ordering of times matters; equal times count as concurrent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed<Op> {
-    /// What was done and seen.
+    /// The operation and its observed result.
     pub op: Op,
-    /// When it was called.
+    /// The time of the call.
     pub called: i64,
-    /// When it was acknowledged; none for an unknown outcome, which may take effect at any later time or never.
+    /// The time of the return, or `None` for an unknown outcome, which may take effect at any later time or never.
     pub returned: Option<i64>,
 }
 
-/// What the search found.
+/// The result of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Linearizability {
-    /// There is an order.
+    /// A valid ordering exists.
     Linearizable,
-    /// There is none; the acknowledged operation at this position could not be placed by the longest attempt.
+    /// No valid ordering exists. Holds the index of the operation that blocked the longest partial ordering.
     Violated(usize),
-    /// The budget ran out before either was shown.
+    /// The budget ran out before a decision.
     Exhausted,
 }
 
-/// How long a search may go on. The problem is NP-complete: some histories cannot be decided in any useful time.
+/// The limits of a search. The problem is NP-complete, so some histories cannot be decided in practice.
 #[derive(Debug, Clone, Copy)]
 pub struct Budget {
-    /// Configurations visited; each is kept in memory.
+    /// The maximum number of visited configurations. Each is kept in memory.
     pub configurations: usize,
-    /// Time spent.
+    /// The time limit.
     pub time: Duration,
 }
 
@@ -69,7 +69,7 @@ impl Default for Budget {
     }
 }
 
-/// Looks for an order of `operations` within `budget`.
+/// Searches for a linearization of `operations` within `budget`.
 pub fn check<M: Sequential>(
     model: &M,
     operations: &[Timed<M::Op>],
@@ -78,33 +78,33 @@ pub fn check<M: Sequential>(
     Search::new(model, operations).run(budget)
 }
 
-/// The clock is looked at once in so many configurations.
+/// The number of configurations between checks of the time limit.
 const CLOCK_STRIDE: usize = 4_096;
 
-/// A call or a return in a doubly linked list of events in the order of time.
+/// A call or return in a chronological, doubly linked list.
 #[derive(Clone, Copy)]
 struct Node {
     operation: usize,
-    /// Position of the return that belongs to this call; none for a return, and for a call without one.
+    /// The position of this call's return. `None` for a return or a call that never returned.
     returns_at: Option<usize>,
     is_call: bool,
     previous: usize,
     next: usize,
 }
 
-/// Position of the list's head, before the first event, and of its end.
+/// The position of the sentinel, which is both the head and the end of the list.
 const HEAD: usize = 0;
 
 struct Search<'a, M: Sequential> {
     model: &'a M,
     operations: &'a [Timed<M::Op>],
     nodes: Vec<Node>,
-    /// A bit for each operation.
+    /// A bit set of the placed operations.
     placed: Vec<u64>,
     state: M::State,
-    /// The calls placed so far, each with the state before it; none for one that only looks.
+    /// The placed calls, each with the preceding state (`None` for read-only operations).
     trail: Vec<(usize, Option<M::State>)>,
-    /// Operations placed and the state then, wherever something was changed.
+    /// The visited configurations: the placed operations and the state after each write.
     seen: HashSet<(Vec<u64>, M::State)>,
 }
 
@@ -127,7 +127,7 @@ impl<'a, M: Sequential> Search<'a, M> {
         self.place_lookers();
         let mut at = self.nodes[HEAD].next;
         loop {
-            // Past the last return, everything acknowledged has its place; what is left may never have happened.
+            // All acknowledged operations are placed. The remaining operations may never have taken effect.
             if at == HEAD {
                 return Linearizability::Linearizable;
             }
@@ -146,7 +146,7 @@ impl<'a, M: Sequential> Search<'a, M> {
                 at = self.nodes[HEAD].next;
                 continue;
             }
-            // This operation returned here, so it has to be placed before; an earlier choice was wrong.
+            // This operation returned without having been placed, so backtrack.
             if self.trail.len() >= deepest.0 {
                 deepest = (self.trail.len(), node.operation);
             }
@@ -157,7 +157,7 @@ impl<'a, M: Sequential> Search<'a, M> {
         }
     }
 
-    /// Places a call next if that gives the result that was seen and leads to something new.
+    /// Places a call if its observed result is possible and it leads to an unvisited configuration.
     fn place(&mut self, call: usize) -> bool {
         let operation = self.nodes[call].operation;
         let after = self.model.step(&self.state, &self.operations[operation].op);
@@ -173,7 +173,7 @@ impl<'a, M: Sequential> Search<'a, M> {
         true
     }
 
-    /// Places all that only look, may come next and see what they saw.
+    /// Places every read-only operation that may come next and matches the current state.
     fn place_lookers(&mut self) {
         let mut at = self.nodes[HEAD].next;
         while at != HEAD && self.nodes[at].is_call {
@@ -188,7 +188,7 @@ impl<'a, M: Sequential> Search<'a, M> {
                 flip(&mut self.placed, operation);
                 self.trail.push((at, None));
                 self.lift(at);
-                // What was next may have been its return.
+                // `next` may have been this call's return, which is now unlinked.
                 self.nodes[previous].next
             } else {
                 next
@@ -196,7 +196,7 @@ impl<'a, M: Sequential> Search<'a, M> {
         }
     }
 
-    /// Takes back the last choice, with what was placed since for want of one; none if there was no choice.
+    /// Undoes the last choice and the reads placed after it. Returns the chosen call, or `None` if there is none.
     fn take_back(&mut self) -> Option<usize> {
         loop {
             let (call, before) = self.trail.pop()?;
@@ -217,7 +217,7 @@ impl<'a, M: Sequential> Search<'a, M> {
         }
     }
 
-    /// Puts them back; lifts are undone in reverse order, so that the neighbours are the same.
+    /// Reverses `lift`. Lifts must be undone in reverse order, so that the stored links are still valid.
     fn unlift(&mut self, call: usize) {
         if let Some(position) = self.nodes[call].returns_at {
             self.relink(position);
@@ -238,7 +238,7 @@ impl<'a, M: Sequential> Search<'a, M> {
     }
 }
 
-/// Calls and returns in the order of time, behind the list's head.
+/// Builds the chronological list of calls and returns, starting with the sentinel.
 fn events<Op>(operations: &[Timed<Op>]) -> Vec<Node> {
     // Calls before returns at equal times, so that touching intervals are concurrent.
     let mut events: Vec<(i64, bool, usize)> = Vec::new();

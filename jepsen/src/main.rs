@@ -94,7 +94,7 @@ fn replay(folder: &Path, binaries: BinaryArgs, in_room: bool) -> anyhow::Result<
     go(&plan, &binaries, store, in_room)
 }
 
-/// Runs a plan, inside a room if its nodes are to live in namespaces.
+/// Runs a plan, inside a sandbox if it uses namespaces.
 fn go(
     plan: &RunPlan,
     binaries: &Binaries,
@@ -112,7 +112,7 @@ fn go(
     Ok(print(&run(plan, binaries, &store)?))
 }
 
-/// Enters the room of a mesh, with a new folder for its nodes.
+/// Enters the sandbox of a mesh test and creates the folder for its nodes.
 fn mesh_room(folder: &Path, in_room: bool) -> anyhow::Result<PathBuf> {
     let folder = std::path::absolute(folder)?;
     if !in_room {

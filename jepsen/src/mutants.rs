@@ -1,4 +1,4 @@
-//! Does the alarm ring? Runs of a binary that breaks a rule on purpose, until one of them is found out.
+//! Mutation testing of the harness: runs a binary with a planted bug until a checker detects it.
 
 use std::fmt;
 use std::path::Path;
@@ -18,25 +18,25 @@ use crate::workload::Workload;
 
 use Workload::{Lock, Members, Queue, Register, Repeat, Watch};
 
-/// What a node writes to its log when it breaks a rule. Without it a run would prove the good build.
+/// The text that a node logs when a mutant is enabled. If it is missing, the run tested an unmodified build.
 const CONFESSION: &str = "breaks a rule on purpose";
 
-/// A rule that the binary can break, and the runs that should show it.
+/// A mutant and the kind of run that should detect it.
 #[derive(Debug)]
 pub struct Hunt {
-    /// As the binary knows it.
+    /// The mutant's name in `RIFTMESH_MUTANT`.
     pub mutant: &'static str,
     voters: u16,
     workers: u16,
     clients: usize,
     workloads: &'static [Workload],
-    /// Empty for a rule whose breach clients cannot see.
+    /// Empty if clients cannot observe the bug.
     faults: &'static str,
-    /// Why these faults, or why nothing can be seen.
+    /// The expected symptom, or the reason why there is none.
     why: &'static str,
 }
 
-/// All rules that the binary can break; `docs/mutants.md` says what each means.
+/// The tests for all mutants. `docs/mutants.md` describes each mutant.
 pub const HUNTS: &[Hunt] = &[
     Hunt {
         mutant: "local-read",
@@ -157,23 +157,23 @@ pub const HUNTS: &[Hunt] = &[
     },
 ];
 
-/// What came of a hunt.
+/// The outcome of testing one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Catch {
-    /// It was found out.
+    /// A run detected the mutant.
     Caught {
-        /// From the first run's start to the verdict, with what it takes to form clusters and to judge.
+        /// The time from the start of the first run to the verdict, including cluster setup and checking.
         after: Duration,
-        /// What was broken.
+        /// The violated properties.
         properties: Vec<String>,
     },
-    /// All runs within the budget missed it.
+    /// No run within the budget detected the mutant.
     Missed,
-    /// Nobody outside can tell, and why.
+    /// Clients cannot observe the bug, for the given reason.
     Unseen(&'static str),
 }
 
-/// A row of the table.
+/// A row of the result table.
 #[derive(Debug)]
 pub struct HuntRow {
     hunt: &'static Hunt,
@@ -181,17 +181,17 @@ pub struct HuntRow {
     catch: Catch,
 }
 
-/// Bounds of a hunt.
+/// The time limit and seed for testing one mutant.
 #[derive(Debug, Clone, Copy)]
 pub struct HuntBudget {
-    /// For each mutant; the run that is on is finished.
+    /// The time limit. The last run is allowed to finish.
     pub time: Duration,
-    /// Seed of its first run; each has the next.
+    /// The seed of the first run, incremented for each run.
     pub seed: u64,
 }
 
 impl Hunt {
-    /// A run that should find it out: long enough for three turns of its faults, and for its work.
+    /// Plans a run long enough for three rounds of the faults and for each workload's minimum time.
     fn plan(&self, seed: u64) -> anyhow::Result<RunPlan> {
         let faults = Fault::parse_list(self.faults)?;
         let turns: Vec<_> = Schedule::new(&faults, seed)
@@ -216,10 +216,10 @@ impl Hunt {
         })
     }
 
-    /// Runs it until it is found out, or the budget is spent.
+    /// Executes runs until the mutant is detected or the budget is spent.
     ///
     /// # Errors
-    /// The binary does not break the rule, or the harness failed three times in a row.
+    /// Fails if the binary does not enable the mutant, or the harness fails three times in a row.
     pub fn run(&'static self, runner: &mut Runner, budget: HuntBudget) -> anyhow::Result<HuntRow> {
         let (began, mut runs, mut failures) = (Instant::now(), 0, 0);
         let row = |runs, catch| HuntRow {
@@ -253,13 +253,13 @@ impl Hunt {
 }
 
 impl HuntRow {
-    /// Whether the alarm did not ring though it should have.
+    /// True if an observable mutant went undetected.
     pub fn is_missed(&self) -> bool {
         self.catch == Catch::Missed
     }
 }
 
-/// The head of the table.
+/// The header of the result table.
 pub const HEAD: &str =
     "| Mutant | Workload | Faults | Noticed by | Runs | Seconds |\n|---|---|---|---|---|---|";
 
@@ -290,7 +290,7 @@ impl fmt::Display for HuntRow {
     }
 }
 
-/// Makes sure that the nodes of a run did break the rule.
+/// Fails unless the first voter's log shows that the mutant was enabled.
 fn confessed(store: &Path, attempt: &Attempt) -> anyhow::Result<()> {
     let (Some(folder), Some(_)) = (&attempt.folder, attempt.validity) else {
         return Ok(());
@@ -304,7 +304,7 @@ fn confessed(store: &Path, attempt: &Attempt) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Properties that did not hold.
+/// Returns the properties that a run violated.
 fn broken(store: &Path, attempt: &Attempt) -> anyhow::Result<Vec<String>> {
     let folder = attempt.folder.as_ref().context("a verdict without a run")?;
     let text = std::fs::read_to_string(store.join(folder).join(RESULTS_FILE))?;
@@ -319,7 +319,7 @@ fn broken(store: &Path, attempt: &Attempt) -> anyhow::Result<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// Every hunt is a run that can be done, or says why there is none.
+    /// Every mutant has a valid plan or a reason for having none.
     #[test]
     fn hunts_can_be_run() {
         for hunt in HUNTS {

@@ -1,4 +1,5 @@
-//! Registers in histories: operations `:read`, `:write` and `:cas` of one register, or of many with values `[key value]`.
+//! Checks the `:read`, `:write` and `:cas` operations of a history, on one register or on many with `[key value]`
+//! values.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
@@ -12,25 +13,25 @@ use crate::register::{Register, RegisterOp};
 use crate::verdict::Finding;
 
 const PROPERTY: &str = "linearizable registers";
-/// Configurations that are visited for a register before those that take longer are looked at.
+/// The configuration limit per register in the quick first pass.
 const EASY: usize = 100_000;
 
 /// Operations of each register, by the text of its key.
 type Registers = BTreeMap<String, Vec<Timed<RegisterOp>>>;
 
-/// Whether values carry the key of their register.
+/// The way a history identifies its registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keys {
-    /// One register.
+    /// The history has a single register.
     None,
     /// Values are `[key value]`.
     InValue,
 }
 
-/// Judges every register by itself: linearizability is a property of objects one at a time. The budget's time is for all of
-/// them; those that take long share what the others leave.
+/// Checks each register separately, because linearizability is compositional. The time budget covers all registers:
+/// hard registers share the time left after a quick first pass.
 ///
-/// Operations that failed count for nothing, but for a compare-and-set whose error begins with `mismatch`: it read.
+/// Failed operations are ignored, except that a compare-and-set whose error starts with `mismatch` counts as a read.
 pub fn registers_are_linearizable(history: &History, keys: Keys, budget: Budget) -> Finding {
     let registers = match registers(history, keys) {
         Ok(registers) => registers,
@@ -73,8 +74,8 @@ pub fn registers_are_linearizable(history: &History, keys: Keys, budget: Budget)
     Finding::valid(PROPERTY, detail)
 }
 
-/// Whether a register has an order in which no operation of unknown outcome took effect unless somebody may have seen what it
-/// wrote. Each of the others doubles the orders to be tried, and hardly ever matters.
+/// True if the register is linearizable without the unacknowledged writes whose value was never observed. Each such
+/// write doubles the search space and rarely matters.
 fn is_plainly_linearizable(operations: &[Timed<RegisterOp>], budget: Budget) -> bool {
     let seen = operations
         .iter()
@@ -115,7 +116,7 @@ fn registers(history: &History, keys: Keys) -> anyhow::Result<Registers> {
     Ok(registers)
 }
 
-/// The operation as the model knows it; none for one that says nothing of a register.
+/// Converts an operation for the register model. Returns `None` if it does not constrain any register.
 fn timed(
     operation: &Operation<'_>,
     keys: Keys,
@@ -129,14 +130,14 @@ fn timed(
     let mismatched = f == "cas" && error.is_some_and(|error| error.starts_with(MISMATCH));
     let says_nothing = match kind {
         Kind::Fail => !mismatched,
-        // A read that nobody saw.
+        // A read without a result constrains nothing.
         Kind::Info | Kind::Invoke => f == "read",
         Kind::Ok => false,
     };
     if says_nothing {
         return Ok(None);
     }
-    // A read's value is in its outcome, everything else's in its invocation.
+    // A read's value is in its outcome. Other operations carry theirs in the invocation.
     let value = match f {
         "read" => operation.ok_value().unwrap_or(&Edn::Nil),
         _ => &operation.invoke.value,

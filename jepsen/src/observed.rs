@@ -1,4 +1,4 @@
-//! The queue as a client sees it: our own reading of the API's answers, with nothing from the product's sources.
+//! The harness's own types for API responses, parsed without any code from riftmesh.
 
 mod change;
 mod model;
@@ -13,88 +13,88 @@ pub use change::{ObservedChange, ObservedStep};
 pub use model::ObservedModel;
 pub use moment::ObservedMoment;
 
-/// A job in an answer.
+/// A job in an API response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedJob {
-    /// The number behind `j`.
+    /// The job id without the `j` prefix.
     pub id: i64,
-    /// The unique key it was submitted with, if it has one.
+    /// The unique key with which the job was submitted, if any.
     pub key: Option<String>,
-    /// Such as `selfplay`.
+    /// The job kind, such as `selfplay`.
     pub kind: String,
-    /// What is played, such as `hex8_2p`.
+    /// The configuration, such as `hex8_2p`.
     pub configuration: String,
-    /// Such as `ready`.
+    /// The job state, such as `ready`.
     pub state: String,
-    /// The number behind `t` of the last grant, if there was one.
+    /// The fencing token of the last grant, if any, without the `t` prefix.
     pub token: Option<i64>,
-    /// Cluster time of that grant, while somebody holds the job.
+    /// The cluster time of the grant, if the job is leased.
     pub since: Option<i64>,
-    /// Cluster time before which it is not granted; zero for at once.
+    /// The earliest cluster time at which the job may be granted; zero for no delay.
     pub not_before: i64,
-    /// Attempts that failed.
+    /// The number of failed attempts.
     pub failures: i64,
-    /// Workers lost with it.
+    /// The number of leases that ended because the worker was lost.
     pub losses: i64,
-    /// Cluster time of its last change of state.
+    /// The cluster time of the last state change.
     pub changed: i64,
-    /// How many outputs it has.
+    /// The number of outputs.
     pub output_count: i64,
-    /// Games of its outputs: recorded, or played in a match.
+    /// The number of self-play or match games in the outputs.
     pub games: i64,
     /// The outputs as JSON, to be compared between nodes.
     pub made: String,
 }
 
-/// A list of jobs with how fresh it is.
+/// A job list and its consistency.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedQueue {
-    /// Whether the answer includes every write acknowledged before the question.
+    /// True if the response reflects every write acknowledged before the query.
     pub linearizable: bool,
-    /// Newest first.
+    /// The jobs, newest first.
     pub jobs: Vec<ObservedJob>,
 }
 
-/// Who leads, as a node says.
+/// The leader as reported by one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedLeader {
     /// The leader's name, if there is one.
     pub name: Option<String>,
-    /// Whether a quorum acknowledged it while the question was answered.
+    /// True if a quorum confirmed the leader during the query.
     pub confirmed: bool,
-    /// The term.
+    /// The Raft term.
     pub term: i64,
 }
 
-/// A voter's own part in the consensus group, as it says itself.
+/// A node's own Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedPart {
-    /// Its id.
+    /// The node's id.
     pub node: String,
-    /// It is among the voters that it knows of, and no change of them is half done.
+    /// True if the node considers itself a voter and is not in joint consensus.
     pub votes: bool,
-    /// It hears a leader, or leads with a quorum.
+    /// True if the node is in contact with a leader, or is the leader and has a quorum.
     pub is_led: bool,
-    /// It leads.
+    /// True if the node is the leader.
     pub leads: bool,
-    /// In this term.
+    /// The node's current term.
     pub term: i64,
-    /// The last entry that it knows to be committed.
+    /// The node's commit index.
     pub committed: i64,
-    /// The last entry in its state.
+    /// The index of the last applied entry.
     pub applied: i64,
 }
 
 impl ObservedPart {
-    /// Whether it votes, is led, and has the entry `least`.
+    /// True if the node is a voter, has a leader and has applied entry `least`.
     pub fn is_whole(&self, least: i64) -> bool {
         self.votes && self.is_led && self.applied >= least
     }
 
-    /// Reads an answer of `/v1/raft`.
+    /// Parses a response of `/v1/raft`.
     ///
     /// # Errors
-    /// Names the field that is missing.
+    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let status = &answer["answer"]["status"];
         let node = status["node"].as_str().context("`node` is missing")?;
@@ -118,24 +118,24 @@ impl ObservedPart {
     }
 }
 
-/// Who votes, as a voter says.
+/// The Raft membership as reported by one voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedGroup {
-    /// The entry that holds the members.
+    /// The index of the membership entry.
     pub index: i64,
-    /// It is committed and no change is half done.
+    /// True if the membership is committed and not joint.
     pub settled: bool,
-    /// Ids of the voters, in order.
+    /// The sorted ids of the voters.
     pub voters: Vec<String>,
-    /// Ids of those that follow without a vote.
+    /// The sorted ids of the learners.
     pub learners: Vec<String>,
 }
 
 impl ObservedGroup {
-    /// Reads an answer of `/v1/raft`.
+    /// Parses a response of `/v1/raft`.
     ///
     /// # Errors
-    /// Names the field that is missing.
+    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let status = &answer["answer"]["status"];
         let members = status["members"]
@@ -163,10 +163,10 @@ impl ObservedGroup {
 }
 
 impl ObservedQueue {
-    /// Reads an answer of `/v1/jobs`.
+    /// Parses a response of `/v1/jobs`.
     ///
     /// # Errors
-    /// Names the field that is missing or not what it should be.
+    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let jobs = answer["answer"].as_array().context("`answer` is no list")?;
         Ok(Self {
@@ -178,7 +178,7 @@ impl ObservedQueue {
         })
     }
 
-    /// As a value of a history.
+    /// Encodes the value for a history.
     pub fn to_edn(&self, node: &str) -> Edn {
         Edn::map([
             ("node", Edn::from(node)),
@@ -190,7 +190,7 @@ impl ObservedQueue {
         ])
     }
 
-    /// Back from a history; none when it is another kind of value.
+    /// Decodes a history value. Returns `None` if it has another shape.
     pub fn from_edn(value: &Edn) -> Option<Self> {
         Some(Self {
             linearizable: *value.get("linearizable")? == Edn::Bool(true),
@@ -204,20 +204,20 @@ impl ObservedQueue {
     }
 }
 
-/// The mode of an answer.
+/// True if the response's `mode` is `linearizable`.
 ///
 /// # Errors
-/// When it says none.
+/// Fails if `mode` is missing.
 pub fn is_linearizable(answer: &Value) -> anyhow::Result<bool> {
     let mode = answer["mode"].as_str().context("`mode` is missing")?;
     Ok(mode == "linearizable")
 }
 
 impl ObservedLeader {
-    /// Reads an answer of `/v1/leader`.
+    /// Parses a response of `/v1/leader`.
     ///
     /// # Errors
-    /// Names the field that is missing.
+    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let leader = &answer["answer"];
         Ok(Self {
@@ -229,7 +229,7 @@ impl ObservedLeader {
         })
     }
 
-    /// As a value of a history.
+    /// Encodes the value for a history.
     pub fn to_edn(&self, node: &str) -> Edn {
         Edn::map([
             ("node", Edn::from(node)),
@@ -241,17 +241,17 @@ impl ObservedLeader {
 }
 
 impl ObservedJob {
-    /// Whether nothing more will happen to it.
+    /// True if the job is done, dead or cancelled.
     pub fn is_over(&self) -> bool {
         ["done", "dead", "cancelled"].contains(&self.state.as_str())
     }
 
-    /// What it made, as the API told it.
+    /// Returns the job's outputs as JSON.
     pub fn outputs(&self) -> Vec<Value> {
         serde_json::from_str(&self.made).unwrap_or_default()
     }
 
-    /// Id of the node that made it, if its kind of output says so.
+    /// Returns the id of the node that produced the job's segment or model, if any.
     pub fn holder(&self) -> Option<String> {
         let outputs = self.outputs();
         let holder = |output: &Value| {
@@ -334,7 +334,7 @@ impl ObservedJob {
     }
 }
 
-/// `done`, or the one key of `{"leased": {...}}`.
+/// Returns the name of a state, given as `"done"` or as the only key of `{"leased": {...}}`.
 fn state_name(state: &Value) -> anyhow::Result<String> {
     match state {
         Value::String(name) => Ok(name.clone()),
@@ -345,7 +345,7 @@ fn state_name(state: &Value) -> anyhow::Result<String> {
     }
 }
 
-/// The number of an id such as `j42`.
+/// Parses the number in an id such as `j42`.
 fn number_behind(id: &Value, letter: char) -> anyhow::Result<i64> {
     let text = id.as_str().with_context(|| format!("{id} is no text"))?;
     let digits = text
@@ -354,7 +354,7 @@ fn number_behind(id: &Value, letter: char) -> anyhow::Result<i64> {
     digits.parse().with_context(|| format!("`{text}` is no id"))
 }
 
-/// Games of one output: of a segment, or of a match.
+/// Returns the number of games in a segment or match output.
 fn games_of(output: &Value) -> i64 {
     let segment = output["segment"]["games"].as_i64();
     let result = &output["match"];
@@ -366,7 +366,7 @@ fn games_of(output: &Value) -> i64 {
 mod tests {
     use super::*;
 
-    /// The forms the API gives: plain and structured states, ids as text, outputs by kind.
+    /// Covers plain and structured states, textual ids, and segment and match outputs.
     #[test]
     fn answers_are_read() {
         let answer = serde_json::json!({
@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(ObservedQueue::from_edn(&queue.to_edn("v1")), Some(queue));
     }
 
-    /// An answer of another shape is the harness's trouble, named, and never an empty queue.
+    /// A malformed response must be an error that names the field, not an empty queue.
     #[test]
     fn other_shapes_are_errors() {
         let job = serde_json::json!({"id": 7, "outputs": [], "last_token": null});

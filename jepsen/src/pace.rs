@@ -1,9 +1,9 @@
-//! Waiting that can be ended.
+//! Sleeping and polling that another thread can cancel.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A signal that all threads of a phase wait on between their steps.
+/// A phase of a run. Its threads sleep on it between steps and wake when it ends.
 #[derive(Debug, Default)]
 pub struct Pace {
     ended: Mutex<bool>,
@@ -17,7 +17,7 @@ impl Pace {
         self.changed.notify_all();
     }
 
-    /// Waits for `time`; false when the phase ended first.
+    /// Sleeps for `time`. Returns false if the phase ended first.
     pub fn wait(&self, time: Duration) -> bool {
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = self
@@ -27,7 +27,7 @@ impl Pace {
         !*ended
     }
 
-    /// Asks again and again until `done` or the time is over; whether it was done.
+    /// Polls `done` every 200 ms until it returns true. Returns false if `limit` elapses or the phase ends first.
     pub fn wait_until(&self, limit: Duration, mut done: impl FnMut() -> bool) -> bool {
         let until = Instant::now() + limit;
         loop {

@@ -1,4 +1,4 @@
-//! What a run is asked to do. Kept in its folder, so that it can be judged and done again.
+//! The parameters of a run, saved in its folder so that the run can be rechecked and replayed.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,31 +16,31 @@ use crate::workload::Workload;
 /// Name of the plan in a run's folder.
 pub const PLAN_FILE: &str = "plan.json";
 
-/// A run.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub struct RunPlan {
-    /// How many nodes, and on what.
+    /// The number of nodes and their isolation.
     pub layout: SiteLayout,
-    /// How long faults go on.
+    /// The duration of fault injection.
     pub time: Duration,
-    /// Choices of clients and nemesis follow from it; the processes' timing does not.
+    /// The seed for clients and nemesis. It does not determine the timing of processes.
     pub seed: u64,
-    /// What the clients do.
+    /// The client workloads.
     pub workloads: Vec<Workload>,
-    /// Threads of clients for each workload.
+    /// The number of client threads per workload.
     pub clients: usize,
-    /// Which faults.
+    /// The kinds of fault to inject.
     pub faults: Vec<Fault>,
-    /// These faults and no others, one after the other; drawn from the seed when there are none.
+    /// An exact fault schedule. If empty, a schedule is generated from the seed.
     pub schedule: Vec<Planned>,
-    /// What the cluster learns.
+    /// The configuration that the cluster trains on.
     pub configuration: String,
-    /// Another build than the one under test, for a cluster of both.
+    /// A second build for mixed-version clusters.
     pub other: Option<PathBuf>,
 }
 
 impl RunPlan {
-    /// The arguments of `riftmesh-jepsen` that do this again, but for the binary under test and the folder.
+    /// Returns the `riftmesh-jepsen` arguments that repeat this run, except `--binary` and `--store`.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = vec!["run".to_owned()];
         let layout = &self.layout;
@@ -68,7 +68,7 @@ impl RunPlan {
         arguments
     }
 
-    /// Its faults in their order.
+    /// Returns the run's fault schedule.
     pub fn schedule(&self) -> Schedule {
         match self.schedule.as_slice() {
             [] => Schedule::new(&self.faults, self.seed),
@@ -76,15 +76,15 @@ impl RunPlan {
         }
     }
 
-    /// The command that does this again.
+    /// Returns the command line that repeats this run.
     pub fn command(&self) -> String {
         format!("riftmesh-jepsen {}", self.arguments().join(" "))
     }
 
-    /// Checks numbers that nothing else checks.
+    /// Validates the parameters that are not checked elsewhere.
     ///
     /// # Errors
-    /// Says which is out of bounds.
+    /// Fails if a parameter is out of range or conflicts with another.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.workloads.is_empty(), "--workload needs at least one");
         ensure!((1..=64).contains(&self.clients), "--clients takes 1 to 64");
@@ -114,7 +114,7 @@ impl RunPlan {
     /// Writes the plan into `folder`.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, folder: &Path) -> anyhow::Result<()> {
         let layout = &self.layout;
         let plan = json!({
@@ -137,10 +137,10 @@ impl RunPlan {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Reads the plan of a run's folder.
+    /// Reads the plan from a run's folder.
     ///
     /// # Errors
-    /// It is missing, or a field is missing or not what it should be.
+    /// Fails if the file or a field is missing or invalid.
     pub fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(PLAN_FILE);
         let text = std::fs::read_to_string(&path)
@@ -185,16 +185,16 @@ impl RunPlan {
     }
 }
 
-/// The kinds of faults in a schedule, each once.
+/// Returns the distinct faults in a schedule.
 pub fn faults_of(schedule: &[Planned]) -> Vec<Fault> {
     let kinds: BTreeSet<_> = schedule.iter().map(|planned| planned.fault).collect();
     kinds.into_iter().collect()
 }
 
-/// Reads faults parted by commas.
+/// Parses comma-separated `QUIET:FAULT:HOLD:SEED` items.
 ///
 /// # Errors
-/// Names the one that is none.
+/// Fails if an item is invalid.
 pub fn read_schedule(text: &str) -> anyhow::Result<Vec<Planned>> {
     let faults = text.split(',').filter(|fault| !fault.is_empty());
     faults.map(str::parse).collect()
@@ -212,7 +212,6 @@ fn listed(names: &[impl ToString]) -> String {
 mod tests {
     use super::*;
 
-    /// What a folder says of its run is what the run was asked to do.
     #[test]
     fn plans_round_trip() {
         let plan = RunPlan {

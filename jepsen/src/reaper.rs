@@ -1,7 +1,7 @@
-//! Ends the processes of a harness that was killed, where no room does.
+//! Kills leftover processes when the harness dies outside a sandbox.
 //!
-//! A second process of this program waits for the end of its input, which comes when the harness is gone for whatever
-//! reason, and kills the process groups it was told of. Inside a room the kernel does that.
+//! The reaper is a second instance of this program. It reads process group ids from stdin and kills the groups at end
+//! of file, which occurs however the harness exits. Inside a sandbox, the kernel does this job.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write as _};
@@ -13,26 +13,26 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// Name of the command that this program's second process runs.
+/// The subcommand that runs the reaper.
 pub const COMMAND: &str = "reap";
 
-/// The harness's end.
+/// The harness's handle to the reaper process.
 pub struct Reaper {
     orders: Mutex<Option<ChildStdin>>,
     process: Child,
 }
 
 impl Reaper {
-    /// Starts the second process from `program`, which is this one.
+    /// Starts the reaper. `program` is the path of the harness itself.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(program: &Path) -> anyhow::Result<Self> {
         let mut process = Command::new(program)
             .arg(COMMAND)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            // Not hit by a Ctrl-C that is meant for the harness.
+            // A separate process group keeps Ctrl-C from reaching the reaper.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {}", program.display()))?;
@@ -42,18 +42,18 @@ impl Reaper {
         })
     }
 
-    /// The group of this process is to end with the harness.
+    /// Registers the process group `leader` to be killed when the harness exits.
     ///
     /// # Errors
-    /// The second process is gone.
+    /// Fails if the reaper has exited.
     pub fn adopt(&self, leader: u32) -> std::io::Result<()> {
         self.order('+', leader)
     }
 
-    /// The group has ended; its number may become somebody else's.
+    /// Unregisters a group that has exited, because its id may be reused.
     ///
     /// # Errors
-    /// The second process is gone.
+    /// Fails if the reaper has exited.
     pub fn release(&self, leader: u32) -> std::io::Result<()> {
         self.order('-', leader)
     }
@@ -81,10 +81,10 @@ impl Drop for Reaper {
     }
 }
 
-/// Kills a process group; one that has ended is no error.
+/// Kills a process group. Succeeds if the group no longer exists.
 ///
 /// # Errors
-/// It is somebody else's.
+/// Fails if the group belongs to another user.
 pub fn kill_group(leader: u32) -> std::io::Result<()> {
     let Some(pid) = i32::try_from(leader).ok().and_then(Pid::from_raw) else {
         return Ok(());
@@ -95,10 +95,10 @@ pub fn kill_group(leader: u32) -> std::io::Result<()> {
     }
 }
 
-/// What the second process does: reads orders until they end, then kills what is left.
+/// Runs the reaper: reads `+ID` and `-ID` lines until end of file, then kills the remaining groups.
 ///
 /// # Errors
-/// The input cannot be read.
+/// Fails if the input cannot be read.
 pub fn reap(input: impl BufRead) -> std::io::Result<()> {
     let mut groups = BTreeSet::new();
     for line in input.lines() {

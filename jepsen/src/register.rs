@@ -1,26 +1,26 @@
-//! The register: the simplest object whose histories tell a linearizable store from one that only looks like it.
+//! The sequential model of a compare-and-set register, used to check linearizability.
 
 use crate::linear::Sequential;
 
-/// An operation on a register and what was seen of it.
+/// A register operation with its observed result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterOp {
-    /// A read that gave this value; none for a register nobody wrote.
+    /// A read that returned this value, or `None` if the register was never written.
     Read(Option<i64>),
     /// A write of this value.
     Write(i64),
     /// A compare-and-set that succeeded.
     CompareAndSet {
-        /// The value it found.
+        /// The value before the operation.
         expected: i64,
-        /// The value it left.
+        /// The value written.
         new: i64,
     },
-    /// A compare-and-set that found another value than this, and so did nothing.
+    /// A compare-and-set that failed because the register did not hold this value.
     Mismatch(i64),
 }
 
-/// A register that nobody has written.
+/// A register that is initially empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Register;
 

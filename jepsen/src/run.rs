@@ -1,4 +1,4 @@
-//! A run from its first process to its verdict: form, break, heal, read, judge.
+//! Executes one run: forms the cluster, injects faults, heals, reads the final state and checks the history.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,24 +19,24 @@ use crate::site;
 use crate::verdict::Finding;
 use crate::workload::{Clients, Process, Workload};
 
-/// How long a cluster may take to form.
+/// The time allowed for the cluster to form.
 const FORM_MAX: Duration = Duration::from_secs(90);
-/// Nodes that have ended are started again this often while the last fault heals.
+/// The interval at which exited nodes are restarted while the cluster recovers from the last fault.
 const SUPERVISED_EVERY: Duration = Duration::from_secs(5);
-/// How long every voter may take to vote, to hear the leader and to have everything after the last fault.
+/// The time allowed for all voters to catch up after the last fault.
 const HEAL_MAX: Duration = Duration::from_secs(120);
-/// Clients go on for so long after that.
+/// The time for which clients continue after the cluster has recovered.
 const AFTER_HEALING: Duration = Duration::from_secs(3);
-/// After the faults, a cluster that finishes no job for this long is stuck. Longer than a session's time to live, its
-/// grace and a slow job together.
+/// After the faults, a cluster that finishes no job for this long is stuck. Exceeds the sum of the session TTL, its
+/// grace period and a slow job.
 const STUCK_AFTER: Duration = Duration::from_secs(240);
-/// A cluster that does finish jobs may take this long to finish them all; after that the machine is too slow to tell.
+/// The time allowed for all jobs to finish. If they are still progressing after it, the verdict is unknown.
 const SETTLE_MAX: Duration = Duration::from_secs(600);
 
-/// Runs `plan` with `binaries` and judges it.
+/// Executes `plan` and returns the findings.
 ///
 /// # Errors
-/// The harness failed: nothing was learnt about the cluster, for better or worse.
+/// Fails if the harness itself fails, which says nothing about the cluster.
 pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<Vec<Finding>> {
     plan.check()?;
     let folder = report::make_folder(store, &title(plan))?;
@@ -85,7 +85,7 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     let mut last = clients.process(plan.seed);
     last.read_finally(&plan.workloads)?;
     last.examine_states()?;
-    // Until now: the last job and the last read may be what kills a node.
+    // Check the logs last, because the final job or read may cause a panic.
     settled.push(nobody_panicked(&folder, &cluster)?);
     let history = recorder.history();
     let mut findings = checker::judge(&history, &plan.faults, &plan.workloads);
@@ -94,21 +94,21 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     Ok(findings)
 }
 
-/// Judges the history of a run's folder again. What the run itself saw after its faults, whether all healed, is only in
-/// its results, which stay.
+/// Rechecks the history in a run's folder without changing its results file. Omits the checks that need the live
+/// cluster, such as healing.
 ///
 /// # Errors
-/// The folder is not that of a run.
+/// Fails if the folder has no valid plan or history.
 pub fn judge_again(folder: &Path) -> anyhow::Result<Vec<Finding>> {
     let plan = RunPlan::read(folder)?;
     let history = report::read_history(folder)?;
     Ok(checker::judge(&history, &plan.faults, &plan.workloads))
 }
 
-/// The binary to test: the one named, or the one beside this program.
+/// Returns the binary to test: `named`, or else `riftmesh` next to this program.
 ///
 /// # Errors
-/// This program does not know where it is.
+/// Fails if the path cannot be resolved.
 pub fn binary(named: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     match named {
         Some(path) => std::path::absolute(path).context("--binary"),
@@ -121,7 +121,7 @@ fn title(plan: &RunPlan) -> String {
     format!("{}-{}", workloads.join("-"), plan.seed)
 }
 
-/// Waits until every voter has its vote, hears the leader and has everything.
+/// Checks that every voter has its vote, has a leader and catches up.
 fn led_everywhere(scout: &Process<'_>) -> Finding {
     const PROPERTY: &str = "heals";
     let began = Instant::now();
@@ -140,7 +140,7 @@ fn led_everywhere(scout: &Process<'_>) -> Finding {
     }
 }
 
-/// Looks through the logs of all nodes: a panic is a bug, whatever clients noticed of it.
+/// Searches all node logs for panics. A panic is a bug even if no client noticed it.
 fn nobody_panicked(folder: &Path, cluster: &Cluster) -> anyhow::Result<Finding> {
     const PROPERTY: &str = "nobody panicked";
     for plan in cluster.nodes() {
@@ -161,7 +161,7 @@ fn nobody_panicked(folder: &Path, cluster: &Cluster) -> anyhow::Result<Finding> 
     ))
 }
 
-/// Waits until every job of ours is over.
+/// Waits until all jobs submitted by the harness have finished.
 fn settle(scout: &Process<'_>) -> Finding {
     const PROPERTY: &str = "finishes its jobs";
     let (pace, began) = (Pace::default(), Instant::now());
@@ -189,7 +189,7 @@ fn settle(scout: &Process<'_>) -> Finding {
     )
 }
 
-/// Clients work while the nemesis breaks things. The nemesis ends first, so that nothing stays broken.
+/// Runs the clients and the nemesis concurrently. The nemesis stops first, so that no fault stays active.
 fn chaos(
     plan: &RunPlan,
     cluster: &Arc<Cluster>,
@@ -213,15 +213,15 @@ fn chaos(
         let mut nemesis =
             Nemesis::new(Arc::clone(cluster), Arc::clone(recorder), breaker, schedule);
         let breaking = scope.spawn(move || nemesis.run_until(faults_end));
-        // Sleeps for the phase; nobody ends it early.
+        // This sleep is never cancelled.
         Pace::default().wait(plan.time);
         faults_end.end();
         let broken = join(breaking);
-        // What the last fault broke is to be seen to come back.
+        // Keep the clients running, so that the history shows the recovery from the last fault.
         let pace = Pace::default();
         let (began, mut back, mut started) = (Instant::now(), false, Ok(()));
         while !back && started.is_ok() && began.elapsed() < HEAL_MAX {
-            // Who ended only after its fault was over is started again, too.
+            // Also restart nodes that exit after their fault was healed.
             started = (0..cluster.nodes().len()).try_for_each(|number| cluster.start(number));
             back = scout.wait_until_whole(SUPERVISED_EVERY, None);
         }

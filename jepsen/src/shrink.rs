@@ -1,7 +1,7 @@
-//! The shortest schedule of faults that still fails.
+//! Shrinks the fault schedule of an invalid run.
 //!
-//! Real processes race: a schedule that fails once in three runs is a failing one, and a run that passes proves little. So each
-//! candidate has several chances, and the number of failures is told with it.
+//! Real processes race, so a failing schedule may fail only sometimes and a passing run proves little. Each schedule
+//! therefore gets several runs, and its failure count is reported.
 
 use std::fmt;
 use std::path::Path;
@@ -16,17 +16,17 @@ use crate::plan::{RunPlan, faults_of};
 use crate::report::{self, RESULTS_FILE, moment};
 use crate::verdict::Validity;
 
-/// Chances that a candidate has to fail.
+/// The maximum number of runs per shortened schedule.
 const CHANCES: usize = 2;
 
 /// A schedule that was tried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tried {
-    /// What was broken.
+    /// The faults injected.
     pub schedule: Vec<Planned>,
-    /// So many runs.
+    /// The number of runs.
     pub runs: usize,
-    /// So many of them failed; the first failure ends the trial.
+    /// The number of failed runs: 0 or 1, because the first failure ends the trial.
     pub failures: usize,
 }
 
@@ -42,11 +42,11 @@ impl fmt::Display for Tried {
     }
 }
 
-/// Leaves out ever smaller pieces of `schedule` as long as what is left fails, with `tries` runs at most. Gives the
-/// shortest one that failed, if the whole one did, and all that were tried.
+/// Removes ever smaller chunks from `schedule` while it still fails, using at most `tries` runs. Returns the shortest
+/// failing schedule (`None` if the original did not fail) and all schedules tried.
 ///
 /// # Errors
-/// Those of `fails`.
+/// Propagates errors from `fails`.
 pub fn shrink(
     schedule: &[Planned],
     tries: usize,
@@ -69,7 +69,7 @@ pub fn shrink(
         }
         anyhow::Ok(failures > 0)
     };
-    // The whole one has more chances: without a failure there is nothing to shorten.
+    // The original schedule gets more runs, because shrinking cannot start until it fails.
     if !attempt(schedule, 2 * CHANCES)? {
         return Ok((None, tried));
     }
@@ -90,7 +90,7 @@ pub fn shrink(
     Ok((Some(shortest), tried))
 }
 
-/// The faults that a run had met when its violation came to light, or all it had.
+/// Returns the faults that started by `until_ns`, or all started faults if it is `None`.
 fn schedule_of(plan: &RunPlan, history: &History, until_ns: Option<i64>) -> Vec<Planned> {
     let is_fault = |f: &str| FAULTS.iter().any(|(_, name, ..)| *name == f);
     let begun = history.events.iter().filter(|event| {
@@ -102,10 +102,10 @@ fn schedule_of(plan: &RunPlan, history: &History, until_ns: Option<i64>) -> Vec<
     plan.schedule().take(begun.count()).collect()
 }
 
-/// Shortens the schedule of the invalid run in `folder`, and tells each step by `talk`. Gives the plan of the shortest one.
+/// Shrinks the invalid run in `folder`, reporting progress to `talk`. Returns the shortest failing plan.
 ///
 /// # Errors
-/// The folder is not that of an invalid run, or the harness failed.
+/// Fails if the folder does not hold an invalid run, or the harness fails.
 pub fn shrink_run(
     folder: &Path,
     runner: &Runner,
@@ -158,7 +158,7 @@ mod tests {
         Schedule::new(&faults, 3).take(count).collect()
     }
 
-    /// Where two faults together do the harm, they and no others are left.
+    /// If a failure needs two faults, exactly those two remain.
     #[test]
     fn what_does_no_harm_is_left_out() {
         let whole = some(12);
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!((tried[0].runs, tried[0].failures), (1, 1));
     }
 
-    /// The number of runs is bounded, and a run that never fails again is said not to.
+    /// Also checks that a failure that never recurs gives `None`.
     #[test]
     fn tries_are_bounded() {
         let mut runs = 0;

@@ -1,4 +1,4 @@
-//! Builds what the nodes of a run stand on: namespaces, a wire and disks, or ports on loopback.
+//! Builds the environment of a run: namespaces, network and disks, or ports on loopback.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -14,26 +14,26 @@ use crate::net::namespace::{self, Namespace};
 use crate::net::wire::Wire;
 use crate::reaper::Reaper;
 
-/// Every namespace has its own ports, so all nodes have the same.
+/// The port of every node, which is possible because each has its own namespace.
 const PORT: u16 = 7_700;
 
-/// How many nodes, and on what.
+/// The number of nodes and their isolation.
 #[derive(Debug, Clone, Copy)]
 pub struct SiteLayout {
-    /// Nodes that vote, 1 to 9.
+    /// The number of voters, 1 to 9.
     pub voters: u16,
-    /// Nodes that work, at most 8.
+    /// The number of workers, at most 8.
     pub workers: u16,
-    /// How they are kept apart.
+    /// The network isolation of the nodes.
     pub net: Isolation,
-    /// First of the ports on loopback, one for each node.
+    /// The first loopback port. Each node uses one.
     pub port: u16,
 }
 
-/// Builds a site below `folder`, with disks whose power can be cut if `forgetful`.
+/// Builds the environment under `folder`. If `forgetful` is set, the voters' disks support power cuts.
 ///
 /// # Errors
-/// A number is out of bounds, a port is taken, or the machine does not permit what `layout` asks for.
+/// Fails if a number is out of range, a port is in use, or the machine does not permit `layout`.
 pub fn build(
     layout: SiteLayout,
     folder: &Path,
@@ -96,7 +96,7 @@ fn on_loopback(names: &[(String, bool)], port: u16, seed: u64) -> anyhow::Result
             name: name.clone(),
             voter: *voter,
             mesh: face.address()?,
-            // It tells the others none of the addresses at which it listens then, but the one that it is to advertise.
+            // With a wildcard listen address, the node announces only its advertised address, which is the proxy port.
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())),
             http: *address,
             namespace: None,

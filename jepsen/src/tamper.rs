@@ -1,4 +1,4 @@
-//! Syncs of a running process that take long or fail: `strace` answers them in the kernel's place.
+//! Delays or fails the fsyncs of a running process, using the fault injection of `strace`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -7,19 +7,19 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The calls that promise that bytes are on the disk.
+/// The system calls that flush data to disk.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range,msync";
 
-/// What becomes of a sync.
+/// The fault to inject into each fsync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncFate {
-    /// It begins so much later.
+    /// The call is delayed by this duration.
     Late(Duration),
-    /// The disk reports an input/output error and nothing is written.
+    /// The call fails with `EIO` and flushes nothing.
     Fails,
 }
 
-/// A process whose syncs are tampered with. Dropping it lets the process go on as it was.
+/// An `strace` process that injects fsync faults. Dropping it detaches from the target.
 #[derive(Debug)]
 pub struct Tampering {
     tracer: Option<Child>,
@@ -27,10 +27,10 @@ pub struct Tampering {
 }
 
 impl Tampering {
-    /// Begins with the process `id`; what was done is noted in the file `log`.
+    /// Attaches to process `id` and writes the trace to `log`.
     ///
     /// # Errors
-    /// `strace` is not there or cannot be started.
+    /// Fails if `strace` is missing or cannot be started.
     pub fn begin(id: u32, fate: SyncFate, log: &Path) -> anyhow::Result<Self> {
         let fate = match fate {
             SyncFate::Late(by) => format!("delay_enter={}", by.as_micros()),
@@ -53,10 +53,10 @@ impl Tampering {
         })
     }
 
-    /// Ends it, and says how many syncs it met.
+    /// Detaches and returns the number of affected calls.
     ///
     /// # Errors
-    /// The tracer does not end, or its log cannot be read.
+    /// Fails if `strace` cannot be stopped or its log cannot be read.
     pub fn end(mut self) -> anyhow::Result<usize> {
         self.detach()?;
         let log = match std::fs::read_to_string(&self.log) {
@@ -74,7 +74,7 @@ impl Tampering {
         };
         if tracer.try_wait()?.is_none() {
             let pid = i32::try_from(tracer.id()).ok().and_then(Pid::from_raw);
-            // It lets go of the process before it ends; killed, it would not.
+            // SIGTERM lets `strace` detach cleanly; SIGKILL would not.
             kill_process(pid.context("strace has no usable id")?, Signal::TERM)?;
         }
         tracer.wait().context("strace does not end")?;
@@ -90,7 +90,7 @@ impl Drop for Tampering {
     }
 }
 
-/// Whether `strace` is installed.
+/// True if `strace` is installed.
 pub fn is_possible() -> bool {
     let version = Command::new("strace")
         .arg("-V")
@@ -104,7 +104,6 @@ mod tests {
     use super::*;
     use std::io::{BufRead as _, BufReader, Write as _};
 
-    /// A process that syncs when told to sees its syncs fail while they are tampered with, and not before or after.
     #[test]
     fn syncs_fail_as_long_as_they_are_tampered_with() {
         if !is_possible() {

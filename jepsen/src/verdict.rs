@@ -1,21 +1,21 @@
-//! Truth has three values, and the worst wins.
+//! Three-valued verdicts. A run's verdict is the worst of its findings.
 
 use std::fmt;
 use std::process::ExitCode;
 
-/// What a check says. Ordered from best to worst.
+/// The verdict of a check, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Validity {
-    /// The property held, and there was enough to see for that to mean something.
+    /// The property held, and the run exercised it.
     Valid,
     /// Nothing was proven: the check ran out of budget, could not read its input, or saw nothing happen.
     Unknown,
-    /// The property was broken.
+    /// The property was violated.
     Invalid,
 }
 
 impl Validity {
-    /// Of the process: 0 valid, 1 invalid, 2 unknown.
+    /// Returns the process exit code: 0 valid, 1 invalid, 2 unknown.
     pub fn exit_code(self) -> ExitCode {
         match self {
             Self::Valid => ExitCode::SUCCESS,
@@ -35,19 +35,19 @@ impl fmt::Display for Validity {
     }
 }
 
-/// One check's answer.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Which property, in a few words.
+    /// The short name of the property.
     pub property: &'static str,
-    /// What the check says.
+    /// The check's verdict.
     pub validity: Validity,
-    /// What was counted, or what is wrong and where in the history.
+    /// Counts of the evidence, or the violation and its position in the history.
     pub detail: String,
 }
 
 impl Finding {
-    /// The property held; `detail` says on how much.
+    /// Creates a valid finding. `detail` summarises the evidence.
     pub fn valid(property: &'static str, detail: impl Into<String>) -> Self {
         Self {
             property,
@@ -56,7 +56,7 @@ impl Finding {
         }
     }
 
-    /// Nothing was proven, because of `detail`.
+    /// Creates an unknown finding. `detail` gives the reason.
     pub fn unknown(property: &'static str, detail: impl Into<String>) -> Self {
         Self {
             property,
@@ -65,7 +65,7 @@ impl Finding {
         }
     }
 
-    /// The property was broken at `detail`.
+    /// Creates an invalid finding. `detail` describes the violation.
     pub fn invalid(property: &'static str, detail: impl Into<String>) -> Self {
         Self {
             property,
@@ -85,7 +85,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The worst of `findings`; no findings prove nothing.
+/// Returns the worst verdict in `findings`, or unknown if there are none.
 pub fn worst(findings: &[Finding]) -> Validity {
     findings
         .iter()
@@ -98,7 +98,7 @@ pub fn worst(findings: &[Finding]) -> Validity {
 mod tests {
     use super::*;
 
-    /// Invalid beats unknown beats valid, and silence is not a pass.
+    /// Invalid outranks unknown, which outranks valid. An empty list is unknown.
     #[test]
     fn the_worst_wins() {
         let valid = Finding::valid("a", "");

@@ -1,7 +1,7 @@
-//! Short runs of the harness itself against the real binary, and what is left of a harness that was killed.
+//! Short runs of the harness against the real binary, and cleanup after the harness is killed.
 //!
-//! The binary under test is looked for where `cargo test` of the whole workspace puts it. Without it there is nothing to
-//! run, and the tests say so; the same goes for namespaces where the machine does not permit them.
+//! The tests expect the binary where a workspace-wide `cargo test` builds it. They print a message and skip if it is
+//! missing, or if they need namespaces and the machine does not permit them.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ fn skip(why: &str) {
     eprintln!("SKIPPED: {why}");
 }
 
-/// The binary under test, beside the harness.
+/// Returns the binary under test, if it exists next to the harness.
 fn binary() -> Option<PathBuf> {
     let path = Path::new(HARNESS).with_file_name("riftmesh");
     path.is_file().then_some(path)
@@ -52,8 +52,7 @@ fn text(output: &Output) -> String {
         .join("\n")
 }
 
-/// Clients of three kinds work on three voters whose leader is killed and cut off, on loopback: everything they were told holds, and the
-/// run's folder has all that it should.
+/// Three workloads stay valid while the leader is killed and isolated, and the run's folder is complete.
 #[test]
 fn clients_are_told_the_truth_on_loopback() {
     let Some(binary) = binary() else {
@@ -95,7 +94,6 @@ fn clients_are_told_the_truth_on_loopback() {
     assert_eq!(again.status.code(), Some(0), "{}", text(&again));
 }
 
-/// The same in namespaces, with the leader cut off from the others.
 #[test]
 fn clients_are_told_the_truth_while_the_leader_is_cut_off() {
     let (Some(binary), true) = (binary(), permits_namespaces()) else {
@@ -116,7 +114,7 @@ fn clients_are_told_the_truth_while_the_leader_is_cut_off() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
 }
 
-/// Two voters lose their disks, one after the other: each is replaced before the next one is hit.
+/// Each wiped voter is replaced before the next is wiped.
 #[test]
 fn two_voters_lose_their_disks_one_after_the_other() {
     let (Some(binary), true) = (binary(), permits_namespaces()) else {
@@ -129,8 +127,7 @@ fn two_voters_lose_their_disks_one_after_the_other() {
     assert!(text(&output).contains("2 wipe"), "{}", text(&output));
 }
 
-/// The power of one voter and of all goes in the middle of syncs: they start again by themselves, and nothing that was
-/// acknowledged is lost.
+/// After power cuts during fsync, on one voter and on all, voters restart and no acknowledged write is lost.
 #[test]
 fn voters_survive_power_cuts() {
     let (Some(binary), true) = (binary(), permits_namespaces()) else {
@@ -145,7 +142,7 @@ fn voters_survive_power_cuts() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
 }
 
-/// A fault that cannot be done is no pass: on loopback there are no disks to fill.
+/// `disk-full` is skipped on loopback, so the run must not pass.
 #[test]
 fn a_fault_that_cannot_be_done_voids_the_run() {
     let Some(binary) = binary() else {
@@ -173,7 +170,7 @@ fn a_fault_that_cannot_be_done_voids_the_run() {
     );
 }
 
-/// Processes that name `store` in their arguments, which all of a run do, and have the argument `with`.
+/// Counts the processes of a run, identified by `store` in their arguments, that also have the argument `with`.
 fn processes_of(store: &Path, with: &str) -> usize {
     let store = store.display().to_string();
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
@@ -184,7 +181,7 @@ fn processes_of(store: &Path, with: &str) -> usize {
         .count()
 }
 
-/// Starts `command` of the harness, waits for three nodes, ends the harness, and waits for everything to be gone.
+/// Starts the harness, waits for three nodes, sends it `signal`, and checks that no process or mount remains.
 fn end_mid_run(command: &[&str], signal: Signal) {
     let Some(binary) = binary() else {
         return skip("the riftmesh binary is not built");
@@ -222,14 +219,13 @@ fn end_mid_run(command: &[&str], signal: Signal) {
     );
 }
 
-/// Nothing outlives a harness that is killed.
 #[test]
 fn a_killed_harness_leaves_no_processes() {
     let run = ["run", "--time", "600", "--net", "loopback"];
     end_mid_run(&[&run[..], &["--port", "17830"]].concat(), Signal::KILL);
 }
 
-/// Nor a room, though what is in it does not hear of a request to end.
+/// Also tests SIGTERM, which the processes inside the sandbox never receive.
 #[test]
 fn a_killed_harness_leaves_no_room() {
     if !permits_namespaces() {
@@ -240,7 +236,7 @@ fn a_killed_harness_leaves_no_room() {
     end_mid_run(&run, Signal::TERM);
 }
 
-/// Nor does a campaign, whose runs are processes of their own.
+/// A campaign's runs are separate processes, which must exit too.
 #[test]
 fn a_killed_campaign_leaves_nothing() {
     if !permits_namespaces() {

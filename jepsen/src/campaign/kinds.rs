@@ -1,4 +1,4 @@
-//! What is run in a round of a campaign.
+//! The kinds of run in one round of a campaign.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use crate::workload::Workload;
 
 /// A kind of run: voters, workers, workloads, faults, and whether nodes need disks of their own.
 pub struct RunKind {
-    /// Nodes that vote.
+    /// The number of voters.
     pub voters: u16,
-    /// Nodes that work.
+    /// The number of workers.
     pub workers: u16,
-    /// What the clients do.
+    /// The client workloads.
     pub workloads: &'static [Workload],
     faults: &'static str,
     disks: bool,
@@ -36,7 +36,7 @@ const fn kind(
     }
 }
 
-/// Every fault meets every workload of clients once in a round.
+/// One round, which injects every fault and runs every workload at least once.
 const KINDS: &[RunKind] = &[
     kind(3, 1, &[Register, Lock, Repeat], "process", false),
     kind(5, 0, &[Register, Lock, Repeat], "network", false),
@@ -110,7 +110,7 @@ const KINDS: &[RunKind] = &[
     ),
 ];
 
-/// Faults that this machine cannot do, each with the reason.
+/// Returns the faults that this machine cannot inject, each with the reason.
 pub fn impossible(has_other: bool) -> BTreeMap<String, String> {
     let reasons = FAULTS.iter().filter_map(|(fault, name, ..)| {
         let why = missing(*fault, has_other)?;
@@ -119,8 +119,8 @@ pub fn impossible(has_other: bool) -> BTreeMap<String, String> {
     reasons.collect()
 }
 
-/// The kinds of run that can be done, each with its faults. What is impossible is left out, and a kind without a fault too:
-/// its runs would prove nothing.
+/// Returns the supported kinds of run, each with its supported faults. A kind with no fault left is omitted because its
+/// runs would prove nothing.
 pub fn possible(
     net: Isolation,
     impossible: &BTreeMap<String, String>,
@@ -148,7 +148,7 @@ mod tests {
         all
     }
 
-    /// A round meets every fault that there is, and none that the machine cannot do.
+    /// A round includes every fault except those that the machine cannot inject.
     #[test]
     fn a_round_meets_every_fault() {
         let mut all = Fault::parse_list("all").unwrap();

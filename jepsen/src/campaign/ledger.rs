@@ -1,4 +1,4 @@
-//! What is kept of every run of a campaign: enough for its summary, and to go on after it was stopped.
+//! The persistent record of a campaign's runs, used to write the summary and to resume.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,32 +12,32 @@ use crate::checker::{Outage, coverage, outages};
 use crate::plan::RunPlan;
 use crate::report::{self, RESULTS_FILE};
 
-/// Of the file in the store.
+/// The ledger's file name in the store.
 const NAME: &str = "campaign.json";
 
-/// The verdict of a run that has none.
+/// Recorded in place of a verdict when the harness failed.
 pub const HARNESS_ERROR: &str = "harness error";
 
 /// The runs of a campaign so far.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Ledger {
-    /// Time of faults of each run, seed of the first, and how nodes are kept apart: a campaign does not change them.
+    /// The parameters that must match on resume: fault time per run, first seed and isolation.
     pub terms: Value,
-    /// What was tested, as it calls itself.
+    /// The version and digest of the binary under test.
     pub subject: String,
-    /// Faults that the machine cannot do, each with the reason.
+    /// Faults that the machine cannot inject, each with the reason.
     pub impossible: BTreeMap<String, String>,
-    /// Seconds of work.
+    /// The total running time so far.
     pub seconds: u64,
-    /// A row for every run, in their order.
+    /// One row per run, oldest first.
     pub runs: Vec<Value>,
 }
 
 impl Ledger {
-    /// That of the campaign in this store, or an empty one.
+    /// Loads the ledger from the campaign's store, or returns an empty ledger if there is none.
     ///
     /// # Errors
-    /// It cannot be read, or is that of another campaign.
+    /// Fails if the file cannot be read or belongs to a different campaign.
     pub fn open(
         campaign: &Campaign,
         subject: String,
@@ -73,13 +73,13 @@ impl Ledger {
         Ok(found)
     }
 
-    /// Writes it down.
+    /// Saves the ledger.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, store: &Path) -> anyhow::Result<()> {
         let text = format!("{:#}\n", self.to_json());
-        // A campaign that is killed here goes on from the run before.
+        // Replace atomically, so that a campaign killed here resumes from the previous ledger.
         let (path, aside) = (store.join(NAME), store.join("campaign.new"));
         std::fs::write(&aside, text)
             .and_then(|()| std::fs::rename(&aside, &path))
@@ -107,7 +107,7 @@ impl Ledger {
     }
 }
 
-/// The row of a run that is over.
+/// Builds the ledger row of a finished run.
 pub fn row(store: &Path, plan: &RunPlan, attempt: &Attempt) -> Value {
     let word = attempt.validity.map(|of| of.to_string());
     let mut row = json!({
@@ -125,7 +125,7 @@ pub fn row(store: &Path, plan: &RunPlan, attempt: &Attempt) -> Value {
     row
 }
 
-/// What a run's folder tells of it: what was wrong, which faults took, what clients did, and how long writes were away.
+/// Reads a run's non-valid findings, fault counts, operation counts and write outages from its folder.
 fn told(folder: &Path, plan: &RunPlan) -> anyhow::Result<Value> {
     let history = report::read_history(folder)?;
     let results = std::fs::read_to_string(folder.join(RESULTS_FILE))?;
@@ -168,7 +168,7 @@ mod tests {
     use crate::cluster::Binaries;
     use crate::net::Isolation;
 
-    /// A campaign that was stopped is taken up where it was, and no other in its place.
+    /// A stopped campaign resumes, but only with the same build and parameters.
     #[test]
     fn a_campaign_is_taken_up_again() {
         let store = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Run after run, over all workloads and faults, until the time is over. Stopped at any moment, it goes on where it was.
+//! Campaigns: runs that cycle through all workloads and faults until a time limit. A campaign can be stopped at any
+//! moment and resumed.
 
 mod kinds;
 mod ledger;
@@ -27,27 +28,27 @@ use ledger::Ledger;
 /// The summary's file in the store.
 const SUMMARY: &str = "campaign.md";
 
-/// What to do, and with what.
+/// The parameters of a campaign.
 #[derive(Debug, Clone)]
 pub struct Campaign {
-    /// What is tested.
+    /// The binaries under test.
     pub binaries: Binaries,
-    /// Where runs are kept.
+    /// The folder that stores the runs.
     pub store: PathBuf,
-    /// How nodes are kept apart.
+    /// The network isolation of the nodes.
     pub net: Isolation,
-    /// Time of faults in each run.
+    /// The duration of fault injection in each run.
     pub time: Duration,
     /// Seed of the first run.
     pub seed: u64,
-    /// How long in all, what was done before it was stopped included. The last run is finished.
+    /// The total duration, including time spent before a resume. The last run is allowed to finish.
     pub length: Duration,
 }
 
-/// Runs the campaign, or goes on with the one in its store, and writes its summary after every run.
+/// Starts or resumes the campaign, and writes its summary after every run.
 ///
 /// # Errors
-/// A run cannot be started, the summary cannot be written, or the store holds another campaign.
+/// Fails if a run cannot be started, the summary cannot be written, or the store holds another campaign.
 pub fn run(campaign: &Campaign) -> anyhow::Result<Validity> {
     let runner = Runner::new(&campaign.binaries, &campaign.store)?;
     let impossible = impossible(campaign.binaries.other.is_some());
@@ -64,7 +65,7 @@ pub fn run(campaign: &Campaign) -> anyhow::Result<Validity> {
         let row = ledger::row(&campaign.store, &plan, &attempt);
         tracing::info!(verdict = %row["verdict"], wrong = %row["wrong"], "run {} is over", number + 1);
         if let (Some(Validity::Valid), Some(folder)) = (attempt.validity, &attempt.folder) {
-            // Tens of megabytes that nobody will look at.
+            // The frame log takes tens of megabytes and is not needed for a valid run.
             drop(std::fs::remove_file(
                 campaign.store.join(folder).join(FRAMES_FILE),
             ));
@@ -82,7 +83,7 @@ pub fn run(campaign: &Campaign) -> anyhow::Result<Validity> {
     Ok(worst(&ledger))
 }
 
-/// Of all runs; one without a verdict proves nothing.
+/// Returns the worst verdict of all runs. A run without a verdict counts as unknown.
 fn worst(ledger: &Ledger) -> Validity {
     let of = |run: &Value| match run["verdict"].as_str() {
         Some("valid") => Validity::Valid,
@@ -93,7 +94,7 @@ fn worst(ledger: &Ledger) -> Validity {
     worst.unwrap_or(Validity::Unknown)
 }
 
-/// What the binary under test calls itself, with a digest of its content: a campaign is about one build.
+/// Returns the binary's version and content digest, which tie a campaign to one build.
 fn subject(binary: &Path) -> anyhow::Result<String> {
     let output = Command::new(binary)
         .arg("--version")
@@ -107,8 +108,7 @@ fn subject(binary: &Path) -> anyhow::Result<String> {
     Ok(format!("{}, build {:016x}", name.trim(), digest.finish()))
 }
 
-/// The run of this number. It takes as long as each of its faults needs to have its turn, and its clients to do everything
-/// that they have to do.
+/// Plans run `number`. The run is long enough to inject each fault once and to meet each workload's minimum time.
 fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], number: u64) -> RunPlan {
     let seed = campaign.seed + number;
     let turn: Vec<_> = Schedule::new(faults, seed).take(faults.len()).collect();

@@ -1,4 +1,4 @@
-//! A campaign on a page, ready to be kept beside the sources. Pure.
+//! Renders a campaign's summary as Markdown. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::ledger::Ledger;
 use crate::nemesis::{FAULTS, Fault};
 
-/// How long writes may be away because of a fault, in milliseconds: at half of its times, and at the longest (the bar is
-/// for all but a hundredth). For a machine that has nothing else to do.
+/// The target for write outages caused by a fault, in milliseconds on an otherwise idle machine. The p99 target is
+/// compared with the longest outage.
 struct Bar {
     fault: Fault,
     middle: Option<i64>,
@@ -34,7 +34,7 @@ const BARS: &[Bar] = &[
     },
 ];
 
-/// What a campaign did with one fault.
+/// A campaign's statistics for one fault.
 #[derive(Default)]
 struct Tried {
     /// Installed, indeterminate, skipped.
@@ -43,10 +43,10 @@ struct Tried {
     recoveries: Vec<i64>,
 }
 
-/// The page.
+/// Renders the summary.
 ///
 /// # Errors
-/// None: writing to a text does not fail.
+/// Never fails, because it writes to a `String`.
 pub fn page(ledger: &Ledger) -> Result<String, std::fmt::Error> {
     let mut text = String::new();
     let runs = &ledger.runs;
@@ -88,13 +88,13 @@ fn list<'a>(run: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     run[field].as_array().into_iter().flatten()
 }
 
-/// Everything that was not valid, run by run.
+/// Writes the table of invalid and unknown findings.
 fn wrong(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     let mut rows = String::new();
     for run in runs {
         for finding in list(run, "wrong") {
             let of = |field: &str| finding[field].as_str().unwrap_or_default();
-            // A long detail is in the run's folder.
+            // The full detail is in the run's folder.
             let detail: String = of("detail").chars().take(300).collect();
             writeln!(
                 rows,
@@ -115,7 +115,7 @@ fn wrong(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     )
 }
 
-/// How often each fault took, and what it did to writes.
+/// Writes the table of fault counts and write outages.
 fn faults(
     text: &mut String,
     runs: &[Value],
@@ -166,7 +166,7 @@ fn faults(
     }
 }
 
-/// What clients did between the first and the last fault of each run.
+/// Writes the counts of client operations between the first and the last fault of each run.
 fn operations(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     let mut sums: BTreeMap<&str, [u64; 3]> = BTreeMap::new();
     for run in runs {
@@ -184,7 +184,7 @@ fn operations(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     Ok(())
 }
 
-/// The bar of a fault, and whether its outages, in order, are below.
+/// Formats a fault's outage target and whether the sorted `outages` meet it.
 fn judged(fault: &str, outages: &[i64]) -> String {
     let named = |bar: &&Bar| bar.fault.to_string() == fault;
     let (Some(bar), Some(longest)) = (BARS.iter().find(named), outages.last()) else {
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A fault with a bar is held against it, by its middle and by its longest outage.
+    /// Both the median and the longest outage must meet the target.
     #[test]
     fn outages_are_held_against_their_bars() {
         assert_eq!(judged("kill-leader", &[300, 700, 1_500]), "800 / 1500: met");
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(spread(&mut [3, 1, 2]), "2 / 3");
     }
 
-    /// The page sums up over runs, and names what was wrong, what never happened, and how to do each run again.
+    /// The summary totals the runs and lists violations, faults that never took effect, and each run's command.
     #[test]
     fn a_campaign_is_summed_up() {
         let run = |seed: u64, verdict: &str, wrong: Value| {

@@ -1,4 +1,4 @@
-//! Jobs that wait for others.
+//! Checks job dependencies.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::history::History;
 use crate::observed::ObservedJob;
 use crate::verdict::Finding;
 
-/// Whoever shows a child that waits no more shows its parent done, however old what it shows is.
+/// Checks that any job list, even a stale one, that shows a child as no longer waiting shows its parent as done.
 pub fn parents_come_first(history: &History) -> Finding {
     const PROPERTY: &str = "parents before children";
     let operations = history.operations();

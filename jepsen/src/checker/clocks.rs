@@ -1,16 +1,17 @@
-//! Cluster time against the clock of the harness.
+//! Bounds cluster time in terms of the harness's clock.
 
 use crate::edn::Edn;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL, RATE_OFF_MAX};
 
-/// When a voter's clock ran too fast. Cluster time follows the clock of whoever leads, so it may have run as fast then.
+/// The intervals in which a voter's clock may have run fast. Cluster time follows the leader's clock, so it may have
+/// run fast too.
 #[derive(Debug, Default)]
 pub struct FastClocks(Vec<(i64, i64)>);
 
 impl FastClocks {
-    /// Those of a history. A voter is started with its clock before its fault is said to be on, and again before it is
-    /// said to be over.
+    /// Extracts the intervals from a history. Each lasts from the fault's invocation to its heal event, because the
+    /// voter is restarted before either step is recorded as complete.
     pub fn of(history: &History) -> Self {
         let name = |event: &crate::history::Event| match event.f.as_str() {
             HEAL => event
@@ -34,7 +35,7 @@ impl FastClocks {
                 Kind::Info if event.f == HEAL => {
                     all.extend(began.take().map(|began| (began, event.time_ns)));
                 }
-                // It was not installed.
+                // The fault was skipped.
                 Kind::Fail => began = None,
                 _ => {}
             }
@@ -43,8 +44,8 @@ impl FastClocks {
         Self(all)
     }
 
-    /// The most cluster time that may have passed between two moments, in nanoseconds. It never runs ahead of the clock of
-    /// a leader, which may be fast.
+    /// Returns the most cluster time that can have passed between two instants, in nanoseconds. Cluster time never runs
+    /// ahead of the leader's clock, which may be fast.
     pub fn passed_max(&self, from: i64, to: i64) -> i64 {
         let shared = |(began, ended): &(i64, i64)| (to.min(*ended) - from.max(*began)).max(0);
         let fast: i64 = self.0.iter().map(shared).sum();
@@ -57,7 +58,6 @@ mod tests {
     use super::*;
     use crate::checker::story::Story;
 
-    /// More time may pass while a clock is fast, and only then.
     #[test]
     fn only_a_fast_clock_makes_time_pass_faster() {
         let rate = Fault::ClockRate;

@@ -1,4 +1,4 @@
-//! Did the run test anything?
+//! Checks that a run exercised its faults and workloads.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,20 @@ use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
 use crate::workload::Workload;
 
-/// How often a fault was tried, and what came of it.
+/// The outcomes of all attempts to inject one fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fired {
-    /// It was seen to take.
+    /// The number of attempts whose effect was observed.
     pub installed: usize,
-    /// Nobody can say whether it did.
+    /// The number of attempts whose effect is unknown.
     pub indeterminate: usize,
-    /// It could not be done.
+    /// The number of attempts that could not be carried out.
     pub skipped: usize,
-    /// Why it could not be done the last time.
+    /// The reason for the last skip.
     pub why: Option<String>,
 }
 
-/// What the history says of `fault`.
+/// Counts the outcomes of `fault` in the history.
 pub fn fired(history: &History, fault: Fault) -> Fired {
     let (name, mut fired) = (fault.to_string(), Fired::default());
     let events = history.events.iter();
@@ -41,7 +41,7 @@ pub fn fired(history: &History, fault: Fault) -> Fired {
     fired
 }
 
-/// Every kind of fault that was ordered was seen to take at least once.
+/// Checks that every requested fault took effect at least once.
 pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
     const PROPERTY: &str = "faults fired";
     let (mut parts, mut missing) = (Vec::new(), Vec::new());
@@ -65,7 +65,7 @@ pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
     Finding::valid(PROPERTY, parts.join(", "))
 }
 
-/// Operations that ended between the first fault and the last: acknowledged, failed and unknown, by their names.
+/// Returns `[ok, failed, unknown]` counts, by name, of the operations that ended between the first and last fault.
 pub fn operations(history: &History, workloads: &[Workload]) -> BTreeMap<&'static str, [usize; 3]> {
     let faults = || {
         let events = history.events.iter();
@@ -92,7 +92,7 @@ pub fn operations(history: &History, workloads: &[Workload]) -> BTreeMap<&'stati
     counts
 }
 
-/// Operations of each kind succeeded between the first fault and the last.
+/// Checks that each kind of operation succeeded at least once between the first and last fault.
 pub fn work_was_done(history: &History, workloads: &[Workload]) -> Finding {
     const PROPERTY: &str = "work was done";
     let counts = operations(history, workloads);

@@ -1,4 +1,4 @@
-//! Jobs that are to begin later.
+//! Checks delayed jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use crate::history::History;
 use crate::observed::ObservedMoment;
 use crate::verdict::Finding;
 
-/// No job is granted before its time on the cluster's clock: not by the time that its own record gives, and not by the
-/// clock that a confirmed answer shows after the job was seen granted.
+/// Checks that no job is granted before its `not-before` cluster time. Uses both the job's own grant time and the time
+/// in the first linearizable read after the grant was seen.
 pub fn nothing_begins_early(history: &History) -> Finding {
     const PROPERTY: &str = "nothing begins early";
     let operations = history.operations();
@@ -19,7 +19,7 @@ pub fn nothing_begins_early(history: &History) -> Finding {
         Some((job, value.get("not-before")?.int()?))
     };
     let times: BTreeMap<i64, i64> = delays.filter_map(|one| delay(one.ok_value()?)).collect();
-    // Cluster time only grows, so the first look after a moment bounds it from above.
+    // Cluster time is monotonic, so the first read after an event gives an upper bound for the event's time.
     let looks = operations.iter().filter(|one| one.invoke.f == "look");
     let looks: BTreeMap<usize, i64> = looks
         .filter_map(|one| Some((one.invoke.index, ObservedMoment::from_edn(one.ok_value()?)?)))
@@ -64,7 +64,7 @@ mod tests {
     use crate::observed::ObservedJob;
     use crate::verdict::Validity;
 
-    /// A job that is seen granted while the cluster's clock is behind its time, or whose record says so itself.
+    /// Either the cluster time or the job's own record can reveal an early grant.
     #[test]
     fn a_job_that_begins_early_is_found() {
         let waits = ObservedJob {

@@ -1,11 +1,11 @@
-//! What a process does when its disk fails, or its child hangs.
+//! Checks a node's reaction to disk faults and hung jobs.
 
 use super::never;
 use crate::history::History;
 use crate::nemesis::{BOTH_STAYED, ELECTED, Fault, LEFT_HANGING, NOT_BACK, SURVIVED};
 use crate::verdict::Finding;
 
-/// Faults that take the power of voters, and with it no more than what was not synced.
+/// Faults that cut a voter's power and lose only unsynced data.
 pub const POWER_CUTS: [Fault; 4] = [
     Fault::PowerCut,
     Fault::PowerCutLeader,
@@ -13,31 +13,32 @@ pub const POWER_CUTS: [Fault; 4] = [
     Fault::HeldVotes,
 ];
 
-/// Faults that let a voter's syncs fail.
+/// Faults that make a voter's fsync fail.
 pub const SYNC_ERRORS: [Fault; 2] = [Fault::SyncError, Fault::SyncErrorLeader];
 
-/// A failed sync says nothing of what is on the disk, so a voter that met one must not go on.
+/// Checks that a voter exits after a failed fsync, because its disk contents are then unknown.
 pub fn failed_syncs_end_the_process(history: &History) -> Finding {
     let property = "failed syncs end the process";
     never(history, &SYNC_ERRORS, SURVIVED, property)
 }
 
-/// A power cut takes only what was not synced, and so was promised to nobody: a voter starts again by itself.
+/// Checks that a voter restarts without repair after a power cut, which loses only unsynced, unacknowledged data.
 pub fn power_cuts_are_survived(history: &History) -> Finding {
     never(history, &POWER_CUTS, NOT_BACK, "power cuts are survived")
 }
 
-/// Of two processes that were started from copies of one directory one ends, and says so.
+/// Checks that one of two processes started from copies of a data directory exits with an explanation.
 pub fn copies_end(history: &History) -> Finding {
     never(history, &[Fault::Copy], BOTH_STAYED, "copies end")
 }
 
-/// Who gives a vote and can forget it may give another one in the same term: nobody is elected while no vote can be synced.
+/// Checks that no leader is elected while votes cannot be synced. A voter that forgets its vote could vote twice in one
+/// term.
 pub fn votes_last(history: &History) -> Finding {
     never(history, &[Fault::HeldVotes], ELECTED, "votes last")
 }
 
-/// A worker ends a job whose process makes no progress, also one that heeds no signal but the last.
+/// Checks that a worker kills a job that makes no progress, even if the process reacts only to SIGKILL.
 pub fn hung_jobs_are_ended(history: &History) -> Finding {
     let property = "hung jobs are ended";
     never(history, &[Fault::HangJob], LEFT_HANGING, property)

@@ -1,4 +1,4 @@
-//! Every game counts once.
+//! Checks that every game is counted once.
 
 use super::reads;
 use crate::edn::Edn;
@@ -7,7 +7,7 @@ use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
 use crate::workload::JOBS_LISTED;
 
-/// The games counted lie between those of the self-play jobs done before the count and after it.
+/// Checks that the game count lies between the totals of finished self-play jobs listed before and after it was read.
 pub fn counted_once(history: &History) -> Finding {
     const PROPERTY: &str = "games counted once";
     let operations = history.operations();
@@ -68,7 +68,7 @@ pub fn counted_once(history: &History) -> Finding {
     }
 }
 
-/// Games of the self-play jobs of a configuration that are done.
+/// Sums the games of a configuration's finished self-play jobs.
 fn made(queue: &ObservedQueue, configuration: &str) -> i64 {
     let done = queue.jobs.iter().filter(|job| {
         job.state == "done" && job.kind == "selfplay" && job.configuration == configuration

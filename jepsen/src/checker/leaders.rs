@@ -1,4 +1,4 @@
-//! How long nobody led.
+//! Checks leader availability and term growth.
 
 use super::outages;
 use crate::edn::Edn;
@@ -6,11 +6,11 @@ use crate::history::{Actor, Event, History, Kind};
 use crate::nemesis::Fault;
 use crate::verdict::Finding;
 
-/// Probes ask one voter at a time and a dead voter answers slowly, so gaps are known to about this.
+/// The precision of measured gaps: probes query one voter at a time, and a query to a dead voter may time out.
 const RESOLUTION: &str = "0.1 to 3 s resolution";
 
-/// The longest time between two answers with a leader that a quorum confirmed, and how many were longer than a second.
-/// How long is too long is judged by the writes that were possible: see [`super::outages`].
+/// Reports the longest gap between two responses with a quorum-confirmed leader, and the number of gaps over a second.
+/// Only write outages have a limit; see [`super::outages`].
 pub fn leaderless_gaps(history: &History) -> Finding {
     const PROPERTY: &str = "leader availability";
     let operations = history.operations();
@@ -45,12 +45,11 @@ pub fn leaderless_gaps(history: &History) -> Finding {
     Finding::valid(PROPERTY, detail)
 }
 
-/// Terms that one partition may cost. Each election costs one; a voter that bids without asking first raises its own every
-/// third of a second.
+/// The maximum term increase per partition. An election adds one term, whereas an isolated voter without pre-vote adds
+/// about three per second.
 const TERMS_MAX: i64 = 10;
 
-/// A voter that was cut off comes back without having raised its term again and again, and so without costing the leader its
-/// place: it asks whether it could win before it bids.
+/// Checks pre-vote: a partitioned voter must not keep raising its term and then depose the leader when it returns.
 pub fn terms_are_not_wasted(history: &History) -> Finding {
     const PROPERTY: &str = "terms are not wasted";
     let term = |event: &Event| {

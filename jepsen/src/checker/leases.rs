@@ -1,4 +1,4 @@
-//! Who held a job, entry by entry, as watches tell it: more than lists of jobs show, which are looked at now and then.
+//! Checks job leases entry by entry. Uses watch events because periodic job lists miss short-lived states.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use crate::verdict::Finding;
 /// The grants of one job.
 #[derive(Debug, Default)]
 struct Grants {
-    /// Token and session of the one that holds.
+    /// The token and session of the current lease.
     held: Option<(String, String)>,
-    /// Those of the last one.
+    /// The token and session of the most recent grant.
     last: Option<(String, String)>,
     lost: i64,
     failed: i64,
-    /// The job is over.
+    /// True if the job is done, dead or cancelled.
     over: bool,
 }
 
-/// All grants that were told of, by the names of the jobs.
+/// All grants seen by watches, by job name.
 #[derive(Debug, Default)]
 struct Book {
     jobs: BTreeMap<String, Grants>,
@@ -32,7 +32,7 @@ struct Book {
 }
 
 impl Book {
-    /// Follows the log; an error says where two held a job at once, or somebody ended what was not theirs.
+    /// Replays the watched log. Fails at the first entry that grants a held job or ends a lease with the wrong token.
     fn of(history: &History) -> Result<Self, String> {
         let log = ToldLog::of(history);
         let mut book = Self {
@@ -95,7 +95,7 @@ impl Book {
     }
 }
 
-/// A job is granted to nobody while somebody holds it, nor when it is over; and only the token that holds it ends.
+/// Checks that a leased or finished job is never granted, and that only the current token ends a lease.
 pub fn are_held_by_one(history: &History) -> Finding {
     const PROPERTY: &str = "one lease per job";
     match Book::of(history) {
@@ -108,8 +108,8 @@ pub fn are_held_by_one(history: &History) -> Finding {
     }
 }
 
-/// A job that is done counts the losses and failures that were told of it, has the last token that was granted, and was
-/// made by the node that held it.
+/// Checks that each done job matches its watch events in losses, failures and last token, and that the last lease
+/// holder produced its output.
 pub fn attempts_add_up(history: &History) -> Finding {
     const PROPERTY: &str = "attempts add up";
     let Ok(book) = Book::of(history) else {
@@ -177,7 +177,7 @@ mod tests {
     const AGAIN: &str = "job-granted job=j1 token=t9 session=s1";
     const DONE: &str = "job-done job=j1";
 
-    /// A second holder before the first one's end, an end of what is not held, and a grant of what is over.
+    /// Covers overlapping leases, ending a lease that is not held, and granting a finished job.
     #[test]
     fn a_job_with_two_holders_is_found() {
         let of = |told: &[&str]| are_held_by_one(&Story::default().watched(0, told).0).validity;
@@ -195,7 +195,7 @@ mod tests {
         );
     }
 
-    /// A loss that is not counted, a token that was never granted, and a result of somebody who had lost the job.
+    /// Covers an uncounted loss, a wrong last token, and output from a node that had lost the job.
     #[test]
     fn attempts_that_do_not_add_up_are_found() {
         let whole = ObservedJob {

@@ -1,4 +1,4 @@
-//! Locks: one holder at a time, tokens that rise, and what they guard.
+//! Checks locks: mutual exclusion, increasing tokens, and the resources that the locks guard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,22 @@ use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::verdict::Finding;
 
-/// A time as a lock was held, as far as its clients can know.
+/// One acquisition of a lock, as seen by its client.
 #[derive(Debug)]
 struct Holding {
     token: i64,
-    /// Asked for, and told, in nanoseconds of the run.
+    /// The times of the request and its response, in nanoseconds since the run started.
     asked: i64,
     told: i64,
     ttl_ns: i64,
-    /// The first attempt to give it back began.
+    /// The start of the first release that may have succeeded.
     given_back: Option<i64>,
 }
 
-/// Nobody gets a lock before the time it was promised to another is over or it was given back, and every new holder's
-/// token is higher.
+/// Checks that a lock is granted only after it expired or was released, and that each new token is higher.
 ///
-/// The time to live counts from some instant after the holder asked, and cluster time never runs ahead of the leader's
-/// clock; so a lock asked for at 3 s for 2 s is held until 5 s at least, or until 4.54 s if a voter's clock may be 30 % fast.
+/// The TTL starts some time after the request, and cluster time never runs ahead of the leader's clock. A lock
+/// requested at 3 s for 2 s is therefore held until at least 5 s, or 4.54 s if a voter's clock may be 30 % fast.
 pub fn are_held_by_one(history: &History) -> Finding {
     const PROPERTY: &str = "locks are held by one";
     let clocks = FastClocks::of(history);
@@ -107,8 +106,8 @@ fn holdings(history: &History) -> BTreeMap<String, Vec<Holding>> {
     locks
 }
 
-/// The counter that checks tokens counts everybody it takes, once. How many counts the other one lost is told, not
-/// judged: a lock without a checked token is not a lock. A run in which no token was refused has not tried it.
+/// Checks that the fenced counter loses no accepted increment. Updates lost by the unfenced counter are expected and
+/// only reported. The verdict is unknown if no stale token was ever rejected.
 pub fn fenced_counts_hold(history: &History) -> Finding {
     const PROPERTY: &str = "fenced counts hold";
     let mut fenced: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
@@ -159,7 +158,7 @@ pub fn fenced_counts_hold(history: &History) -> Finding {
     }
 }
 
-/// A setting that only a lock's holder may write is written under rising tokens.
+/// Checks that the tokens of writes to a lock-guarded setting never decrease.
 pub fn guarded_settings_follow_tokens(history: &History) -> Finding {
     const PROPERTY: &str = "guarded settings";
     let mut last: BTreeMap<String, (i64, i64)> = BTreeMap::new();

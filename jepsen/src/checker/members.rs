@@ -1,4 +1,4 @@
-//! Who votes: what operators were told, and what voters show.
+//! Checks acknowledged Raft membership changes against the voter sets that voters report.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::verdict::Finding;
 
-/// Operations that wish somebody a vote, or none.
+/// Operations that change the voter set.
 const CHANGES: [&str; 3] = ["remove-voter", "add-voter", "replace-voter"];
 
-/// A change that somebody asked for.
+/// A requested membership change.
 struct Change<'a> {
     operation: Operation<'a>,
     wishes: Vec<(&'a str, bool)>,
@@ -31,7 +31,7 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// The entry that held the members when it was done.
+    /// Returns the index of the membership entry in the acknowledgement, if any.
     fn done_at(&self) -> Option<i64> {
         self.operation.ok_value()?.get("index")?.int()
     }
@@ -40,14 +40,14 @@ impl<'a> Change<'a> {
         self.operation.invoke.index
     }
 
-    /// When the last of it can have happened.
+    /// Returns the last event index at which the change can have taken effect.
     fn ended(&self) -> usize {
         let known = |kind| matches!(kind, Kind::Ok | Kind::Fail);
         let outcome = self.operation.outcome.filter(|event| known(event.kind));
         outcome.map_or(usize::MAX, |event| event.index)
     }
 
-    /// Whether this may have given `node` the other of having and not having a vote after `other` was done and before `until`.
+    /// True if this change may have reversed the effect of `other` on `node` before event `until`.
     fn may_undo(&self, other: &Self, node: &str, votes: bool, until: usize) -> bool {
         self.operation.kind() != Kind::Fail
             && self.wishes.contains(&(node, !votes))
@@ -56,7 +56,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The members as a voter showed them: committed, and no change half done.
+/// A committed, non-joint voter set reported by a voter.
 struct Shown<'a> {
     index: i64,
     voters: Vec<&'a str>,
@@ -80,9 +80,11 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// All voters show the same members at the same entry. A change that was acknowledged is in those of that entry and of all
-/// later ones until somebody asks for the contrary; a later acknowledgement is of the same entry or a later one. Since every
-/// order is given on condition that the members are those that were seen, at most one is ever without its vote.
+/// Checks that:
+/// - all voters report the same voter set for the same entry;
+/// - an acknowledged change is visible from its entry on, until another order reverses it;
+/// - later acknowledgements never name an earlier entry;
+/// - at most one voter is missing, because every order is conditional on the membership that its client saw.
 pub fn follow_orders(history: &History) -> Finding {
     const PROPERTY: &str = "members follow orders";
     let operations = history.operations();
@@ -109,7 +111,7 @@ pub fn follow_orders(history: &History) -> Finding {
     }
 }
 
-/// Two lists of one entry, or a list that is short of more than one.
+/// Finds two different voter sets for one entry, or a set with more than one voter missing.
 fn disagreement(shown: &[Shown<'_>]) -> Option<String> {
     let all = shown.iter().map(|shown| shown.voters.len()).max()?;
     let mut lists: BTreeMap<i64, &Shown<'_>> = BTreeMap::new();
@@ -132,7 +134,7 @@ fn disagreement(shown: &[Shown<'_>]) -> Option<String> {
     None
 }
 
-/// A change that was acknowledged and is not to be seen.
+/// Finds an acknowledged change that is missing from a later voter set.
 fn forgotten(changes: &[Change<'_>], shown: &[Shown<'_>]) -> Option<String> {
     for change in changes {
         let Some(done_at) = change.done_at() else {
@@ -161,7 +163,7 @@ fn forgotten(changes: &[Change<'_>], shown: &[Shown<'_>]) -> Option<String> {
     None
 }
 
-/// A change that was acknowledged by somebody who did not know of one acknowledged before.
+/// Finds an acknowledgement that names an older entry than an earlier acknowledgement did.
 fn outdated(changes: &[Change<'_>]) -> Option<String> {
     let done = changes
         .iter()
@@ -209,7 +211,7 @@ mod tests {
             self
         }
 
-        /// An order that is done with the members of entry `index`, or has another outcome.
+        /// Appends an order that ends with `outcome` and names membership entry `index`.
         fn order(self, f: &str, wishes: &[(&str, bool)], outcome: Kind, index: i64) -> Self {
             let wish = |(node, votes): &(&str, bool)| {
                 Edn::Vector(vec![Edn::from(*node), Edn::Bool(*votes)])
@@ -228,7 +230,7 @@ mod tests {
             self.order("add-voter", &[(node, true)], Kind::Ok, index)
         }
 
-        /// A voter shows all but these.
+        /// Appends a read that lists all voters except `without`.
         fn shows(self, index: i64, without: &[&str]) -> Self {
             let voters = ALL.iter().filter(|id| !without.contains(id));
             let voters = Edn::Vector(voters.map(|id| Edn::from(*id)).collect());
@@ -272,7 +274,7 @@ mod tests {
             honest().remove("b", 12).shows(14, &[]).validity(),
             Validity::Invalid
         );
-        // A refused order changes nothing; one of unknown outcome may, at any time.
+        // A refused order changes nothing. An order with an unknown outcome may take effect at any time.
         let contrary = |outcome| {
             let story = honest().remove("b", 12);
             story
@@ -288,7 +290,7 @@ mod tests {
         assert_eq!(honest().shows(9, &["a"]).validity(), Validity::Invalid);
     }
 
-    /// A leader that was deposed says that all is as ordered, by the members it knew.
+    /// A deposed leader acknowledges an order based on its stale membership.
     #[test]
     fn an_acknowledgement_from_the_past_is_found() {
         assert_eq!(
@@ -297,7 +299,7 @@ mod tests {
         );
     }
 
-    /// Two changes on condition of the same members are one too many.
+    /// Only one of two changes that are conditional on the same membership may succeed.
     #[test]
     fn two_that_are_gone_at_once_are_found() {
         let story = honest().remove("b", 12);

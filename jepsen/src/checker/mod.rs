@@ -1,4 +1,4 @@
-//! Judging a history. Each checker looks at one property and needs nothing but the history.
+//! History checkers. Each checks one property and needs only the history.
 
 mod chains;
 mod clocks;
@@ -32,7 +32,7 @@ use crate::workload::Workload;
 
 pub use outages::{Outage, outages};
 
-/// Everything that is checked, with the faults and the work that were ordered.
+/// Runs all checkers that apply to the given faults and workloads.
 pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec<Finding> {
     let mut findings = vec![
         coverage::faults_fired(history, faults),
@@ -106,7 +106,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
     findings
 }
 
-/// Where the history says that `fault` took, each with the details of its outcome.
+/// Returns the heal event's index and detail for each time that `fault` took effect.
 fn installed(history: &History, fault: Fault) -> Vec<(usize, &str)> {
     let name = fault.to_string();
     let took = |event: &&Event| {
@@ -121,7 +121,7 @@ fn installed(history: &History, fault: Fault) -> Vec<(usize, &str)> {
     detailed.collect()
 }
 
-/// None of `faults` may have an outcome that ends with `mark`; and one of them has to have taken.
+/// Checks that no outcome of `faults` ends with `mark`. The verdict is unknown if none of them took effect.
 fn never(history: &History, faults: &[Fault], mark: &str, property: &'static str) -> Finding {
     let met = faults.iter().flat_map(|fault| installed(history, *fault));
     let met: Vec<_> = met.collect();
@@ -134,7 +134,7 @@ fn never(history: &History, faults: &[Fault], mark: &str, property: &'static str
     }
 }
 
-/// Acknowledged reads of the queue, in the order they were invoked.
+/// Returns the successful reads of the queue, in invocation order.
 fn reads<'a>(operations: &[Operation<'a>], f: &str) -> Vec<(Operation<'a>, ObservedQueue)> {
     operations
         .iter()

@@ -1,4 +1,4 @@
-//! Who was champion, and why.
+//! Checks model promotions and their evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ use crate::observed::{ObservedModel, ObservedStep};
 use crate::verdict::Finding;
 use crate::workload::JOBS_LISTED;
 
-/// The champions of all configurations, as watches tell of them.
+/// The champion history of all configurations, built from watch events.
 #[derive(Debug, Default)]
 struct Succession {
-    /// By configuration.
+    /// The current champion of each configuration.
     champions: BTreeMap<String, String>,
-    /// Promoted models, each with the champion whose place it took.
+    /// Maps each promoted model to the champion that it replaced.
     promoted: BTreeMap<String, Option<String>>,
     rejected: BTreeSet<String>,
     rollbacks: usize,
@@ -75,8 +75,8 @@ impl Succession {
     }
 }
 
-/// Each champion takes the place of the one before it, nobody is judged twice, and only who was champion is put back. Whoever
-/// was told of a promotion finds it there, in the place of the champion that they had seen.
+/// Checks that each promotion replaces the current champion, no model is judged twice, and rollbacks restore only
+/// former champions. An acknowledged promotion must have replaced the champion that its client expected.
 pub fn champions_follow_each_other(history: &History) -> Finding {
     const PROPERTY: &str = "one line of champions";
     let (all, extent) = match Succession::of(history) {
@@ -108,10 +108,10 @@ pub fn champions_follow_each_other(history: &History) -> Finding {
     }
 }
 
-/// Who played whom, at how many simulations per decision.
+/// Candidate, opponent (`None` if untrained), and simulations per decision.
 type Pairing = (String, Option<String>, i64);
 
-/// Every promoted model won enough games against the champion whose place it took, and they were played.
+/// Checks that every promoted model won enough games against its predecessor, and that jobs played those games.
 pub fn promotions_have_evidence(history: &History) -> Finding {
     const PROPERTY: &str = "promotions are earned";
     let Ok((all, _)) = Succession::of(history) else {
@@ -127,7 +127,7 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
         .map(|model| (model.model.clone(), model))
         .collect();
     let finals = reads(&operations, "final-jobs");
-    // A full list has lost the oldest matches.
+    // A list that reached the size limit may omit the oldest matches.
     let is_whole = finals
         .iter()
         .all(|(_, queue)| queue.jobs.len() < JOBS_LISTED);
@@ -163,7 +163,7 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
     }
 }
 
-/// Games won and lost in the matches that are done.
+/// Sums the wins and losses of finished match jobs.
 fn played(operations: &[Operation<'_>]) -> BTreeMap<Pairing, (i64, i64)> {
     let finals = reads(operations, "final-jobs");
     let jobs = finals.iter().flat_map(|(_, queue)| &queue.jobs);
@@ -193,13 +193,13 @@ fn played(operations: &[Operation<'_>]) -> BTreeMap<Pairing, (i64, i64)> {
     all
 }
 
-/// The rule of promotion as it is documented: a sequential test of 35 Elo more against none with errors of 5 %, which after
-/// 400 games takes the nearer of the two.
+/// True if the score meets the documented promotion rule: an SPRT of +35 Elo against 0 with 5 % error rates, which
+/// picks the likelier hypothesis after 400 games.
 fn suffices(wins: i64, losses: i64) -> bool {
     let stronger = 1.0 / (1.0 + 10_f64.powf(-35.0 / 400.0));
     let (won, lost) = (wins as f64, losses as f64);
     let ratio = won * (2.0 * stronger).ln() + lost * (2.0 * (1.0 - stronger)).ln();
-    // The product counts in whole millionths.
+    // Allow for rounding, because riftmesh computes in integer millionths.
     ratio >= 19_f64.ln() - 0.001 || (wins + losses >= 400 && ratio > -0.001)
 }
 
@@ -214,7 +214,7 @@ mod tests {
     const B: &str = "model-promoted configuration=c model=b previous=a";
     const BACK: &str = "model-rolled-back configuration=c from=b to=a";
 
-    /// A promotion past the champion, one of a model that was judged, and a return of somebody who never was champion.
+    /// Covers a wrong predecessor, a model judged twice, and a rollback to a model that was never champion.
     #[test]
     fn a_broken_line_is_found() {
         let of = |told: &[&str]| {
@@ -242,7 +242,6 @@ mod tests {
         assert_eq!(of(&[]), Validity::Unknown);
     }
 
-    /// A promotion that was acknowledged to somebody who had seen another champion.
     #[test]
     fn a_promotion_past_what_was_seen_is_found() {
         let judged = |expected: &str| {
@@ -258,7 +257,7 @@ mod tests {
         assert_eq!(judged("x"), Validity::Invalid);
     }
 
-    /// Too few games, games against somebody else, and games that nobody played.
+    /// Covers too few games, a wrong opponent, and games that no job played.
     #[test]
     fn a_promotion_that_was_not_earned_is_found() {
         let of = |wins: i64, opponent: Option<&str>, played: i64| {

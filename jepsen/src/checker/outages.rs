@@ -1,4 +1,4 @@
-//! How long no write was possible, fault by fault.
+//! Measures the write outage caused by each fault.
 
 use std::collections::BTreeMap;
 
@@ -7,32 +7,32 @@ use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
 
-/// With a majority alive and connected, writes may stop for so long at most. Generous against the bar of 2.5 s, because
-/// the machine that runs the nodes also runs everything else.
+/// The longest allowed outage while a majority is alive and connected. Far above the 2.5 s target because the nodes
+/// share one machine with everything else.
 const OUTAGE_NS_MAX: i64 = 20_000_000_000;
-/// After the end of any fault, every voter has to take writes again within this.
+/// The time within which every voter must accept writes again after a fault is healed.
 const RECOVERY_NS_MAX: i64 = 60_000_000_000;
 
-/// What one fault did to writes.
+/// The effect of one fault on write availability.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outage {
-    /// Its name.
+    /// The fault's name.
     pub fault: String,
-    /// When it began, in nanoseconds of the run.
+    /// The start of the fault, in nanoseconds since the run started.
     pub began_ns: i64,
-    /// When it was mended.
+    /// The time at which the fault was healed.
     pub mended_ns: i64,
-    /// Whether a majority was alive and connected all the time.
+    /// True if a majority stayed alive and connected.
     pub had_majority: bool,
-    /// The longest time without an acknowledged write that began while it was on.
+    /// The longest gap between acknowledged writes that began during the fault.
     pub longest_ns: i64,
-    /// From its mending until a write was acknowledged; none when there was none before the next fault.
+    /// The time from healing to the next acknowledged write, or `None` if there was none.
     pub recovery_ns: Option<i64>,
-    /// From its mending until every voter had acknowledged a write; none when not before the next fault.
+    /// The time from healing until every voter had acknowledged a write, or `None` if the next fault came first.
     pub all_voters_ns: Option<i64>,
 }
 
-/// The outages of a history, in the order of the faults.
+/// Returns one outage per fault, in chronological order.
 pub fn outages(history: &History) -> Vec<Outage> {
     let writes = writes(history);
     let voters: Vec<&str> =
@@ -74,7 +74,7 @@ pub fn outages(history: &History) -> Vec<Outage> {
     windows.iter().enumerate().map(measure).collect()
 }
 
-/// Writes had to go on wherever a majority was left, and to come back everywhere.
+/// Checks that writes continue while a majority is available, and resume on every voter after a fault.
 pub fn writes_go_on(history: &History) -> Finding {
     const PROPERTY: &str = "writes go on";
     let outages = outages(history);
@@ -115,7 +115,7 @@ pub fn writes_go_on(history: &History) -> Finding {
     }
 }
 
-/// The voter that took no write for the longest time, and how long that was, without what lay in the time of a fault.
+/// Returns the voter with the longest gap between acknowledged writes, and that gap, excluding time under faults.
 fn longest_refusal(history: &History) -> Option<(&str, i64)> {
     let (acknowledged, windows) = (writes(history), windows(history));
     let probes = history.events.iter().filter(|event| event.f == "probe");
@@ -146,7 +146,7 @@ fn longest_refusal(history: &History) -> Option<(&str, i64)> {
     all.max_by_key(|(_, time)| *time)
 }
 
-/// When a probe's write was acknowledged, and at which voter.
+/// Returns the time and voter of each acknowledged probe write.
 fn writes(history: &History) -> Vec<(i64, &str)> {
     let acknowledged = history
         .events
@@ -157,7 +157,7 @@ fn writes(history: &History) -> Vec<(i64, &str)> {
         .collect()
 }
 
-/// Every fault that was on, from when to when.
+/// Returns each injected fault with its start and end time.
 fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
     let mut windows = Vec::new();
     let mut began = None;
@@ -182,8 +182,7 @@ fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
     windows
 }
 
-/// The longest time without a write that began in the fault's time; one that goes on after it counts to its end, but
-/// for what lies after `until`.
+/// Returns the longest gap between writes that began during the fault. The gap may outlast the fault, up to `until`.
 fn longest_gap(writes: &[(i64, &str)], began: i64, mended: i64, until: i64) -> i64 {
     let within = writes
         .iter()

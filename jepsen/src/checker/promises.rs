@@ -1,4 +1,4 @@
-//! What a client was told about its jobs.
+//! Checks acknowledged job submissions against the queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use crate::observed::ObservedJob;
 use crate::verdict::Finding;
 use crate::workload::{JOBS_LISTED, KEY_PREFIX};
 
-/// Every acknowledged submission is there in the end, none was given up, and no two were given the same job. Whether all
-/// of them get done is judged by the run, which waits for it.
+/// Checks that every acknowledged job is in the final queue, is neither dead nor cancelled, and belongs to one
+/// submission. The run itself waits for the jobs and checks that they finish.
 pub fn acknowledged_jobs_exist(history: &History) -> Finding {
     const PROPERTY: &str = "no acked job lost";
     let operations = history.operations();
@@ -29,7 +29,7 @@ pub fn acknowledged_jobs_exist(history: &History) -> Finding {
         );
     };
     let jobs: BTreeMap<i64, &ObservedJob> = last.jobs.iter().map(|job| (job.id, job)).collect();
-    // A full list may leave out old jobs; what lies below its oldest was not looked at.
+    // A list that reached the size limit may omit old jobs, so ids below its oldest are not checked.
     let oldest = if last.jobs.len() < JOBS_LISTED {
         0
     } else {
@@ -62,7 +62,7 @@ pub fn acknowledged_jobs_exist(history: &History) -> Finding {
     Finding::valid(PROPERTY, format!("{listed} acknowledged jobs are there"))
 }
 
-/// Job and key of every acknowledged submission.
+/// Returns the job id and key of every acknowledged submission.
 fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, String> {
     let mut jobs: BTreeMap<i64, String> = BTreeMap::new();
     for operation in operations
@@ -74,7 +74,7 @@ fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, S
         };
         let key = value.get("key").and_then(Edn::text).unwrap_or_default();
         let named = value.get("jobs").and_then(Edn::items).unwrap_or_default();
-        // Before a job that waits for others these are named.
+        // Parent jobs come first; the submitted job is last.
         let own = match operation.invoke.f.as_str() {
             "submit" => named,
             _ => &named[named.len().saturating_sub(1)..],
@@ -90,11 +90,11 @@ fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, S
     Ok(jobs)
 }
 
-/// The operations that enter jobs of ours.
+/// The operations that submit jobs.
 const SUBMISSIONS: [&str; 4] = ["submit", "parent", "chain", "delay"];
 
-/// Every job of ours that any list shows was asked for, and not refused; and an order made one job, however often it was
-/// given.
+/// Checks that every listed job with a harness key was submitted and not refused, and that a repeated order created
+/// only one job.
 pub fn no_job_is_invented(history: &History) -> Finding {
     const PROPERTY: &str = "no job invented";
     let operations = history.operations();
@@ -150,13 +150,13 @@ pub fn no_job_is_invented(history: &History) -> Finding {
     }
 }
 
-/// The key that a job of ours was asked for with: the API puts something before and behind those of matches.
+/// Extracts the harness's key from a job key. The API adds a prefix and a suffix to the keys of matches.
 fn own_key(key: &str) -> Option<&str> {
     let own = &key[key.find(KEY_PREFIX)?..];
     own.split('/').next()
 }
 
-/// A job that was seen done stays done with the same result, and has one.
+/// Checks that a done job has exactly one output, stays done and never changes.
 pub fn jobs_finish_once(history: &History) -> Finding {
     const PROPERTY: &str = "jobs complete once";
     let operations = history.operations();
@@ -214,7 +214,7 @@ mod tests {
     use crate::history::Actor;
     use crate::verdict::Validity;
 
-    /// A job that nobody asked for, one that was refused, and two for one order.
+    /// Covers a job that was never submitted, a refused job, and two jobs for one order.
     #[test]
     fn an_invented_job_is_found() {
         let of = |story: Story| no_job_is_invented(&story.0).validity;

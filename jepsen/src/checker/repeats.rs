@@ -1,4 +1,4 @@
-//! Orders that were given several times.
+//! Checks the deduplication of repeated orders.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use crate::edn::Edn;
 use crate::history::{History, Kind};
 use crate::verdict::Finding;
 
-/// The same order gets the same reply, however often and wherever it is given.
+/// Checks that every repeat of an order gets the same reply, on any node.
 pub fn get_the_same_reply(history: &History) -> Finding {
     const PROPERTY: &str = "same reply to a repeat";
     let mut repeated = 0;
@@ -34,7 +34,7 @@ pub fn get_the_same_reply(history: &History) -> Finding {
     }
 }
 
-/// An order that was given several times changed its setting once.
+/// Checks that a repeated order changed its setting only once.
 pub fn take_effect_once(history: &History) -> Finding {
     const PROPERTY: &str = "each effect once";
     let mut orders: BTreeMap<String, i64> = BTreeMap::new();
@@ -53,7 +53,7 @@ pub fn take_effect_once(history: &History) -> Finding {
     }
 }
 
-/// Every change of a setting that any reader saw, by its revision.
+/// Returns every setting change that any client saw, by revision.
 pub fn changes(history: &History) -> BTreeMap<i64, (String, String)> {
     let mut all = BTreeMap::new();
     let reads = history

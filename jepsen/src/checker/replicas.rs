@@ -1,4 +1,4 @@
-//! The voters' copies.
+//! Checks that the voters' replicas agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::history::{History, Kind, Operation};
 use crate::observed::ObservedJob;
 use crate::verdict::Finding;
 
-/// What is done does not change, so every voter must show a finished job alike, whenever it was asked.
+/// Checks that all voters report a done job identically at all times, because done jobs are immutable.
 pub fn agree_on_finished_jobs(history: &History) -> Finding {
     const PROPERTY: &str = "replicas agree";
     let operations = history.operations();
@@ -45,7 +45,7 @@ pub fn agree_on_finished_jobs(history: &History) -> Finding {
     )
 }
 
-/// When nobody writes any more, all voters show the same settings, each by a linearizable read.
+/// Checks that linearizable reads on all voters return the same settings after writes have stopped.
 pub fn agree_on_settings(history: &History) -> Finding {
     const PROPERTY: &str = "replicas agree on settings";
     let mut shown: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -70,8 +70,7 @@ pub fn agree_on_settings(history: &History) -> Finding {
     }
 }
 
-/// Voters whose disks hold the state of the same entry have the same state to the last bit, by the hash that the product
-/// gives it, and none of its rules is broken there.
+/// Checks that voters stopped at the same entry have the same state hash, and that no state violates an invariant.
 pub fn have_the_same_state(history: &History) -> Finding {
     const PROPERTY: &str = "replicas are equal";
     let operations = history.operations();
@@ -112,7 +111,7 @@ mod tests {
     use crate::checker::story::Story;
     use crate::verdict::Validity;
 
-    /// Two states after the same entry are the same, or something is very wrong; after different ones they tell nothing.
+    /// States must be equal at the same entry. States at different entries cannot be compared.
     #[test]
     fn states_that_differ_are_found() {
         let of = |index, hash| {

@@ -1,4 +1,4 @@
-//! Answers that do not go back.
+//! Checks that reads are monotonic.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,19 @@ use crate::nemesis::{Fault, HEAL};
 use crate::observed::ObservedMoment;
 use crate::verdict::Finding;
 
-/// What was shown so far.
+/// The newest state seen so far.
 #[derive(Debug, Clone, Default)]
 struct Shown {
-    /// The latest cluster time that anybody showed.
+    /// The latest cluster time reported by any node.
     latest: i64,
-    /// Entry and cluster time that each node showed in its present life.
+    /// The applied index and cluster time that each node has reported since the last fault.
     by: BTreeMap<String, (i64, i64)>,
 }
 
-/// A confirmed answer shows no older state than anybody had shown before the question, confirmed or not: what was shown
-/// was committed. And what a node cannot confirm it tells from its own state, which only grows while it lives.
+/// Checks that a linearizable read is at least as new as every earlier read, because all reads show committed state.
+/// Also checks that a node's local state never goes back while its process runs.
 ///
-/// Lives are told apart by faults: of what a node showed before one nothing is expected after it. Nor while disks lose what
-/// they had.
+/// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts.
 pub fn never_go_back(history: &History) -> Finding {
     const PROPERTY: &str = "reads never go back";
     let (mut shown, mut begun) = (Shown::default(), BTreeMap::new());
@@ -81,7 +80,7 @@ mod tests {
     use crate::checker::story::Story;
     use crate::verdict::Validity;
 
-    /// A confirmed answer from an older state than one that was shown elsewhere, and a node that falls behind itself.
+    /// Covers a linearizable read older than another node's earlier read, and a node whose own state goes back.
     #[test]
     fn an_answer_from_the_past_is_found() {
         let of = |story: Story| never_go_back(&story.0).validity;

@@ -1,4 +1,4 @@
-//! Histories written by hand.
+//! A builder of synthetic histories for tests.
 
 use crate::edn::Edn;
 use crate::history::{Actor, Event, History, Kind};
@@ -25,7 +25,7 @@ impl Story {
         self
     }
 
-    /// A client's operation that is acknowledged at once.
+    /// Appends a client operation that succeeds immediately.
     pub fn ok(self, f: &str, value: Edn) -> Self {
         let node = Edn::map([("node", value.get("node").cloned().unwrap_or(Edn::Nil))]);
         self.event(Actor::Client(0), Kind::Invoke, f, node).event(
@@ -36,7 +36,7 @@ impl Story {
         )
     }
 
-    /// A fault that took and was mended.
+    /// Appends a fault that took effect and was healed.
     pub fn fault(self, fault: Fault) -> Self {
         self.fault_that(fault, "installed")
     }
@@ -50,7 +50,7 @@ impl Story {
             .event(Actor::Nemesis, Kind::Info, HEAL, healed)
     }
 
-    /// A probe's write at `node` is acknowledged.
+    /// Appends an acknowledged probe write at `node`.
     pub fn probed(self, node: &str) -> Self {
         self.ok("probe", Edn::map([("node", Edn::from(node))]))
     }
@@ -60,7 +60,7 @@ impl Story {
         self.ok("final-settings", shown)
     }
 
-    /// A long time in which nothing is acknowledged.
+    /// Lets time pass without any acknowledged write.
     pub fn seconds(mut self, seconds: usize) -> Self {
         for _ in 0..seconds * 10 {
             self = self.event(Actor::Client(9), Kind::Info, "probe", Edn::Nil);
@@ -109,14 +109,14 @@ impl Story {
         )
     }
 
-    /// An operation that surely had no effect.
+    /// Appends an operation that definitely had no effect.
     pub fn refused(self, f: &str, value: Edn) -> Self {
         let client = Actor::Client(0);
         self.event(client, Kind::Invoke, f, value.clone())
             .event(client, Kind::Fail, f, value)
     }
 
-    /// A look at the time of the state that `by` has.
+    /// Appends a read of the cluster time, answered by node `by`.
     pub fn looked(self, by: &str, linearizable: bool, now: i64) -> Self {
         let moment = ObservedMoment {
             by: by.to_owned(),
@@ -127,7 +127,8 @@ impl Story {
         self.ok("look", moment.to_edn(by))
     }
 
-    /// A watch that was told everything after the entry `after`, one thing at each: `job-granted job=j1 token=t5`, or `gap`.
+    /// Appends a watch that starts after entry `after` and receives one event per entry, written as `job-granted job=j1
+    /// token=t5` or `gap`.
     pub fn watched(self, after: i64, told: &[&str]) -> Self {
         let line = |(index, text): (i64, &&str)| {
             let mut words = text.split(' ');
@@ -153,7 +154,7 @@ impl Story {
         self.ok("watch", value)
     }
 
-    /// What `inspect` said of a voter's state in the end.
+    /// Appends the final `inspect` result of a voter.
     pub fn examined(self, node: &str, index: i64, hash: &str) -> Self {
         let state = Edn::map([
             ("node", Edn::from(node)),
@@ -165,7 +166,7 @@ impl Story {
     }
 }
 
-/// A job of self-play.
+/// Returns a self-play job.
 pub fn job(id: i64, state: &str, token: i64) -> ObservedJob {
     let done = state == "done";
     ObservedJob {

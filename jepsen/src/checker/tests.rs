@@ -1,4 +1,4 @@
-//! Each checker passes an honest history, finds what it is for, and says *unknown* when it saw nothing.
+//! Each checker accepts a correct history, detects its violation, and returns *unknown* without evidence.
 
 use super::story::{Story, job};
 use super::*;
@@ -18,7 +18,7 @@ const ALL: [Workload; 7] = [
     Workload::Model,
 ];
 
-/// The job 3, a match that waits for job 1.
+/// Returns job 3, a match that depends on job 1.
 fn child(state: &str) -> ObservedJob {
     ObservedJob {
         kind: "evaluate".to_owned(),
@@ -27,7 +27,7 @@ fn child(state: &str) -> ObservedJob {
     }
 }
 
-/// The job 4, a match that is to wait for a while.
+/// Returns job 4, a delayed match.
 fn later(state: &str) -> ObservedJob {
     ObservedJob {
         key: Some("jepsen-later".to_owned()),
@@ -38,7 +38,7 @@ fn later(state: &str) -> ObservedJob {
     }
 }
 
-/// What is told of the jobs of an honest run, entry by entry.
+/// The job events of a correct run, one per entry.
 const TOLD: [&str; 8] = [
     "job-granted job=j1 token=t100 session=s1",
     "job-gave-way job=j1 token=t100",
@@ -50,7 +50,7 @@ const TOLD: [&str; 8] = [
     "job-done job=j4",
 ];
 
-/// A short run in which everything is as it should be.
+/// Returns a short, correct history.
 fn honest() -> Story {
     let delayed = |f: &str, story: Story| {
         let value = Edn::map([
@@ -101,7 +101,6 @@ fn an_honest_run_is_valid() {
     assert_eq!(worst(&findings), Validity::Valid, "{findings:#?}");
 }
 
-/// An empty history proves nothing about anything.
 #[test]
 fn silence_is_unknown() {
     for finding in judge(&History::default(), &[Fault::Pause], &ALL) {
@@ -109,7 +108,6 @@ fn silence_is_unknown() {
     }
 }
 
-/// A fault that was ordered and did not fire makes the run void, however well it went.
 #[test]
 fn a_fault_that_did_not_fire_voids_the_run() {
     let findings = judge(
@@ -149,7 +147,7 @@ fn a_child_before_its_parent_is_found() {
     assert_eq!(found, Validity::Valid);
 }
 
-/// A process that goes on after its disk failed, and a cluster that does not learn that a path became narrow.
+/// Each fault-specific checker recognises its failure marker in the detail of the heal event.
 #[test]
 fn what_a_fault_must_not_do_is_found() {
     let healed = |fault: Fault, about: &str, detail: &str| {
@@ -190,7 +188,7 @@ fn what_a_fault_must_not_do_is_found() {
     assert_eq!(held(elected), Validity::Invalid);
 }
 
-/// A voter that bids again and again while it is cut off costs the others more than an election.
+/// Without pre-vote, a partitioned voter raises the term far more than one election would.
 #[test]
 fn a_voter_that_does_not_ask_before_it_bids_is_found() {
     let told = |story: Story, term: i64| {
@@ -279,7 +277,6 @@ fn a_diverged_replica_is_found() {
     );
 }
 
-/// A fault nobody saw take counts as none.
 #[test]
 fn an_indeterminate_fault_does_not_count() {
     let story = honest()
@@ -293,7 +290,7 @@ fn an_indeterminate_fault_does_not_count() {
     assert_eq!(findings[0].detail, "never: pause (1 times indeterminate)");
 }
 
-/// Writes may stop while there is no majority, but not for long while there is one, and they have to come back.
+/// Writes may stop for long only without a majority, and must resume after the fault.
 #[test]
 fn a_long_outage_is_found() {
     let outage = |fault: Fault, before, after| {
@@ -310,7 +307,7 @@ fn a_long_outage_is_found() {
     assert_eq!(outage(Fault::KillAll, 1, 61), Validity::Invalid);
 }
 
-/// Others take writes, and one voter does not though nothing is broken any more.
+/// One voter accepts no writes although the others do and no fault is active.
 #[test]
 fn a_voter_that_does_not_come_back_is_found() {
     let after = |seconds| {
@@ -357,7 +354,7 @@ fn locked(token: i64, asked: usize, told: usize, released: Option<usize>) -> [Ev
     ]
 }
 
-/// A lock of two seconds asked for at 1 s is free at 3 s, or when it is given back, and not before.
+/// A two-second lock requested at 1 s is held until 3 s unless it is released.
 #[test]
 fn a_lock_held_by_two_is_found() {
     let judged = |first: [Event; 3], second: [Event; 3]| {
@@ -387,7 +384,6 @@ fn a_lock_held_by_two_is_found() {
     );
 }
 
-/// Who was surely not heard when it gave a lock back holds it still.
 #[test]
 fn a_release_that_failed_is_none() {
     let mut first = locked(10, 1, 1, Some(1)).to_vec();
@@ -401,7 +397,7 @@ fn a_release_that_failed_is_none() {
     assert_eq!(found, Validity::Invalid);
 }
 
-/// Cluster time follows the leader's clock: while a voter's is fast, a lock of two seconds may be over after 1.54.
+/// Cluster time follows the leader's clock, so a two-second lock may expire after 1.54 s under a fast clock.
 #[test]
 fn a_fast_clock_ends_a_lock_early() {
     let after = |ms: i64, fault: Fault| {
@@ -454,7 +450,7 @@ fn changed(changes: &[(i64, &str, &str)]) -> Edn {
     Edn::map([("changes", Edn::Vector(changes.iter().map(change).collect()))])
 }
 
-/// A holder that lost its lock must not write; seen across two lists that overlap.
+/// A former holder must not write. The violation spans two overlapping change lists.
 #[test]
 fn a_setting_written_by_a_former_holder_is_found() {
     let lists = |last| {

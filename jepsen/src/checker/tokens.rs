@@ -1,4 +1,4 @@
-//! Fencing tokens, as linearizable reads of the queue show them.
+//! Checks fencing tokens in linearizable reads of the queue.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use super::reads;
 use crate::history::History;
 use crate::verdict::Finding;
 
-/// A job's token and losses never fall, and no token is shown for two jobs.
+/// Checks that a job's token and loss count never decrease, and that no two jobs share a token.
 ///
-/// Reads are compared in the order of their completion, and only when one ended before the next began.
+/// Reads are compared in completion order, and only if they do not overlap.
 pub fn tokens_rise(history: &History) -> Finding {
     const PROPERTY: &str = "tokens rise";
     let operations = history.operations();
@@ -18,7 +18,7 @@ pub fn tokens_rise(history: &History) -> Finding {
     reads.sort_by_key(|(operation, _)| operation.outcome.map(|event| event.index));
 
     let mut owners: BTreeMap<i64, i64> = BTreeMap::new();
-    // By job: what the latest read showed, and where that read ended.
+    // Per job: the end index of the latest read, the highest token, and the highest loss count.
     let mut latest: BTreeMap<i64, (usize, i64, i64)> = BTreeMap::new();
     let mut rises = 0;
     for (operation, queue) in &reads {

@@ -1,4 +1,4 @@
-//! The log as all watches together tell it.
+//! Reconstructs the log from the events of all watches.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::{ObservedChange, ObservedStep};
 
-/// What happened entry by entry, from the first one on.
+/// The events of each entry, from the start of the log.
 #[derive(Debug, Default)]
 pub struct ToldLog {
     steps: BTreeMap<i64, Vec<ObservedStep>>,
-    /// Nothing is missing up to this entry.
+    /// The last entry before the first gap.
     whole_until: i64,
 }
 
 impl ToldLog {
-    /// Puts together what the watches of a history were told.
+    /// Merges the events of all watches in a history.
     pub fn of(history: &History) -> Self {
         let (mut steps, mut covered) = (BTreeMap::new(), Vec::new());
         let operations = history.operations();
@@ -46,13 +46,13 @@ impl ToldLog {
         }
     }
 
-    /// What happened, in order, as far as nothing is missing, each with the index of its entry.
+    /// Returns the events before the first gap, in log order, each with its entry index.
     pub fn steps(&self) -> impl Iterator<Item = (i64, &ObservedStep)> {
         let whole = self.steps.range(..=self.whole_until);
         whole.flat_map(|(index, steps)| steps.iter().map(|step| (*index, step)))
     }
 
-    /// How far that is, for people.
+    /// Describes the range of entries covered.
     pub fn extent(&self) -> String {
         let last = self.steps.keys().next_back().copied().unwrap_or(0);
         match last > self.whole_until {
@@ -75,7 +75,7 @@ mod tests {
         log.steps().map(|(index, _)| index).collect()
     }
 
-    /// Watches that follow on each other or overlap are one log; it ends at the first hole.
+    /// Adjacent or overlapping watches merge into one log, which ends at the first gap.
     #[test]
     fn watches_make_one_log() {
         let line = "job-done job=j1";

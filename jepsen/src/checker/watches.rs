@@ -1,4 +1,4 @@
-//! What watchers were told.
+//! Checks event streams.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,10 @@ use crate::history::History;
 use crate::observed::ObservedChange;
 use crate::verdict::Finding;
 
-/// Entries come in the order of the log and none twice, also where a watch was taken up again at another voter; every voter
-/// tells the same of an entry; and between two lines without a gap nothing is missing: each write of a setting, whoever
-/// made it, has the revision after the one before.
+/// Checks that:
+/// - entries arrive once and in log order, even when a watch resumes on another voter;
+/// - all voters report the same events for an entry;
+/// - setting revisions are consecutive, unless the stream reports a gap.
 pub fn tell_everything_once(history: &History) -> Finding {
     const PROPERTY: &str = "watches tell everything";
     let mut digests: BTreeMap<i64, (String, usize)> = BTreeMap::new();
@@ -82,7 +83,7 @@ mod tests {
         })
     }
 
-    /// What `node` told of a watch that had been told entry and revision `after` by another one.
+    /// Appends a watch on `node` that resumes after the entry and revision `after`, received from another voter.
     fn tell(
         history: &mut History,
         node: &str,
@@ -111,7 +112,7 @@ mod tests {
         }
     }
 
-    /// A watch from the beginning, and `second` taken up at another voter after entry 12 and revision 3.
+    /// Returns a history with one watch up to entry 12 and revision 3, resumed on another voter with `second`.
     fn watched(second: &[Option<ObservedChange>]) -> History {
         let mut history = History::default();
         let first = [line(10, &[1, 2]), line(12, &[3])];
@@ -120,7 +121,7 @@ mod tests {
         history
     }
 
-    /// Going on where the other voter ended is whole; a gap excuses what is missing, and nothing else does.
+    /// Events may be missing only where the stream reports a gap.
     #[test]
     fn what_is_missing_or_told_twice_is_found() {
         let of =
@@ -134,7 +135,6 @@ mod tests {
         assert_eq!(of(&late), Validity::Invalid, "lost behind a gap");
     }
 
-    /// Two voters that tell different things of one entry.
     #[test]
     fn voters_that_disagree_are_found() {
         let told = |revisions| {
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(told(&[5]), Validity::Invalid);
     }
 
-    /// A watch that was never taken up elsewhere proves nothing of the kind.
+    /// The verdict is unknown unless a watch was resumed on another voter.
     #[test]
     fn a_watch_at_one_voter_is_not_enough() {
         let of =

@@ -1,4 +1,4 @@
-//! A process that was started from a copy of another one's data directory.
+//! Runs a node from a copy of another node's data directory.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
@@ -12,7 +12,7 @@ use super::{Cluster, last_words_in};
 use crate::net::namespace::Namespace;
 use crate::reaper::kill_group;
 
-/// Ports of the copy, where the voter that lives there has others.
+/// The copy's QUIC and HTTP port, distinct from the ports of the voter whose namespace it shares.
 const PORT: u16 = 7_799;
 
 /// The copy of a node.
@@ -24,10 +24,10 @@ pub struct CopiedNode {
 }
 
 impl Cluster {
-    /// Copies the data directory of node `number`, which does not run, for a process on the machine of `host`.
+    /// Copies the data directory of the stopped node `number`, to be run in the namespace of node `host`.
     ///
     /// # Errors
-    /// Nodes have no machines of their own here, or the directory cannot be copied.
+    /// Fails if nodes have no namespaces or the directory cannot be copied.
     pub fn copy(&self, number: usize, host: usize) -> anyhow::Result<CopiedNode> {
         ensure!(!self.is_running(number), "a running node is not copied");
         let plan = &self.nodes()[host];
@@ -66,10 +66,10 @@ impl Cluster {
 }
 
 impl CopiedNode {
-    /// Starts it.
+    /// Starts the copy.
     ///
     /// # Errors
-    /// It cannot be started, or its log cannot be written.
+    /// Fails if the process cannot be started or its log cannot be created.
     pub fn start(&mut self) -> anyhow::Result<()> {
         let log = File::create(&self.log)?;
         self.command
@@ -82,13 +82,13 @@ impl CopiedNode {
         Ok(())
     }
 
-    /// Whether it has ended by itself.
+    /// True if the copy has exited.
     pub fn has_ended(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 
-    /// Why it ended, as it wrote last.
+    /// Returns the last error or panic in the copy's log, or else its last line.
     pub fn last_words(&self) -> String {
         last_words_in(&self.log)
     }

@@ -1,4 +1,4 @@
-//! A disk that can lose its power: a file system of this process, which the kernel asks about everything.
+//! A disk that simulates power cuts, implemented as a FUSE file system served by this process.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -17,17 +17,16 @@ use rustix::time::{ClockId, clock_gettime};
 use super::fuse::{DiskRequest, MESSAGE_BYTES_MAX, Verb, answer};
 use super::volume::{SectorLoss, Volume};
 
-/// Where the kernel hands out connections to file systems of processes.
 const DEVICE: &str = "/dev/fuse";
 
-/// What the disk does with a sync.
+/// The disk's handling of fsync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// What was written is kept.
+    /// Persists the written data.
     Honest,
-    /// It takes until the power goes, so what was written last is known to nobody as kept.
+    /// Blocks until the power is cut, so that the latest writes are never reported as durable.
     Holds,
-    /// It says that it is done, and nothing is kept.
+    /// Reports success without persisting anything.
     Lies,
     /// The power is off: everything fails.
     Off,
@@ -36,9 +35,9 @@ enum Mode {
 struct State {
     volume: Volume,
     mode: Mode,
-    /// Numbers of the syncs that wait for an answer.
+    /// The request ids of blocked fsyncs.
     held: Vec<u64>,
-    /// Syncs of something that were answered by a lie.
+    /// The number of fsyncs that reported success while data stayed unsynced.
     lies: usize,
 }
 
@@ -49,7 +48,7 @@ struct Shared {
     at: PathBuf,
 }
 
-/// A disk that is mounted. Dropping the last handle takes it down.
+/// A mounted disk that loses unsynced data in a simulated power cut. Dropping the last handle unmounts it.
 #[derive(Clone)]
 pub struct ForgetfulDisk(Arc<Mounted>);
 
@@ -61,28 +60,28 @@ impl std::fmt::Debug for ForgetfulDisk {
     }
 }
 
-/// What a power cut took.
+/// The data loss caused by a power cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PowerCut {
-    /// Sectors that had been written and not synced.
+    /// The number of sectors that were written but not synced.
     pub unsynced: usize,
-    /// Those of them that are as they were before.
+    /// The number of unsynced sectors that reverted to their old contents.
     pub lost: usize,
-    /// Syncs that the disk had said were done and were not.
+    /// The number of fsyncs that falsely reported success.
     pub lies: usize,
 }
 
-/// Why such disks cannot be had here, if they cannot.
+/// Returns the reason why FUSE is unavailable, or `None` if it is available.
 pub fn missing() -> Option<String> {
     let opened = OpenOptions::new().read(true).write(true).open(DEVICE);
     opened.err().map(|error| format!("{DEVICE}: {error}"))
 }
 
 impl ForgetfulDisk {
-    /// Mounts a disk with the content of `volume` at `at`, which is there.
+    /// Mounts a disk with the contents of `volume` on the existing folder `at`.
     ///
     /// # Errors
-    /// Not root, or the kernel has no FUSE.
+    /// Fails if the process is not root or the kernel lacks FUSE.
     pub fn mount(at: &Path, volume: Volume) -> anyhow::Result<Self> {
         let connection = OpenOptions::new().read(true).write(true).open(DEVICE);
         let connection = connection.context(DEVICE)?;
@@ -112,19 +111,19 @@ impl ForgetfulDisk {
             at: at.to_owned(),
         });
         let server = Arc::clone(&shared);
-        // Ends when the kernel lets go of the disk; nobody has to wait for it.
+        // The thread exits on unmount and needs no join.
         std::thread::Builder::new()
             .name("disk".to_owned())
             .spawn(move || server.serve())?;
         Ok(Self(Arc::new(Mounted(shared))))
     }
 
-    /// The disk as it is at this moment. What a power cut would leave now can be looked at while the disk goes on.
+    /// Returns a copy of the current contents, on which a power cut can be simulated while the disk stays in use.
     pub fn copy(&self) -> Volume {
         self.0.0.lock().volume.clone()
     }
 
-    /// From now on no sync is answered until the power goes. Waits until one is held, for `time` at most; whether one is.
+    /// Blocks all fsyncs until the power is cut. Returns true once an fsync is blocked, or false after `time`.
     pub fn hold_syncs(&self, time: Duration) -> bool {
         let shared = &self.0.0;
         let mut state = shared.lock();
@@ -136,14 +135,15 @@ impl ForgetfulDisk {
         !state.held.is_empty()
     }
 
-    /// From now on syncs are said to be done and keep nothing.
+    /// Makes later fsyncs report success without persisting anything.
     pub fn lie(&self) {
         let mut state = self.0.0.lock();
         state.mode = Mode::Lies;
         state.lies = 0;
     }
 
-    /// The power goes. Everything fails until it is back; who uses the disk should be stopped before and killed after.
+    /// Cuts the power; I/O fails until it is restored. Pause the disk's process before this call and kill it
+    /// afterwards.
     pub fn cut_power(&self, loss: SectorLoss, dice: &mut StdRng) -> PowerCut {
         let shared = &self.0.0;
         let mut state = shared.lock();
@@ -160,7 +160,7 @@ impl ForgetfulDisk {
         }
     }
 
-    /// The power is back, and the disk an honest one.
+    /// Restores the power and normal fsync behaviour.
     pub fn restore_power(&self) {
         self.0.0.lock().mode = Mode::Honest;
     }
@@ -168,7 +168,7 @@ impl ForgetfulDisk {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Inside a room it goes with the room anyway.
+        // Inside a sandbox, the kernel removes the mount on exit anyway.
         if let Err(error) = unmount(&self.0.at, UnmountFlags::DETACH) {
             tracing::warn!(%error, disk = %self.0.at.display(), "cannot be unmounted");
         }
@@ -180,14 +180,14 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Answers the kernel until it lets go of the disk.
+    /// Serves FUSE requests until the disk is unmounted.
     fn serve(&self) {
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {
             let length = match (&self.connection).read(&mut buffer) {
                 Ok(length) => length,
                 Err(error) => match Errno::from_io_error(&error) {
-                    // A request was taken back before it was read.
+                    // The request was interrupted before it was read.
                     Some(Errno::NOENT | Errno::INTR | Errno::AGAIN) => continue,
                     _ => return,
                 },
@@ -222,7 +222,7 @@ impl Shared {
     }
 
     fn say(&self, number: u64, outcome: Result<Vec<u8>, Errno>) {
-        // Who asked may have been killed meanwhile: then nobody listens.
+        // The write fails if the requesting process has been killed.
         if let Err(error) = (&self.connection).write(&answer(number, outcome)) {
             tracing::debug!(%error, "an answer of a disk that nobody waits for");
         }
@@ -245,8 +245,7 @@ mod tests {
             .ok()
     }
 
-    /// Files of a real process: what it synced is there after a power cut, what it wrote after that is not, and between
-    /// the two moments everything fails.
+    /// Synced writes survive, later writes are lost, and I/O fails while the power is off.
     #[test]
     fn a_power_cut_keeps_what_was_synced() {
         let folder = tempfile::tempdir().unwrap();
@@ -268,7 +267,7 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), [1; 100_000]);
     }
 
-    /// A sync that is held does not return before the power goes, and fails then; a lie is found out by a power cut.
+    /// A blocked fsync fails when the power is cut. Data whose fsync was faked is lost.
     #[test]
     fn syncs_are_held_and_lied_about() {
         let folder = tempfile::tempdir().unwrap();
@@ -297,7 +296,6 @@ mod tests {
         assert_eq!((cut.lost, cut.lies), (1, 1));
     }
 
-    /// What programs do with folders works as on any other disk.
     #[test]
     fn folders_work() {
         let folder = tempfile::tempdir().unwrap();

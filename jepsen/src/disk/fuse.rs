@@ -1,12 +1,12 @@
-//! The few messages of the kernel's FUSE protocol (version 7.31, little-endian fields) that files and folders need.
+//! The subset of the FUSE protocol (version 7.31, little-endian) needed for files and folders.
 
 use rustix::io::Errno;
 
 use super::volume::{Attributes, ROOT, Volume};
 
-/// Longest piece of a file in one message.
+/// The maximum payload of one write request.
 pub const WRITE_BYTES_MAX: usize = 128 << 10;
-/// A message of the kernel is at most so long.
+/// The maximum size of a request.
 pub const MESSAGE_BYTES_MAX: usize = WRITE_BYTES_MAX + 4_096;
 
 const VERSION: (u32, u32) = (7, 31);
@@ -20,7 +20,7 @@ const SET_MODIFIED_NOW: u32 = 1 << 8;
 const FOLDER: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 
-/// What the kernel asks for.
+/// A FUSE opcode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     LookUp,
@@ -46,7 +46,7 @@ pub enum Verb {
     Create,
     Interrupt,
     ForgetMany,
-    /// What a disk of ours need not do; the kernel finds another way or says so.
+    /// An unsupported operation, answered with `ENOSYS`.
     Other,
 }
 
@@ -80,20 +80,20 @@ impl Verb {
         }
     }
 
-    /// Whether the kernel expects no answer.
+    /// True if the kernel expects no response.
     pub fn is_silent(self) -> bool {
         matches!(self, Self::Forget | Self::ForgetMany | Self::Interrupt)
     }
 }
 
-/// A message of the kernel.
+/// A FUSE request from the kernel.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskRequest<'a> {
-    /// What it asks for.
+    /// The requested operation.
     pub verb: Verb,
-    /// Its own number, which the answer repeats.
+    /// The request id, echoed in the response.
     pub number: u64,
-    /// Of the entry that it is about.
+    /// The inode number that the request refers to.
     pub entry: u64,
     body: &'a [u8],
 }
@@ -108,7 +108,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Result<u64, Errno> {
     field.copied().map(u64::from_le_bytes).ok_or(Errno::INVAL)
 }
 
-/// The texts behind the fixed part of a message, each with a zero behind it.
+/// Returns the NUL-terminated names that start at offset `at`.
 fn names(bytes: &[u8], at: usize) -> impl Iterator<Item = &[u8]> {
     bytes.get(at..).unwrap_or_default().split(|byte| *byte == 0)
 }
@@ -119,10 +119,10 @@ fn name(bytes: &[u8], at: usize) -> Result<&[u8], Errno> {
 }
 
 impl<'a> DiskRequest<'a> {
-    /// Reads a message.
+    /// Parses a request.
     ///
     /// # Errors
-    /// It is too short to be one.
+    /// Fails if the message is shorter than a header.
     pub fn read(message: &'a [u8]) -> Result<Self, Errno> {
         Ok(Self {
             verb: Verb::of(u32_at(message, 4)?),
@@ -132,10 +132,10 @@ impl<'a> DiskRequest<'a> {
         })
     }
 
-    /// Does what is asked for at `time`, in seconds since 1970, and gives the answer's content.
+    /// Executes the request at `time` (Unix seconds) and returns the response body.
     ///
     /// # Errors
-    /// What the process that asked is told.
+    /// Returns the errno to report to the calling process.
     pub fn carry_out(&self, volume: &mut Volume, time: u64) -> Result<Vec<u8>, Errno> {
         let Self { entry, body, .. } = *self;
         let empty = Ok(Vec::new());
@@ -201,7 +201,7 @@ impl<'a> DiskRequest<'a> {
     }
 }
 
-/// The answer to the request of this number.
+/// Encodes the response to request `number`.
 pub fn answer(number: u64, outcome: Result<Vec<u8>, Errno>) -> Vec<u8> {
     let (error, content) = match outcome {
         Ok(content) => (0, content),
@@ -219,7 +219,7 @@ fn fields(values: &[u32]) -> Vec<u8> {
     values.iter().copied().flat_map(u32::to_le_bytes).collect()
 }
 
-/// A handle of no meaning: entries are known by their numbers.
+/// A dummy file handle. Files are identified by inode number.
 const OPENED: [u8; 16] = [0; 16];
 
 fn init(body: &[u8]) -> Result<Vec<u8>, Errno> {
@@ -228,9 +228,9 @@ fn init(body: &[u8]) -> Result<Vec<u8>, Errno> {
     }
     let ahead = u32_at(body, 8)?;
     let mut out = fields(&[VERSION.0, VERSION.1, ahead, BIG_WRITES]);
-    // Requests under way: 16 at most, 12 are many.
+    // `max_background` = 16, `congestion_threshold` = 12.
     out.extend([16, 0, 12, 0]);
-    // Then the resolution of times in nanoseconds, and fields for what is not used.
+    // `max_write` and `time_gran` (nanoseconds), followed by unused fields.
     out.extend(fields(&[WRITE_BYTES_MAX as u32, 1_000_000_000]));
     out.resize(64, 0);
     Ok(out)
@@ -268,12 +268,12 @@ fn attributes(of: Attributes) -> Vec<u8> {
         of.modified,
     ];
     let mut out: Vec<u8> = long.into_iter().flat_map(u64::to_le_bytes).collect();
-    // Nanoseconds of the three times, mode, names, owner and group, device, size of a block, flags.
+    // Nanoseconds of atime, mtime and ctime; then mode, nlink, uid, gid, rdev, blksize and flags.
     out.extend(fields(&[0, 0, 0, kind | of.mode, 1, 0, 0, 0, 4_096, 0]));
     out
 }
 
-/// An entry's number and attributes, which the kernel may not remember: a power cut changes them.
+/// Encodes a `fuse_entry_out` with zero cache timeouts, because a power cut changes attributes.
 fn known(of: Attributes) -> Vec<u8> {
     let mut out = of.id.to_le_bytes().to_vec();
     out.resize(40, 0);
@@ -296,7 +296,7 @@ fn space(volume: &Volume) -> Vec<u8> {
     out
 }
 
-/// As many entries of a folder as fit into `bytes`.
+/// Encodes as many directory entries as fit into `bytes`.
 fn listing(listed: Vec<(u64, Vec<u8>, bool)>, bytes: usize) -> Vec<u8> {
     let mut out = Vec::new();
     for (id, name, is_folder) in listed {
@@ -306,7 +306,7 @@ fn listing(listed: Vec<(u64, Vec<u8>, bool)>, bytes: usize) -> Vec<u8> {
         }
         let end = out.len() + length;
         let kind = if is_folder { FOLDER } else { FILE };
-        // The number of an entry is also the place to go on behind.
+        // The inode number doubles as the offset at which the listing resumes.
         out.extend([id, id].into_iter().flat_map(u64::to_le_bytes));
         out.extend(fields(&[name.len() as u32, kind >> 12]));
         out.extend(name);
@@ -315,7 +315,7 @@ fn listing(listed: Vec<(u64, Vec<u8>, bool)>, bytes: usize) -> Vec<u8> {
     out
 }
 
-/// The root is never forgotten.
+/// FUSE fixes the root's inode number at 1.
 const _: () = assert!(ROOT == 1);
 
 #[cfg(test)]
@@ -330,7 +330,7 @@ mod tests {
         out
     }
 
-    /// Sizes that the kernel checks.
+    /// The kernel rejects responses of any other size.
     #[test]
     fn answers_have_their_lengths() {
         let volume = &mut Volume::new(1 << 20);

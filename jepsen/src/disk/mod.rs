@@ -1,4 +1,4 @@
-//! A small disk of a node's own, in memory, that can be filled, and lose its power if it is told to be one that can.
+//! Small per-node disks in memory, which can be filled and can optionally simulate power cuts.
 
 mod forgetful;
 mod fuse;
@@ -15,24 +15,24 @@ use rustix::mount::{MountFlags, mount};
 pub use forgetful::{ForgetfulDisk, PowerCut, missing};
 pub use volume::{SectorLoss, Volume};
 
-/// Size of a disk: far more than a node of a run writes.
+/// The size of a disk, far more than a node writes in one run.
 const MIB: u32 = 192;
-/// Name of the file that fills it.
+/// The name of the file that fills the disk.
 const BALLAST: &str = "ballast";
 
-/// A disk that is mounted. It goes with the room it was mounted in.
+/// A mounted disk. It is unmounted when its sandbox exits.
 #[derive(Debug, Clone)]
 pub struct NodeDisk {
     at: PathBuf,
-    /// Its power, if that can be cut.
+    /// The FUSE disk, if power cuts are supported.
     power: Option<ForgetfulDisk>,
 }
 
 impl NodeDisk {
-    /// Mounts an empty disk at `at`: the kernel's own, or one whose power can be cut if `forgetful` and there can be one.
+    /// Mounts an empty disk at `at`: a [`ForgetfulDisk`] if `forgetful` is set and FUSE is available, else a tmpfs.
     ///
     /// # Errors
-    /// Not root, or not inside a room.
+    /// Fails if the process may not mount, which needs root or a sandbox.
     pub fn mount(at: &Path, forgetful: bool) -> anyhow::Result<Self> {
         std::fs::create_dir_all(at).with_context(|| format!("cannot make {}", at.display()))?;
         if forgetful && missing().is_none() {
@@ -57,26 +57,26 @@ impl NodeDisk {
         })
     }
 
-    /// The disk's power, if that can be cut.
+    /// Returns the handle for power cuts, if the disk supports them.
     pub fn power(&self) -> Option<&ForgetfulDisk> {
         self.power.as_ref()
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn at(&self) -> &Path {
         &self.at
     }
 
-    /// Fills the disk to the last byte.
+    /// Fills the disk completely.
     ///
     /// # Errors
-    /// It ends with another error than that it is full.
+    /// Fails if a write fails with an error other than `ENOSPC`.
     pub fn fill(&self) -> anyhow::Result<()> {
         let path = self.at.join(BALLAST);
         let mut file = File::create(&path)?;
         for length in [1 << 20, 4_096, 1] {
             let block = vec![0_u8; length];
-            // More blocks than the disk has, so that the loop ends whatever happens.
+            // Bound the loop by the disk size, so that it always terminates.
             for _ in 0..=(u64::from(MIB) << 20) / length as u64 {
                 match file.write_all(&block) {
                     Ok(()) => {}
@@ -88,7 +88,7 @@ impl NodeDisk {
         Ok(())
     }
 
-    /// Whether there is no room for a byte.
+    /// True if appending to the ballast file fails for lack of space.
     pub fn is_full(&self) -> bool {
         let ballast = OpenOptions::new().append(true).open(self.at.join(BALLAST));
         ballast.is_ok_and(|mut file| {
@@ -97,10 +97,10 @@ impl NodeDisk {
         })
     }
 
-    /// Takes out what filled it.
+    /// Removes the ballast file, if there is one.
     ///
     /// # Errors
-    /// The file cannot be removed.
+    /// Fails if the file cannot be removed.
     pub fn free(&self) -> std::io::Result<()> {
         match std::fs::remove_file(self.at.join(BALLAST)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

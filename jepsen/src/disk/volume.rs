@@ -1,9 +1,8 @@
-//! Files in memory that know what was synced, and what a power cut may leave of the rest. Pure.
+//! An in-memory file system that tracks unsynced writes and simulates power cuts. Does no I/O.
 //!
-//! What a write changed lives in sectors. Until the file is synced, a power cut takes any of them back to what they held
-//! at the last sync and leaves others as they are, in no order: that is all that a disk promises. Names and lengths of
-//! folders are kept at once, as by a file system that has just written its journal; a file that is renamed before it is
-//! synced comes back under its new name and without its content.
+//! Writes are tracked per sector. A power cut reverts an arbitrary subset of the unsynced sectors to their contents at
+//! the last fsync, because real disks guarantee no more. Directory changes are durable immediately, as if the journal
+//! had just been committed: a file renamed before its fsync keeps the new name but may lose its contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,33 +10,33 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rustix::io::Errno;
 
-/// What a disk writes all or nothing of.
+/// The unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
 
-/// Number of the outermost folder.
+/// The inode number of the root folder.
 pub const ROOT: u64 = 1;
 
-/// How much of what was not synced a power cut takes.
+/// The unsynced sectors that a power cut loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SectorLoss {
-    /// Everything.
+    /// All unsynced sectors.
     All,
-    /// Each sector by chance, and at least one.
+    /// A random, non-empty subset.
     Some,
 }
 
-/// What an entry is.
+/// The metadata of a file or folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Attributes {
-    /// Its number.
+    /// The inode number.
     pub id: u64,
-    /// Of a file; 0 for a folder.
+    /// The file size, or 0 for a folder.
     pub bytes: u64,
-    /// Permissions.
+    /// The permission bits.
     pub mode: u32,
-    /// Whether it is a folder.
+    /// True for a folder.
     pub is_folder: bool,
-    /// Seconds since 1970.
+    /// The modification time in Unix seconds.
     pub modified: u64,
 }
 
@@ -46,7 +45,7 @@ pub struct Attributes {
 struct FileData {
     now: Vec<u8>,
     synced: Vec<u8>,
-    /// Sectors in which the two may differ.
+    /// Sectors in which `now` and `synced` may differ.
     dirty: BTreeSet<usize>,
 }
 
@@ -61,9 +60,9 @@ struct Entry {
     content: Content,
     mode: u32,
     modified: u64,
-    /// Whether a folder names it.
+    /// True until the entry is unlinked.
     is_named: bool,
-    /// How often the kernel was told its number and has not forgotten it.
+    /// The kernel's FUSE lookup count.
     lookups: u64,
 }
 
@@ -104,7 +103,7 @@ impl FileData {
         }
     }
 
-    /// Goes back to what was synced, but for the dirty sectors that are `spared`; how many were lost.
+    /// Reverts all dirty sectors that are not `spared`, and returns the number whose contents changed.
     fn lose(&mut self, mut spared: impl FnMut(usize) -> bool) -> usize {
         let mut left = std::mem::take(&mut self.synced);
         let mut lost = 0;
@@ -126,7 +125,7 @@ fn sector_of(bytes: &[u8], sector: usize) -> &[u8] {
     &bytes[from..(from + SECTOR_BYTES).min(bytes.len())]
 }
 
-/// Makes a sector of `to` that of `from`, as far as that reaches.
+/// Copies one sector, or the part of it that exists in `from`, extending `to` if needed.
 fn copy_sector(from: &[u8], to: &mut Vec<u8>, sector: usize) {
     let bytes = sector_of(from, sector);
     let at = sector * SECTOR_BYTES;
@@ -140,7 +139,7 @@ fn copy_sector(from: &[u8], to: &mut Vec<u8>, sector: usize) {
 }
 
 impl Volume {
-    /// An empty disk of `size` bytes.
+    /// Creates an empty disk of `size` bytes.
     pub fn new(size: usize) -> Self {
         let root = Entry {
             content: Content::Folder(BTreeMap::new()),
@@ -157,12 +156,12 @@ impl Volume {
         }
     }
 
-    /// Bytes that are free.
+    /// Returns the free space in bytes.
     pub fn free(&self) -> usize {
         self.size.saturating_sub(self.used)
     }
 
-    /// Bytes in all.
+    /// Returns the capacity in bytes.
     pub fn size(&self) -> usize {
         self.size
     }
@@ -185,17 +184,17 @@ impl Volume {
         }
     }
 
-    /// Finds a name, and takes note that the kernel knows its number now.
+    /// Looks up a name and increments the inode's lookup count.
     ///
     /// # Errors
-    /// As the operating system names them; so for all that follow.
+    /// Returns the usual POSIX errno, as do all other file operations of this type.
     pub fn look_up(&mut self, folder: u64, name: &[u8]) -> Result<Attributes, Errno> {
         let id = *self.folder(folder)?.get(name).ok_or(Errno::NOENT)?;
         self.entry(id)?.lookups += 1;
         self.attributes(id)
     }
 
-    /// The kernel forgets a number.
+    /// Decrements an inode's lookup count by `times`.
     pub fn forget(&mut self, id: u64, times: u64) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.lookups = entry.lookups.saturating_sub(times);
@@ -203,7 +202,7 @@ impl Volume {
         self.tidy(id);
     }
 
-    /// Frees what has no name and is used by nobody.
+    /// Frees an inode that is unlinked and no longer referenced by the kernel.
     fn tidy(&mut self, id: u64) {
         let unused = |entry: &Entry| !entry.is_named && entry.lookups == 0;
         if self.entries.get(&id).is_some_and(unused)
@@ -214,7 +213,7 @@ impl Volume {
         }
     }
 
-    /// What an entry is.
+    /// Returns an inode's metadata.
     pub fn attributes(&mut self, id: u64) -> Result<Attributes, Errno> {
         let entry = self.entry(id)?;
         let (is_folder, bytes) = match &entry.content {
@@ -230,7 +229,7 @@ impl Volume {
         })
     }
 
-    /// Makes a file or a folder; the kernel knows its number.
+    /// Creates a file or folder with a lookup count of 1.
     pub fn create(
         &mut self,
         folder: u64,
@@ -261,7 +260,7 @@ impl Volume {
         self.attributes(id)
     }
 
-    /// Takes a name away from a file, or from an empty folder.
+    /// Unlinks a file or an empty folder.
     pub fn remove(&mut self, folder: u64, name: &[u8], is_folder: bool) -> Result<(), Errno> {
         let id = *self.folder(folder)?.get(name).ok_or(Errno::NOENT)?;
         match (&self.entry(id)?.content, is_folder) {
@@ -276,7 +275,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Gives an entry another name, in the place of what had it.
+    /// Renames a file or folder, replacing any existing target.
     pub fn rename(&mut self, from: (u64, &[u8]), to: (u64, &[u8])) -> Result<(), Errno> {
         let id = *self.folder(from.0)?.get(from.1).ok_or(Errno::NOENT)?;
         let old = self.folder(to.0)?.get(to.1).copied();
@@ -292,7 +291,7 @@ impl Volume {
         Ok(())
     }
 
-    /// The entries of a folder behind number `after`, in the order of their numbers.
+    /// Lists a folder's entries with inode numbers above `after`, in ascending order.
     pub fn list(&mut self, folder: u64, after: u64) -> Result<Vec<(u64, Vec<u8>, bool)>, Errno> {
         let names = self.folder(folder)?.clone();
         let mut listed = Vec::new();
@@ -303,14 +302,14 @@ impl Volume {
         Ok(listed)
     }
 
-    /// Reads a piece of a file; it is shorter at the end.
+    /// Reads up to `bytes` bytes at `offset`, fewer at the end of the file.
     pub fn read(&mut self, id: u64, offset: u64, bytes: usize) -> Result<&[u8], Errno> {
         let now = &self.file(id)?.now;
         let from = usize::try_from(offset).map_or(now.len(), |offset| offset.min(now.len()));
         Ok(&now[from..from.saturating_add(bytes).min(now.len())])
     }
 
-    /// Writes a piece of a file.
+    /// Writes `bytes` at `offset`.
     pub fn write(&mut self, id: u64, offset: u64, bytes: &[u8], time: u64) -> Result<(), Errno> {
         let offset = usize::try_from(offset).map_err(|_| Errno::FBIG)?;
         let end = offset.checked_add(bytes.len()).ok_or(Errno::FBIG)?;
@@ -320,7 +319,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Cuts a file off, or makes it longer by zeros.
+    /// Truncates a file or extends it with zeros.
     pub fn set_length(&mut self, id: u64, length: u64, time: u64) -> Result<(), Errno> {
         let length = usize::try_from(length).map_err(|_| Errno::FBIG)?;
         self.make_room(id, length)?;
@@ -332,7 +331,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Takes what a file needs to be `length` long.
+    /// Reserves the space that a file needs to grow to `length`.
     fn make_room(&mut self, id: u64, length: usize) -> Result<(), Errno> {
         let more = length.saturating_sub(self.file(id)?.now.len());
         if more > self.free() {
@@ -342,7 +341,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Sets permissions and time.
+    /// Sets the permissions and the modification time.
     pub fn mark(&mut self, id: u64, mode: Option<u32>, time: Option<u64>) -> Result<(), Errno> {
         let entry = self.entry(id)?;
         entry.mode = mode.map_or(entry.mode, |mode| mode & 0o7777);
@@ -350,7 +349,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Everything written to a file so far outlives a power cut.
+    /// Makes all writes to a file durable.
     pub fn sync(&mut self, id: u64) -> Result<(), Errno> {
         if let Content::File(data) = &mut self.entry(id)?.content {
             data.sync();
@@ -358,7 +357,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Sectors of all files that were written and not synced.
+    /// Returns the number of unsynced sectors in all files.
     pub fn unsynced(&self) -> usize {
         let dirty = |entry: &Entry| match &entry.content {
             Content::File(data) => data.dirty.len(),
@@ -367,7 +366,7 @@ impl Volume {
         self.entries.values().map(dirty).sum()
     }
 
-    /// The power goes; how many sectors lost what was written to them.
+    /// Simulates a power cut and returns the number of sectors that lost data.
     pub fn lose_power(&mut self, loss: SectorLoss, dice: &mut StdRng) -> usize {
         let survivors = match loss {
             SectorLoss::All => 0,
@@ -401,7 +400,7 @@ mod tests {
         volume.create(ROOT, name, 0o600, false, 0).unwrap().id
     }
 
-    /// What was synced stays whatever is lost; of the rest each sector is the old or the new one, and one at least is lost.
+    /// Synced data survives. Each unsynced sector is either old or new, and at least one is lost.
     #[test]
     fn a_power_cut_takes_only_what_was_not_synced() {
         let sectors = 20;
@@ -429,7 +428,6 @@ mod tests {
         }
     }
 
-    /// A file that was cut off and not synced may come back as it was.
     #[test]
     fn a_cut_comes_back() {
         let mut volume = Volume::new(1 << 20);
@@ -447,7 +445,7 @@ mod tests {
         assert_eq!(volume.read(id, 0, usize::MAX).unwrap(), [1; 10]);
     }
 
-    /// Room is counted to the byte, and given back when the last user of a file without a name lets go.
+    /// Space is counted in bytes, and freed when the last reference to an unlinked file is dropped.
     #[test]
     fn room_is_counted() {
         let mut volume = Volume::new(1_000);
@@ -462,7 +460,7 @@ mod tests {
         assert_eq!(volume.free(), 1_000);
     }
 
-    /// A file takes the place of the one that had its name, also when that is open still.
+    /// A rename replaces its target even if the target is still open.
     #[test]
     fn renames_replace() {
         let mut volume = Volume::new(1_000);

@@ -1,12 +1,12 @@
-//! The text logs of early Jepsen versions, in which the public etcd and Consul histories are kept.
+//! Parses the text logs of early Jepsen versions, the format of the public etcd and Consul histories.
 
 use super::{Actor, Event, Kind};
 use crate::edn::Edn;
 
-/// What a logged compare-and-set that failed saw: another value. These logs know no other reason.
+/// The error of a compare-and-set that saw a different value. In text logs, this is the only cause of its failure.
 pub const MISMATCH: &str = "mismatch";
 
-/// Reads `INFO  jepsen.util - 3   :ok   :cas   [1 4]`, parted by spaces or tabs; none for any other line.
+/// Parses `INFO  jepsen.util - 3   :ok   :cas   [1 4]`, separated by spaces or tabs. Returns `None` for other lines.
 pub fn event(line: &str, position: usize) -> Option<Event> {
     let (_, mut rest) = line.split_once(" - ")?;
     let mut word = || {
@@ -26,7 +26,7 @@ pub fn event(line: &str, position: usize) -> Option<Event> {
     let f = f.strip_prefix(':')?.to_owned();
     let value = match rest.trim() {
         "" => Edn::Nil,
-        // Of the nemesis, in prose.
+        // Nemesis values are free text.
         text if process == Actor::Nemesis => Edn::from(text),
         text => Edn::parse(text).ok()?,
     };

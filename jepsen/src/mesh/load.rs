@@ -1,4 +1,4 @@
-//! How busy the processors are while members end: this machine stands in for many, each of which would have its own.
+//! Controls CPU load during trials, in which one machine hosts nodes that would normally each have their own.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::pace::Pace;
 
-/// A job computes for so long at most before it rests.
+/// The interval between scans for jobs to suspend.
 const GLANCE: Duration = Duration::from_secs(1);
 
-/// Threads that work beside the trials until this is dropped.
+/// Background threads that run until this value is dropped.
 pub struct Load {
     pace: Arc<Pace>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Load {
-    /// `busy` threads do nothing but be busy. If `jobs_rest`, the jobs of `binary` are stopped as soon as they are seen: they
-    /// are held, and compute nothing.
+    /// Starts `busy` spinning threads. If `jobs_rest` is set, also suspends every job of `binary`, so that jobs stay
+    /// leased but use no CPU.
     pub fn start(busy: usize, jobs_rest: bool, binary: &Path) -> Self {
         let pace = Arc::new(Pace::default());
         let mut threads = Vec::new();
@@ -28,7 +28,7 @@ impl Load {
             let pace = Arc::clone(&pace);
             threads.push(std::thread::spawn(move || {
                 while pace.wait(Duration::ZERO) {
-                    // They would wait for one another if all they did was to ask.
+                    // Spin between checks, because the threads would otherwise block on the mutex in `wait`.
                     (0..1 << 16).for_each(|_| std::hint::spin_loop());
                 }
             }));
@@ -54,12 +54,12 @@ impl Drop for Load {
     }
 }
 
-/// The processes that `binary` runs jobs in.
+/// Returns the job processes of `binary`.
 fn jobs_of(binary: &Path) -> impl Iterator<Item = Pid> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     processes.filter_map(move |process| {
         let id = process.file_name().to_str()?.parse().ok()?;
-        // What has ended meanwhile has neither.
+        // These reads fail if the process has exited.
         let program = std::fs::read_link(process.path().join("exe")).ok()?;
         let arguments = std::fs::read(process.path().join("cmdline")).ok()?;
         let mut arguments = arguments.split(|byte| *byte == 0).skip(1);
@@ -71,6 +71,6 @@ fn jobs_of(binary: &Path) -> impl Iterator<Item = Pid> {
 }
 
 fn stop(process: Pid) {
-    // It may have ended since it was seen.
+    // The process may have exited since the scan.
     kill_process(process, Signal::STOP).ok();
 }

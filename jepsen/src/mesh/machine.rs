@@ -1,4 +1,4 @@
-//! One machine of the eight: a network namespace, a node in it, and the command line as somebody there would use it.
+//! A simulated machine: a network namespace in which a node and CLI commands run.
 
 use std::fs::OpenOptions;
 use std::net::Ipv4Addr;
@@ -16,16 +16,16 @@ use crate::reaper::kill_group;
 
 /// The port of every node.
 pub const PORT: u16 = 7_700;
-/// A question is answered within two seconds; a machine with all cores busy is given more.
+/// The timeout of a CLI command. Queries normally take under two seconds; the rest is margin for CPU load.
 const ANSWER_SECONDS: &str = "10";
 
-/// A machine.
+/// A network namespace with one node.
 pub struct Machine {
-    /// Its node's name and its namespace's.
+    /// The name of the node and its namespace.
     pub name: String,
-    /// Where its node listens.
+    /// The address on which the node listens.
     pub address: Ipv4Addr,
-    /// What its node says first when it is asked where it is reached, and where it is not.
+    /// An unreachable address that the node advertises before its real address.
     pub astray: Option<Ipv4Addr>,
     namespace: Arc<Namespace>,
     folder: PathBuf,
@@ -34,10 +34,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine in `namespace`, with its files below `folder`.
+    /// Creates a machine in `namespace`, with its files under `folder`.
     ///
     /// # Errors
-    /// The folder cannot be made.
+    /// Fails if the folder cannot be created.
     pub fn new(
         name: &str,
         number: u8,
@@ -59,10 +59,10 @@ impl Machine {
         })
     }
 
-    /// Starts the node with these options of `node run`; its directory, name and address are given.
+    /// Starts `node run` with the machine's directory, name and address, plus `options`.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(&mut self, options: &[&str]) -> anyhow::Result<()> {
         let path = self.folder.join("node.log");
         let log = OpenOptions::new().create(true).append(true).open(&path);
@@ -95,10 +95,10 @@ impl Machine {
         Ok(())
     }
 
-    /// `kill -9` for the node and its jobs.
+    /// Sends SIGKILL to the node and its jobs.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         let mut child = self.child.take().context("the node does not run")?;
         kill_group(child.id())?;
@@ -106,18 +106,18 @@ impl Machine {
         Ok(())
     }
 
-    /// Stops the node and its jobs where they are.
+    /// Sends SIGSTOP to the node and its jobs.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets them go on.
+    /// Sends SIGCONT to the node and its jobs.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn thaw(&self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)
     }
@@ -128,10 +128,10 @@ impl Machine {
         Ok(kill_process_group(group.context("no process id")?, signal)?)
     }
 
-    /// Starts a command of the binary here that goes on telling.
+    /// Spawns a streaming CLI command with piped stdout.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be started.
     pub fn listen(&self, arguments: &[&str]) -> anyhow::Result<Child> {
         let mut command = Command::new(&self.binary);
         command
@@ -142,33 +142,33 @@ impl Machine {
         child.with_context(|| format!("cannot start {}", self.binary.display()))
     }
 
-    /// Whether its node says that it is reached there.
+    /// True if the node advertises `address`.
     pub fn is_at(&self, address: &str) -> bool {
         let said = [Some(self.address), self.astray];
         let mut said = said.into_iter().flatten();
         said.any(|own| format!("{own}:{PORT}") == address)
     }
 
-    /// Whether the node's process has not ended.
+    /// True if the node is running.
     pub fn is_running(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// Moves the machine to another address; a node on it has to be started again.
+    /// Changes the machine's address. The node must then be restarted.
     ///
     /// # Errors
-    /// `ip` fails.
+    /// Fails if `ip` fails.
     pub fn move_to(&mut self, address: Ipv4Addr) -> anyhow::Result<()> {
         namespace::replace_address(&self.name, self.address, address)?;
         self.address = address;
         Ok(())
     }
 
-    /// Runs a command of the binary here and gives what it printed.
+    /// Runs a CLI command and returns its stdout.
     ///
     /// # Errors
-    /// It fails, or does not answer in time.
+    /// Fails if the command fails or times out.
     pub fn say(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = self.run(arguments)?;
         ensure!(
@@ -182,10 +182,11 @@ impl Machine {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// Asks the node with `--json`; the answer without its envelope. A cluster that is not well answers too.
+    /// Runs a CLI command with `--json` and returns the `answer` field. Ignores the exit status, because an unhealthy
+    /// cluster also answers.
     ///
     /// # Errors
-    /// There is no answer.
+    /// Fails if the output contains no answer.
     pub fn ask(&self, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut with_json = arguments.to_vec();
         with_json.push("--json");

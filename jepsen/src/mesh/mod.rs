@@ -1,6 +1,6 @@
-//! Eight machines with addresses of their own, one of them behind a router that lets nobody in: who is a member, and what
-//! becomes of that under one-way cuts, loss, a link that comes and goes, another address, and the ends of machines. Looked
-//! at through the command line's `--json`, and through every frame on the wire.
+//! A membership scenario on eight machines, one of them behind NAT. Covers one-way partitions, packet loss, a flapping
+//! link, an address change and crashes. Observes the cluster through the CLI's `--json` output and by inspecting every
+//! frame.
 
 mod load;
 mod machine;
@@ -23,7 +23,8 @@ use crate::net::spy::Spy;
 use crate::net::wire::Wire;
 use crate::pace::Pace;
 
-/// The machines, voters first. The last one is behind the router. Long names: short ones occur by chance in what is encrypted.
+/// The machines' names, voters first; the last is behind NAT. The names are long because short names would appear in
+/// ciphertext by chance.
 const NAMES: [&str; 8] = [
     "alderwood",
     "birchwood",
@@ -36,31 +37,31 @@ const NAMES: [&str; 8] = [
 ];
 const VOTERS: usize = 3;
 const HIDDEN: usize = 7;
-/// The others that the story is about.
+/// Indices of the other machines with a role in the scenario.
 const DEAF_TO_ONE: usize = 4;
 const FLAPPING: usize = 5;
 const ASTRAY: usize = 3;
 const MOVING: usize = 6;
-/// Under which address others see the one behind the router.
+/// The NAT's public address.
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 208);
-/// Where one says first that it is reached. There is no such network.
+/// The unroutable address that one node advertises first.
 const NOWHERE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
-/// Where one moves to.
+/// The new address of the machine that moves.
 const NEW_PLACE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 107);
-/// The network is bad for so long: more than a silent member is given.
+/// The duration of the network faults, which exceeds the time after which a silent member is declared down.
 const WEATHER: Duration = Duration::from_secs(24);
-/// Each change of the flapping link.
+/// The interval at which the flapping link toggles.
 const FLAP: Duration = Duration::from_millis(1_500);
-/// Frames lost in a thousand meanwhile.
+/// The frame loss during the network faults, in thousandths.
 const LOSS: u32 = 50;
-/// What takes a second or two on a machine at rest is waited for so long: how soon is for the benchmarks to say, and a machine
-/// that is busy with something else is not a broken mesh.
+/// The timeout of each step. Steps take seconds on an idle machine, but load must not fail the test; benchmarks measure
+/// speed.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Runs the whole story in the room; its lines go to `tell`.
+/// Runs the scenario and passes progress lines to `tell`. Must be called inside a sandbox.
 ///
 /// # Errors
-/// The first thing that is not as it should be, or that the machine does not permit.
+/// Fails if a check fails or the machine does not permit the setup.
 pub fn run(binary: &Path, folder: &Path, tell: &dyn Fn(&str)) -> anyhow::Result<()> {
     let mut eight = Eight::build(binary, folder, tell)?;
     let outcome = eight.story();
@@ -98,7 +99,7 @@ impl<'a> Eight<'a> {
         }
         let seeds = machines[..VOTERS].iter();
         let seeds: Vec<_> = seeds.map(|m| format!("{}:{PORT}", m.address)).collect();
-        // What strangers would like to read.
+        // Node names must never appear in plaintext.
         let words = NAMES.map(|name| (format!("the name {name}"), name.as_bytes().to_vec()));
         let spy = Arc::new(Mutex::new(Spy::new(PORT, words)));
         let watched = Arc::clone(&spy);
@@ -126,7 +127,7 @@ impl<'a> Eight<'a> {
         self.nothing_was_readable()
     }
 
-    /// Three voters found the cluster, and five machines come with a token.
+    /// Bootstraps three voters, then joins five workers with a join token.
     fn form(&mut self) -> anyhow::Result<()> {
         let credential = self.credential.clone();
         self.machines[0].say(&["cluster", "create", "--out", &credential])?;
@@ -175,7 +176,7 @@ impl<'a> Eight<'a> {
         })
     }
 
-    /// The hidden one claims jobs and completes them.
+    /// Checks that the node behind NAT claims and completes a job.
     fn work_behind_the_router(&mut self) -> anyhow::Result<()> {
         let id = self.id_of(HIDDEN)?;
         let mut claimed: Vec<(String, String)> = Vec::new();
@@ -201,7 +202,7 @@ impl<'a> Eight<'a> {
         })
     }
 
-    /// A one-way cut, a flapping link and loss everywhere, all at once: nobody is given up.
+    /// Checks that no member is declared down under a simultaneous one-way partition, flapping link and packet loss.
     fn weather(&mut self) -> anyhow::Result<()> {
         let begin = Instant::now();
         let (mut looks, mut unanswered, mut is_up) = (0, 0, true);
@@ -216,7 +217,7 @@ impl<'a> Eight<'a> {
             });
             Pace::default().wait(FLAP);
             for machine in &self.machines {
-                // On a worker a voter answers, so that this is the three voters' view.
+                // Workers forward this query, so it shows only the voters' views.
                 let Ok(members) = machine.ask(&["members"]) else {
                     unanswered += 1;
                     continue;
@@ -250,7 +251,7 @@ impl<'a> Eight<'a> {
         })
     }
 
-    /// A machine moves: same node, same id, another address.
+    /// Checks that a node keeps its id when its address changes.
     fn another_address(&mut self) -> anyhow::Result<()> {
         let id = self.id_of(MOVING)?;
         let seeds = self.seeds.clone();
@@ -321,7 +322,8 @@ impl<'a> Eight<'a> {
         })
     }
 
-    /// A silent end behind a router leaves no evidence: it takes the whole suspicion, and its session ends with it.
+    /// A crash behind NAT causes no port-unreachable error, so the node is declared down, and its session ends, only
+    /// after the full suspicion timeout.
     fn the_hidden_one_dies(&mut self) -> anyhow::Result<()> {
         self.machines[HIDDEN].kill()?;
         self.wait_for(
@@ -361,7 +363,7 @@ impl<'a> Eight<'a> {
         self.spy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `done`, and tells how long it took.
+    /// Waits until `done` returns true, and reports the elapsed time.
     fn wait_for(&mut self, what: &str, mut done: impl FnMut(&Self) -> bool) -> anyhow::Result<()> {
         let begin = Instant::now();
         if !Pace::default().wait_until(PATIENCE, || done(self)) {
@@ -419,7 +421,7 @@ fn relay_of(members: &Value) -> Option<String> {
     relay.map(str::to_owned)
 }
 
-/// The token under which `node` holds a job, if it does.
+/// Returns the fencing token of the job's lease if `node` holds it.
 fn lease_of(job: &Value, node: &str) -> Option<String> {
     let variants = job["state"].as_object()?.values();
     let mut leases = variants.filter(|lease| lease["node"] == node);

@@ -1,4 +1,5 @@
-//! What each node saw happen to the others with its own eyes: `mesh events`. `members` on a worker is a voter's answer.
+//! Reads each node's local view of the membership from `mesh events`. `members` would not do, because a worker forwards
+//! it to a voter.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,31 +8,31 @@ use serde_json::Value;
 
 use super::machine::Machine;
 
-/// How a node looks to another one since then.
+/// A member's state as seen by another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
-    /// It joined, came back or answers again.
+    /// The member joined, returned or refuted a suspicion.
     Up,
-    /// It did not answer somebody.
+    /// The member failed a probe.
     Suspect,
-    /// It was given up.
+    /// The member was declared down.
     Down,
-    /// It said goodbye, or is forgotten.
+    /// The member left or was removed from the view.
     Gone,
 }
 
 /// A line of `mesh events`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sighting {
-    /// By the clock of the machine that all share, in milliseconds since 1970.
+    /// The time in Unix milliseconds, on the clock that all nodes share.
     pub at: u64,
-    /// The id of the node that it happened to.
+    /// The member's node id.
     pub node: String,
-    /// How it looks since.
+    /// The member's new state.
     pub look: Look,
 }
 
-/// The clock that [`Sighting::at`] is read from.
+/// Returns the current time on the clock of [`Sighting::at`].
 #[expect(
     clippy::disallowed_methods,
     reason = "compared with what nodes wrote down by this clock; the harness shares no code with them"
@@ -41,10 +42,10 @@ pub fn now_ms() -> u64 {
     since.map_or(0, |since| since.as_millis() as u64)
 }
 
-/// All that the node of this machine saw, oldest first.
+/// Returns the membership events seen by the machine's node, oldest first.
 ///
 /// # Errors
-/// It does not answer, or says something unknown.
+/// Fails if the node does not respond or reports an unknown event.
 pub fn of(machine: &Machine) -> anyhow::Result<Vec<Sighting>> {
     let text = machine.say(&["mesh", "events", "--json"])?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
@@ -52,20 +53,20 @@ pub fn of(machine: &Machine) -> anyhow::Result<Vec<Sighting>> {
     sightings.filter_map(Result::transpose).collect()
 }
 
-/// How the node with this id looks now to who saw this; none if it was never seen.
+/// Returns the latest state of `node`, or `None` if it was never seen.
 pub fn look(sightings: &[Sighting], node: &str) -> Option<Look> {
     let last = sightings.iter().rfind(|sighting| sighting.node == node);
     last.map(|sighting| sighting.look)
 }
 
-/// None for a line that changes nothing about how a node looks.
+/// Parses one line. Returns `None` if it changes no member's state.
 fn read(line: &str) -> anyhow::Result<Option<Sighting>> {
     let line: Value = serde_json::from_str(line)?;
     let Some(seen) = line.get("seen") else {
         return Ok(None);
     };
     let what = &seen["what"];
-    // Those with particulars are objects of one field.
+    // Events with details are objects with a single field.
     let fields = what.as_object();
     let name = what.as_str().or_else(|| Some(fields?.keys().next()?));
     let look = match name.context("nothing happened")? {
@@ -87,7 +88,7 @@ fn read(line: &str) -> anyhow::Result<Option<Sighting>> {
 mod tests {
     use super::*;
 
-    /// Lines as the product writes them; the last one that says something about a node counts.
+    /// The last event about a member determines its state.
     #[test]
     fn lines_are_read() {
         let line = |at: u64, what: &str| {

@@ -1,5 +1,5 @@
-//! The mesh's promises in figures, on real nodes in network namespaces: members end or stop for a while, again and again. When
-//! somebody was given up is what each node wrote down itself; when a job was ready again is what a voter applied.
+//! Measures failure detection by repeatedly killing, partitioning or pausing real nodes in network namespaces.
+//! Detection times come from each node's own event log, and job reclaim times from the entries that a voter applies.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -23,42 +23,44 @@ use crate::net::wire::Wire;
 use crate::pace::Pace;
 
 const VOTERS: usize = 3;
-/// What has not happened after this time does not happen.
+/// The timeout of each step.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// The pauses that nobody may be given up for, in milliseconds.
+/// The range of pauses, in milliseconds, that must not get a member declared down.
 const PAUSES: std::ops::RangeInclusive<u64> = 1_000..=10_000;
 
-/// How members end, or do not.
+/// The failure that a trial injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Ending {
-    /// Node and jobs are killed with -9; the host lives
+    /// SIGKILL for node and jobs; the machine stays reachable
     Killed,
-    /// The host is cut off in silence
+    /// All traffic to and from the machine is dropped
     Silent,
     /// Node and jobs are stopped for 1 to 10 s
     Paused,
 }
 
-/// What is tried.
+/// The parameters of a series of trials.
 #[derive(Debug, Clone, Copy)]
 pub struct TrialPlan {
-    /// Nodes, three of them voters.
+    /// The number of nodes, including three voters.
     pub members: u8,
-    /// How often a member ends.
+    /// The total number of member failures.
     pub trials: usize,
-    /// So many of them at the same moment.
+    /// The number of members that fail simultaneously.
     pub at_once: usize,
-    /// How.
+    /// The failure to inject.
     pub ending: Ending,
-    /// Threads that keep the processors busy meanwhile.
+    /// The number of threads that generate CPU load.
     pub busy_threads: usize,
-    /// Jobs are held and do not compute.
+    /// True to suspend jobs, so that they stay leased but use no CPU.
     pub jobs_rest: bool,
 }
 
 impl TrialPlan {
+    /// Validates the parameters.
+    ///
     /// # Errors
-    /// Says which number makes no sense.
+    /// Fails if a parameter is out of range.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(
             (5..=200).contains(&self.members),
@@ -75,10 +77,10 @@ impl TrialPlan {
     }
 }
 
-/// Runs the trials in the room and gives their figures as one line of JSON.
+/// Runs the trials and returns the measurements as one line of JSON. Must be called inside a sandbox.
 ///
 /// # Errors
-/// Something never happened, or the machine does not permit it.
+/// Fails if a step times out or the machine does not permit the setup.
 pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<String> {
     plan.check()?;
     let mut field = Field::build(binary, folder, plan.members)?;
@@ -108,7 +110,7 @@ pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<Stri
     Ok(found.figures(plan).to_string())
 }
 
-/// Times in milliseconds from the moment of the end.
+/// The measurements. Times are in milliseconds since the failure.
 #[derive(Default)]
 struct Found {
     trials: usize,
@@ -116,9 +118,9 @@ struct Found {
     everywhere: Vec<u64>,
     sessions_over: Vec<u64>,
     jobs_ready: Vec<u64>,
-    /// Verdicts about nodes that lived, each observer's counted.
+    /// The number of times that a live node was declared down, counted per observer.
     wrong: usize,
-    /// Sessions of nodes that lived, ended.
+    /// The number of sessions of live nodes that were ended.
     wrong_reclaims: usize,
 }
 
@@ -153,7 +155,7 @@ impl Found {
 }
 
 struct Field {
-    /// Ends before the voter that it listens to, which it would complain about.
+    /// Declared first so that it is dropped before its voter; otherwise it would print a connection error.
     ledger: Option<Ledger>,
     machines: Vec<Machine>,
     ids: Vec<String>,
@@ -225,7 +227,7 @@ impl Field {
         self.wait_until_up()
     }
 
-    /// Waits until all nodes see all others as up, each with its own eyes; who was cut off gave up the others.
+    /// Waits until every node's local view shows all others as up. A partitioned node may have declared them down.
     fn wait_until_up(&self) -> anyhow::Result<()> {
         let mut waiting: Vec<_> = (0..self.machines.len()).collect();
         wait_for("all to be up everywhere", || {
@@ -238,7 +240,7 @@ impl Field {
         })
     }
 
-    /// These end at the same moment, are given up, and come back.
+    /// Fails all `victims` at once, waits until they are declared down, and restores them.
     fn end(
         &mut self,
         victims: &BTreeSet<usize>,
@@ -284,11 +286,11 @@ impl Field {
             self.wire.mend();
         }
         self.wait_until_up()?;
-        // Only now: who was cut off may bring back verdicts of its own.
+        // Count after recovery, because a partitioned node may spread false down verdicts when it returns.
         self.count_wrongs(&observers, victims, begin, found)
     }
 
-    /// Counts what was done to nodes that lived.
+    /// Counts down verdicts and ended sessions that affected live nodes.
     fn count_wrongs(
         &self,
         observers: &[usize],
@@ -307,7 +309,7 @@ impl Field {
         Ok(())
     }
 
-    /// When this observer gave the victims up, those that it has.
+    /// Returns the victims that `observer` has declared down, each with the time.
     fn verdicts_of(
         &self,
         observer: usize,
@@ -339,7 +341,7 @@ impl Field {
         Ok(wrong.count())
     }
 
-    /// Waits until the victim's session is over, which makes its jobs ready in the same entry.
+    /// Waits for the end of the victim's session, which makes its jobs ready in the same entry.
     fn reclaim(&self, victim: usize, begin: u64, found: &mut Found) -> anyhow::Result<()> {
         let ledger = self.ledger.as_ref().context("nobody keeps the ledger")?;
         wait_for("the end of a session", || {
@@ -358,7 +360,7 @@ impl Field {
         })
     }
 
-    /// These are stopped for a while; nobody is to be given up, and no session to end.
+    /// Pauses `victims`. No member should be declared down, and no session should end.
     fn pause(
         &mut self,
         victims: &BTreeSet<usize>,
@@ -379,8 +381,8 @@ impl Field {
     }
 }
 
-/// Asks the last of `waiting` and goes on to the one before it once it is done, until none is left. When something happened
-/// is what nodes wrote down, so that nobody has to be asked early, and asking all of them all the time would keep them busy.
+/// Pops nodes from `waiting` while they are done, and returns true once it is empty. Polling one node at a time keeps
+/// the load low, and costs no precision because nodes record their own timestamps.
 fn one_by_one(
     waiting: &mut Vec<usize>,
     mut is_done: impl FnMut(usize) -> anyhow::Result<bool>,
@@ -394,7 +396,7 @@ fn one_by_one(
     Ok(true)
 }
 
-/// Asks until it is so; what cannot be asked now may be later.
+/// Polls `done` until it returns true, retrying after errors.
 fn wait_for(what: &str, mut done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let mut trouble = None;
     let is_done = Pace::default().wait_until(PATIENCE, || match done() {
@@ -409,7 +411,7 @@ fn wait_for(what: &str, mut done: impl FnMut() -> anyhow::Result<bool>) -> anyho
     Ok(())
 }
 
-/// A worker's session that is over, as a voter applied it.
+/// The end of a worker's session, as applied by a voter.
 #[derive(Clone)]
 struct SessionEnd {
     at: u64,
@@ -417,7 +419,7 @@ struct SessionEnd {
     jobs_lost: usize,
 }
 
-/// What happens to the state, as one voter tells it.
+/// Collects session ends from one voter's event stream.
 struct Ledger {
     ends: Arc<Mutex<Result<Vec<SessionEnd>, String>>>,
     teller: Child,
@@ -473,7 +475,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The sessions that end in a line of `events tail`; with one, its jobs are given back in the effects that follow.
+/// Parses the session ends in a line of `events tail`. A session's `job-lost` effects follow its `session-ended`.
 fn session_ends(line: &str, at: u64) -> Result<Vec<SessionEnd>, String> {
     let value: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
     let applied = value
@@ -500,7 +502,7 @@ fn session_ends(line: &str, at: u64) -> Result<Vec<SessionEnd>, String> {
 mod tests {
     use super::*;
 
-    /// Which sessions ended and whether they held jobs; a gap in the ledger is an error, because times would be wrong.
+    /// A gap in the stream is an error, because it would make the measured times wrong.
     #[test]
     fn ends_of_sessions_are_read() {
         let line = r#"{"applied":{"index":7,"effects":[{"session-ended":{"session":"1","node":"0a","reason":"down"}},

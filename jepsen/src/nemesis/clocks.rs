@@ -1,4 +1,4 @@
-//! Faults of clocks: which clock a voter gets, and what becomes of it while the fault is on.
+//! Clock faults: offsets, rate changes and wall clock jumps.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -10,27 +10,28 @@ use super::Fault;
 use crate::dress::{Dress, set_wall};
 use crate::pace::Pace;
 
-/// The farthest that a wall clock jumps.
+/// The largest wall clock jump.
 const JUMP_SECONDS_MAX: i64 = 2 * 86_400;
 
-/// Clocks run so many per mille too fast or too slow at most.
+/// The largest clock rate error, in thousandths.
 pub const RATE_OFF_MAX: u32 = 300;
 
-/// More than a certificate is good for: one that is made by a clock so late has run out for everybody else.
+/// Longer than a certificate's validity, so that a certificate issued by a clock this far behind has already expired
+/// for all other nodes.
 const CERTIFICATE_SECONDS: i64 = 8 * 86_400;
 
-/// A wall clock that does not stay.
+/// A wall clock that jumps during a fault.
 #[derive(Debug)]
 pub struct WallClock {
     file: PathBuf,
-    /// Jumps to and fro, and not once.
+    /// True to jump back and forth repeatedly instead of once.
     strobes: bool,
 }
 
-/// The clock that a voter gets for `fault`, and its wall clock if that is to move.
+/// Returns the launch mode for `fault`, plus a [`WallClock`] if the clock is to jump.
 ///
 /// # Errors
-/// A file cannot be written.
+/// Fails if the offset file cannot be written.
 pub fn clock(
     fault: Fault,
     file: PathBuf,
@@ -66,15 +67,15 @@ pub fn clock(
 }
 
 impl WallClock {
-    /// Moves it for `time`, or until the phase ends.
+    /// Makes the clock jump during `time`, or until the phase ends.
     ///
     /// # Errors
-    /// Its file cannot be written.
+    /// Fails if the offset file cannot be written.
     pub fn drive(&self, time: Duration, pace: &Pace, rng: &mut StdRng) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut jump = || rng.random_range(-JUMP_SECONDS_MAX..=JUMP_SECONDS_MAX);
         if !self.strobes {
-            // Half of the time with the right clock, so that the jump meets a node that is at work.
+            // Jump at half time, when the node has finished starting.
             if pace.wait(time / 2) {
                 set_wall(&self.file, jump())?;
                 pace.wait(time / 2);

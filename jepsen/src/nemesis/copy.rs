@@ -1,5 +1,5 @@
-//! A voter's data directory is copied while it is stopped, and both are started; then the network parts the two, each
-//! with as many others as it would take for a majority.
+//! The `copy` fault: runs a voter and a copy of its data directory, then partitions the network so that each has a
+//! majority on its side.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::net::rule::Rule;
 use crate::net::wire::Tally;
 use crate::pace::Pace;
 
-/// The cut comes so long after the copy was started.
+/// The delay between starting the copy and partitioning the network.
 const BESIDE: Duration = Duration::from_secs(4);
-/// One of the two has to have ended so long after the network has healed.
+/// The time within which the copy must exit after the network heals.
 const ENDS_MAX: Duration = Duration::from_secs(10);
 
 /// A voter whose copy runs.
@@ -21,10 +21,10 @@ pub struct CopiedVoter {
     before: Tally,
 }
 
-/// Copies the voter `number`, starts the copy on the machine of `host`, which is another voter, and parts the two.
+/// Copies voter `number`, starts the copy in the namespace of voter `host`, and partitions it from the original.
 ///
 /// # Errors
-/// The harness's own trouble.
+/// Fails if the voter cannot be killed, copied or started.
 pub fn copy_voter(cluster: &Cluster, number: usize, host: usize) -> anyhow::Result<CopiedVoter> {
     cluster.kill(number)?;
     let mut node = cluster.copy(number, host)?;
@@ -32,7 +32,7 @@ pub fn copy_voter(cluster: &Cluster, number: usize, host: usize) -> anyhow::Resu
     node.start()?;
     Pace::default().wait(BESIDE);
     let voters = cluster.voters();
-    // With the copy these would be a majority.
+    // These voters form a majority together with the copy.
     let others = (0..voters).filter(|voter| ![number, host].contains(voter));
     let there: Vec<_> = others
         .take((voters / 2).saturating_sub(1))
@@ -47,7 +47,7 @@ pub fn copy_voter(cluster: &Cluster, number: usize, host: usize) -> anyhow::Resu
 }
 
 impl CopiedVoter {
-    /// Mends the network and says whether the copy has ended by itself.
+    /// Heals the network and reports whether the copy exited.
     pub fn end(mut self, cluster: &Cluster) -> FaultOutcome {
         let tally = cluster.wire().tally().since(&self.before);
         cluster.wire().mend();

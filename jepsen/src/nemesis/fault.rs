@@ -1,4 +1,4 @@
-//! The kinds of faults, and the groups they are ordered by.
+//! The kinds of fault, with their names and groups.
 
 use std::fmt;
 
@@ -7,9 +7,9 @@ use anyhow::bail;
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// `kill -9` of the voter that leads; started again a few seconds later, as after every kill.
+    /// `kill -9` of the leader. As with all kills, the node is restarted a few seconds later.
     KillLeader,
-    /// `kill -9` of a voter that does not lead.
+    /// `kill -9` of a follower.
     KillFollower,
     /// `kill -9` of a worker.
     KillWorker,
@@ -19,103 +19,103 @@ pub enum Fault {
     KillAll,
     /// SIGSTOP of any node.
     Pause,
-    /// SIGSTOP of the voter that leads.
+    /// SIGSTOP of the leader.
     PauseLeader,
-    /// SIGSTOP of a worker for longer than its session may be silent.
+    /// SIGSTOP of a worker until its session expires.
     PauseWorker,
-    /// A node gets a tenth of the processor.
+    /// A node runs for only a tenth of the time.
     Starve,
-    /// The voters fall into two halves.
+    /// The voters are partitioned into two halves.
     Halves,
-    /// The leader is cut off from everybody.
+    /// The leader is partitioned from all other nodes.
     IsolateLeader,
-    /// Two halves that only one voter between them can see.
+    /// Two partitioned halves, and one voter connected to both.
     Bridge,
-    /// The leader sees one other voter, which sees a majority without it; one more is cut off.
+    /// The leader reaches only one voter, which belongs to a majority without the leader. Another voter is isolated.
     SingleLink,
-    /// The leader hears everybody and nobody hears it, or the other way round.
+    /// All of the leader's incoming frames, or all of its outgoing frames, are dropped.
     OneWay,
-    /// Every voter sees a majority, no two the same.
+    /// Every voter reaches a different majority.
     Ring,
-    /// A node's link comes and goes.
+    /// A voter's link repeatedly goes down and up.
     Flapping,
     /// Frames are lost.
     Loss,
-    /// Frames come late.
+    /// Frames are delayed.
     Delay,
-    /// Frames come twice.
+    /// Frames are duplicated.
     Duplicate,
-    /// Frames overtake each other.
+    /// Frames are reordered.
     Reorder,
-    /// Frames come with a flipped bit.
+    /// Frames arrive with a flipped bit.
     Corrupt,
-    /// Links are slow.
+    /// Bandwidth is limited.
     Rate,
-    /// Longer packets than a limit vanish.
+    /// Packets above a size limit are dropped.
     Mtu,
     /// A voter's disk is full.
     DiskFull,
-    /// A voter's machine loses its power in the middle of a sync.
+    /// A voter loses power during an fsync.
     PowerCut,
-    /// All voters' machines do, at once.
+    /// All voters lose power at once.
     PowerCutAll,
-    /// The leader dies while no other voter can sync a vote, and then their power goes.
+    /// The leader is killed while the other voters' fsyncs block, and then they lose power.
     HeldVotes,
-    /// A voter's disk says that it keeps what it does not, and loses its power.
+    /// A voter's fsyncs report success without persisting data, and then it loses power.
     LyingSync,
-    /// Bits flip on the disk of a voter that does not run.
+    /// Bits flip on a stopped voter's disk.
     BitFlip,
-    /// A voter's syncs take long.
+    /// A voter's fsyncs are delayed.
     SlowSync,
-    /// A voter's syncs fail.
+    /// A voter's fsyncs fail.
     SyncError,
-    /// A voter is started again with monotonic and boot clocks of another base, and later again with the machine's.
+    /// A voter is restarted with offset monotonic and boot clocks, and later with normal clocks.
     ClockBase,
-    /// A voter is started again with clocks that run too fast or too slow.
+    /// A voter is restarted with clocks that run fast or slow.
     ClockRate,
     /// A voter's wall clock jumps.
     ClockJump,
-    /// A voter's wall clock jumps to and fro.
+    /// A voter's wall clock jumps back and forth.
     ClockStrobe,
-    /// A voter is started again with a certificate that has run out, because its clock is late by more than its life.
+    /// A voter is restarted with a clock so far behind that its certificate has expired for all other nodes.
     Expire,
-    /// A worker's certificate is revoked, and a new node begins in its place.
+    /// A worker's certificate is revoked, and a new node replaces the worker.
     Revoke,
-    /// A voter is started again from another build, and later again from the one under test.
+    /// A voter is restarted from another build, and later from the build under test.
     MixVersions,
-    /// A worker is drained, with a second or so for what it holds, and works again later.
+    /// A worker is drained with a deadline of up to two seconds, and later undrained.
     Drain,
-    /// SIGSTOP of a job's process, for good: its worker has to end it.
+    /// SIGSTOP of a job's process, which the worker must then kill.
     HangJob,
-    /// A worker can open no file and start no process: whatever it tries fails.
+    /// A worker cannot open files or start processes.
     NoFiles,
-    /// A voter loses its disk and is started again with an empty one.
+    /// A voter is restarted with an empty disk.
     Wipe,
-    /// A voter's data directory is copied, and both run.
+    /// A voter and a copy of its data directory run at the same time.
     Copy,
-    /// [`Fault::Starve`] of the voter that leads, like all that follow.
+    /// [`Fault::Starve`] on the leader.
     StarveLeader,
-    /// [`Fault::SlowSync`].
+    /// [`Fault::SlowSync`] on the leader.
     SlowSyncLeader,
-    /// [`Fault::SyncError`].
+    /// [`Fault::SyncError`] on the leader.
     SyncErrorLeader,
-    /// [`Fault::ClockBase`].
+    /// [`Fault::ClockBase`] on the leader.
     ClockBaseLeader,
-    /// [`Fault::ClockRate`].
+    /// [`Fault::ClockRate`] on the leader.
     ClockRateLeader,
-    /// [`Fault::ClockJump`].
+    /// [`Fault::ClockJump`] on the leader.
     ClockJumpLeader,
-    /// [`Fault::ClockStrobe`].
+    /// [`Fault::ClockStrobe`] on the leader.
     ClockStrobeLeader,
-    /// [`Fault::DiskFull`].
+    /// [`Fault::DiskFull`] on the leader.
     DiskFullLeader,
-    /// [`Fault::PowerCut`].
+    /// [`Fault::PowerCut`] on the leader.
     PowerCutLeader,
-    /// [`Fault::Wipe`].
+    /// [`Fault::Wipe`] on the leader.
     WipeLeader,
 }
 
-/// Every fault with its name, its group, and what it does in a few words.
+/// Every fault with its name, group and description.
 pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
     (
         Fault::KillLeader,
@@ -433,10 +433,10 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
 ];
 
 impl Fault {
-    /// Reads names of faults and of groups, parted by commas; `all` is every fault.
+    /// Parses comma-separated fault and group names. `all` selects every fault.
     ///
     /// # Errors
-    /// Names the one that is neither, and where the names are listed.
+    /// Fails if a name is unknown.
     pub fn parse_list(text: &str) -> anyhow::Result<Vec<Self>> {
         let mut faults = Vec::new();
         for name in text
@@ -460,7 +460,7 @@ impl Fault {
         Ok(faults)
     }
 
-    /// What it does, whoever it hits: of a fault of the leader the one of any voter.
+    /// Maps a leader variant to the fault that targets any voter. Returns other faults unchanged.
     pub fn kind(self) -> Self {
         match self {
             Self::StarveLeader => Self::Starve,
@@ -477,12 +477,12 @@ impl Fault {
         }
     }
 
-    /// Whether it is the leader that it hits, where the same can be done to any voter.
+    /// True for the leader variant of a fault that can target any voter.
     pub fn hits_leader(self) -> bool {
         self.kind() != self
     }
 
-    /// Whether a majority of the voters is alive and connected all the time, so that writes have to go on.
+    /// True if a majority of the voters stays alive and connected, so that writes must continue.
     pub fn leaves_majority(self) -> bool {
         !matches!(
             self,
@@ -501,12 +501,12 @@ impl Fault {
         )
     }
 
-    /// Whether a voter's disk may be lost for good, so that another voter comes in its place.
+    /// True if the fault may destroy a voter's disk, so that the voter must be replaced.
     pub fn replaces(self) -> bool {
         matches!(self.kind(), Self::Wipe | Self::LyingSync | Self::BitFlip)
     }
 
-    /// Whether it needs disks whose power can be cut.
+    /// True if the fault needs disks that support power cuts.
     pub fn cuts_power(self) -> bool {
         matches!(
             self.kind(),
@@ -514,7 +514,7 @@ impl Fault {
         )
     }
 
-    /// Whether it puts several voters on either side of a cut, so that one vote less may leave a majority on neither.
+    /// True if the fault splits the voters into groups, so that removing one voter may leave no group with a majority.
     pub fn splits(self) -> bool {
         matches!(self, Self::Halves | Self::Bridge)
     }
@@ -531,7 +531,6 @@ impl fmt::Display for Fault {
 mod tests {
     use super::*;
 
-    /// Every fault has a name of its own that reads back as itself.
     #[test]
     fn names_round_trip() {
         for (fault, name, ..) in FAULTS {

@@ -1,4 +1,4 @@
-//! Workers whose machine fails their jobs.
+//! Faults that hang a worker's jobs or prevent them from starting.
 
 use std::fs;
 
@@ -9,22 +9,22 @@ use rustix::process::{
 
 use super::LEFT_HANGING;
 
-/// Fewer open files than any node has: no other can be opened, and no process started.
+/// An open-file limit below any node's usage, so that the node can neither open files nor start processes.
 const FILES: u64 = 16;
 
-/// A job's process that is stopped for good.
+/// A job process that is suspended to simulate a hang.
 pub struct HungJob(Pid);
 
 impl HungJob {
-    /// A job that the worker with this process runs, if there is one. It runs on until [`HungJob::begin`].
+    /// Finds a job of the worker with this process id. The job keeps running until [`HungJob::begin`].
     pub fn of(worker: u32) -> Option<Self> {
         let processes = fs::read_dir("/proc").ok()?.flatten();
         let mut jobs = processes.filter_map(|process| {
             let id = process.file_name().to_str()?.parse().ok()?;
-            // What has ended meanwhile has neither.
+            // These reads fail if the process has exited.
             let stat = fs::read_to_string(process.path().join("stat")).ok()?;
             let arguments = fs::read(process.path().join("cmdline")).ok()?;
-            // The name in brackets may hold anything; the state and the parent follow it.
+            // The state and parent id follow the parenthesised name, which may contain any character.
             let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?;
             let is_job = arguments
                 .split(|byte| *byte == 0)
@@ -36,20 +36,20 @@ impl HungJob {
         jobs.next().map(Self)
     }
 
-    /// Stops it.
+    /// Sends SIGSTOP to the job.
     ///
     /// # Errors
-    /// It has just ended.
+    /// Fails if the job has exited.
     pub fn begin(&self) -> anyhow::Result<()> {
         Ok(kill_process(self.0, Signal::STOP)?)
     }
 
-    /// Lets it go on if its worker has not ended it; what became of it.
+    /// Resumes the job unless its worker has killed it. Returns `what` with the outcome appended.
     pub fn end(self, what: &str) -> String {
         if test_kill_process(self.0).is_err() {
             return format!("{what}; its worker ended it");
         }
-        // It may end at this very moment.
+        // The job may have exited since the check.
         kill_process(self.0, Signal::CONT).ok();
         format!("{what}{LEFT_HANGING}")
     }
@@ -62,10 +62,10 @@ pub struct FileLimit {
 }
 
 impl FileLimit {
-    /// Takes effect at once; files that are open stay open.
+    /// Lowers the process's open-file limit. Files that are already open stay open.
     ///
     /// # Errors
-    /// The process has ended.
+    /// Fails if the process has exited.
     pub fn begin(process: u32) -> anyhow::Result<Self> {
         let limit = Rlimit {
             current: Some(FILES),
@@ -75,15 +75,15 @@ impl FileLimit {
         Ok(Self { process, before })
     }
 
-    /// Whom it holds for.
+    /// Returns the id of the limited process.
     pub fn process(&self) -> u32 {
         self.process
     }
 
-    /// Lets it open files again.
+    /// Restores the previous limit.
     ///
     /// # Errors
-    /// The process has ended.
+    /// Fails if the process has exited.
     pub fn lift(self) -> anyhow::Result<()> {
         prlimit(Some(pid(self.process)?), Resource::Nofile, self.before)?;
         Ok(())
@@ -101,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// The harness finds a job by its parent and its words, and sees whether it was ended.
+    /// A job is identified by its parent and arguments, and the outcome says whether it was killed.
     #[test]
     fn a_job_is_found_and_stopped() {
         let mut job = Command::new("/bin/sh")

@@ -1,4 +1,4 @@
-//! Writes that take packets of full length. A link that loses such packets does no harm to nodes that send none.
+//! Large writes for the `mtu` fault, which has no effect unless nodes send full-size packets.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use crate::net::wire::Tally;
 use crate::pace::Pace;
 use crate::workload::Process;
 
-/// Bytes of a value: below the 4,096 that a setting may have, and of several packets.
+/// The value size: several packets, but below the 4,096-byte limit of a setting.
 const VALUE_BYTES: usize = 3_900;
-/// Time between two of them.
+/// The interval between writes.
 const EVERY: Duration = Duration::from_millis(150);
 
-/// What became of long writes while a fault was on.
+/// Counts the large writes sent and acknowledged during a fault.
 #[derive(Debug, Default)]
 pub struct LongWrites {
     given: u32,
@@ -23,7 +23,7 @@ pub struct LongWrites {
 }
 
 impl LongWrites {
-    /// Writes for `time`.
+    /// Sends large writes for `time`.
     pub fn write_for(&mut self, time: Duration, scout: &Process<'_>, rng: &mut StdRng) {
         let (began, pace) = (Instant::now(), Pace::default());
         while began.elapsed() < time {
@@ -34,8 +34,7 @@ impl LongWrites {
         }
     }
 
-    /// How it went, with what the wire did meanwhile. The fault took if packets were lost for their length; that nothing
-    /// came through all the while is told at the end.
+    /// Returns the outcome: installed if oversized packets were dropped, marked [`BLOCKED`] if no write succeeded.
     pub fn outcome(&self, tally: &Tally) -> FaultOutcome {
         let Self {
             given,
@@ -54,7 +53,6 @@ impl LongWrites {
 mod tests {
     use super::*;
 
-    /// The fault took when packets were lost for their length, and what nobody could write is told.
     #[test]
     fn outcomes_tell_what_came_through() {
         let outcome = |too_long, acknowledged| {

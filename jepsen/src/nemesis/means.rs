@@ -1,4 +1,4 @@
-//! What a machine has to have for a fault.
+//! The prerequisites of each fault.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use crate::disk;
 use crate::dress::Dress;
 use crate::tamper;
 
-/// Why `fault` cannot be done on this machine, if it cannot; `has_other` says whether there is a second build to mix in.
+/// Returns the reason why this machine cannot inject `fault`, or `None` if it can. `has_other` is true if a second
+/// build is available.
 pub fn missing(fault: Fault, has_other: bool) -> Option<String> {
     match fault.kind() {
         Fault::SlowSync | Fault::SyncError => {
@@ -29,7 +30,6 @@ pub fn missing(fault: Fault, has_other: bool) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// What needs nothing is always possible, and another build is asked for.
     #[test]
     fn missing_means_are_named() {
         assert_eq!(missing(Fault::KillAll, false), None);

@@ -1,4 +1,4 @@
-//! The one that breaks things. What it did, and whether that took, is part of the history.
+//! The nemesis injects faults and records each fault and its outcome in the history.
 
 mod clocks;
 mod copy;
@@ -30,44 +30,45 @@ use strike::{Begun, Strike};
 /// Name of the event that ends a fault.
 pub const HEAL: &str = "heal";
 
-/// How the outcome of failed syncs ends when the process went on, which it may not.
+/// The outcome suffix for a process that kept running after a failed fsync. Checkers treat this suffix and the
+/// following suffixes as violations.
 pub const SURVIVED: &str = "; it went on";
 
-/// How the outcome of a power cut ends when a voter did not start again, which it has to do by itself.
+/// The outcome suffix for a voter that failed to restart after a power cut.
 pub const NOT_BACK: &str = "; it did not start again";
 
-/// How the outcome of a hung job ends when its worker left it as it was.
+/// The outcome suffix for a hung job that its worker did not kill.
 pub const LEFT_HANGING: &str = "; it still hangs";
 
-/// How the outcome of held votes ends when somebody was elected, which takes votes that last.
+/// The outcome suffix for a leader that was elected although no vote could be synced.
 pub const ELECTED: &str = "; it was elected all the same";
 
-/// How the outcome of a copied voter ends when both processes went on, which they may not.
+/// The outcome suffix for a voter and its copy that both kept running.
 pub const BOTH_STAYED: &str = "; both went on";
 
-/// How the outcome of lost long packets ends when no write that takes them came through.
+/// The outcome suffix for an MTU fault during which no large write succeeded.
 pub const BLOCKED: &str = "; none came through";
 
-/// What became of an ordered fault.
+/// The outcome of an injected fault, with details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultOutcome {
-    /// It was seen to take.
+    /// The fault's effect was observed.
     Installed(String),
-    /// Nobody can say whether it did.
+    /// The fault may or may not have taken effect.
     Indeterminate(String),
 }
 
-/// Breaks one thing at a time.
+/// Injects one fault at a time.
 pub struct Nemesis<'a> {
     cluster: Arc<Cluster>,
     recorder: Arc<Recorder>,
-    /// Finds the leader.
+    /// The client used to find the leader and send orders.
     scout: Process<'a>,
     schedule: Schedule,
 }
 
 impl<'a> Nemesis<'a> {
-    /// A nemesis that follows `schedule`.
+    /// Creates a nemesis that follows `schedule`.
     pub fn new(
         cluster: Arc<Cluster>,
         recorder: Arc<Recorder>,
@@ -82,16 +83,16 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Breaks things until the phase ends, and leaves nothing broken.
+    /// Injects faults until the phase ends, and heals the last fault before returning.
     ///
     /// # Errors
-    /// A node cannot be started again, or the history cannot be written.
+    /// Fails if a node cannot be restarted or the history cannot be written.
     pub fn run_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         while let Some(planned) = self.schedule.next() {
             if !pace.wait(planned.quiet / 2) {
                 break;
             }
-            // One may end only after its fault was mended.
+            // A node may exit some time after its fault was healed.
             self.supervise()?;
             if !pace.wait(planned.quiet / 2) {
                 break;
@@ -102,12 +103,12 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    /// Starts again what ended by itself; why it did is in its log, which is looked through.
+    /// Restarts nodes that have exited. Their logs are checked at the end of the run.
     fn supervise(&self) -> anyhow::Result<()> {
         (0..self.cluster.nodes().len()).try_for_each(|number| self.cluster.start(number))
     }
 
-    /// One fault from its beginning to its end, which comes even when the phase ends first.
+    /// Injects, holds and heals one fault. Heals it even if the phase ends first.
     fn strike(&mut self, planned: Planned, pace: &Pace) -> anyhow::Result<()> {
         let name = planned.fault.to_string();
         self.record(Kind::Invoke, &name, Edn::Nil, None)?;
@@ -123,8 +124,8 @@ impl<'a> Nemesis<'a> {
         ]);
         self.record(Kind::Info, &name, value, None)?;
         tracing::info!(fault = name, nodes = ?active.nodes, active.what, "broken");
-        // A lease is outlived or it is not, and so is the time until a path is known to have become narrow: these faults take
-        // their time even when the phase ends.
+        // These faults are meaningful only if they outlast a timeout (lease, path MTU detection, job silence), so they
+        // run in full even if the phase ends.
         let whole = Pace::default();
         let pace = match planned.fault {
             Fault::PauseWorker | Fault::Mtu | Fault::HangJob => &whole,

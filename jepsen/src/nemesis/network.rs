@@ -1,4 +1,4 @@
-//! Faults of the wire as rules for its links. Pure.
+//! Translates network faults into link rules. Does no I/O.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use crate::net::wire::Wire;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Links {
     nodes: usize,
-    /// By sender and receiver, row by row.
+    /// Indexed by `sender * nodes + receiver`.
     rules: Vec<Rule>,
-    /// Whom it hits most.
+    /// The most affected nodes.
     pub hit: Vec<usize>,
-    /// What it does, in a few words.
+    /// A short description for the history.
     pub what: String,
 }
 
 impl Links {
-    /// Puts the rules into force.
+    /// Applies the rules to `wire`.
     pub fn install(&self, wire: &Wire) {
         wire.set(|from, to| self.rules[from * self.nodes + to]);
     }
@@ -58,10 +58,10 @@ impl Links {
     }
 }
 
-/// The rules of `fault` among `nodes`, of which the first `voters` vote.
+/// Returns the link rules for `fault` among `nodes` nodes, of which the first `voters` are voters.
 ///
 /// # Errors
-/// Why it cannot be done here.
+/// Returns the reason why the fault does not apply to this cluster.
 pub fn links(
     fault: Fault,
     voters: usize,
@@ -77,7 +77,7 @@ pub fn links(
         true => Ok(()),
         false => Err(format!("it takes {least} voters")),
     };
-    // Workers fall on either side of a split by their number.
+    // Workers are assigned to a side by the parity of their number.
     let side =
         |node: usize, first: usize| place(node).map_or(node.is_multiple_of(2), |at| at < first);
     match fault {
@@ -100,7 +100,7 @@ pub fn links(
         }
         Fault::Bridge => {
             needs_voters(3)?;
-            // The leader, if there is one, keeps a single link.
+            // Keep the leader off the bridge. With three voters it then has a single link.
             if let Some(at) = leader.and_then(place) {
                 order.swap(at, 0);
             }
@@ -144,7 +144,7 @@ pub fn links(
         }
         Fault::Ring => {
             needs_voters(5)?;
-            // With itself, each sees a majority: as many neighbours on either side as that takes.
+            // Each voter reaches just enough neighbours on both sides to form a majority with them.
             let reach = (voters / 2).div_ceil(2);
             Ok(Links::cutting(
                 nodes,
@@ -180,7 +180,7 @@ pub fn links(
     }
 }
 
-/// The rule of a fault that treats all links alike.
+/// Returns the rule of a fault that affects all links equally.
 fn frames(fault: Fault, rng: &mut StdRng) -> Result<Rule, String> {
     let whole = Rule::default();
     Ok(match fault {
@@ -213,7 +213,7 @@ fn frames(fault: Fault, rng: &mut StdRng) -> Result<Rule, String> {
             ..whole
         },
         Fault::Mtu => Rule {
-            // QUIC's own least is 1,200 bytes and the headers below it.
+            // QUIC needs at least 1,200 bytes plus UDP and IP headers.
             mtu: Some(rng.random_range(1_240..1_400)),
             ..whole
         },
@@ -237,14 +237,13 @@ mod tests {
         .unwrap()
     }
 
-    /// How many voters each voter can talk with in both directions, itself included.
+    /// Returns the number of voters that each voter reaches in both directions, including itself.
     fn seen(links: &Links, voters: usize) -> Vec<usize> {
         let open = |a: usize, b: usize| a == b || !links.rules[a * links.nodes + b].cut;
         let sees = |a: usize| (0..voters).filter(|b| open(a, *b) && open(*b, a)).count();
         (0..voters).map(sees).collect()
     }
 
-    /// Each partition is the one its name says, whatever the dice.
     #[test]
     fn partitions_are_what_they_are_called() {
         for seed in 0..200 {
@@ -279,7 +278,6 @@ mod tests {
         }
     }
 
-    /// What cannot be done is said, not done by halves.
     #[test]
     fn what_does_not_fit_is_refused() {
         let dice = &mut StdRng::seed_from_u64(1);
@@ -291,7 +289,6 @@ mod tests {
         assert!(links(Fault::KillAll, 3, 3, None, dice).is_err());
     }
 
-    /// Every other fault of the wire changes every link.
     #[test]
     fn frame_faults_touch_every_link() {
         for fault in Fault::parse_list("frames").unwrap() {

@@ -1,4 +1,4 @@
-//! Disks that lose what was written: what nobody was promised, by a power cut; what was promised, by a lie or by decay.
+//! Data loss faults. Power cuts lose unsynced data; fake fsyncs and bit flips lose acknowledged data.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,41 +14,41 @@ use crate::disk::{ForgetfulDisk, PowerCut, SectorLoss};
 use crate::pace::Pace;
 use crate::workload::Process;
 
-/// The power goes when a sync is under way, or after so long without one.
+/// The longest wait for an fsync to start before the power is cut anyway.
 const SYNC_MAX: Duration = Duration::from_secs(2);
-/// A process that is told to stop has done so within this.
+/// The longest wait for SIGSTOP to take effect.
 const STOP_MAX: Duration = Duration::from_secs(2);
-/// A voter that starts again may take so long to vote and to hear the leader, or to give up.
+/// The longest wait for a restarted voter to catch up or exit.
 const BACK_MAX: Duration = Duration::from_secs(60);
-/// Bits flipped at once: a log is mostly dead, and one of them has to hit something that lives.
+/// The number of bits to flip. Most of a log file is obsolete, so it takes many flips to hit live data.
 const BITS: usize = 64;
 
-/// A disk that is broken, or whose power is off.
+/// An active disk fault.
 pub enum BrokenDisk {
-    /// These voters have no power, and this was lost.
+    /// The voters that lost power, and the data lost.
     Off(Vec<usize>, PowerCut),
-    /// The first of these voters led and is dead; the others can sync nothing, and knew of this term at most.
+    /// The killed leader followed by the voters whose fsyncs block, and the highest term that those voters knew.
     Held(Vec<usize>, i64),
-    /// The disk of this voter, whose id this is, keeps nothing from now on and says that it does.
+    /// The number and node id of the voter whose fsyncs falsely report success.
     Lying(usize, String),
-    /// Bits were flipped on the disk of this voter, whose id this was, while it did not run.
+    /// The number and node id of the stopped voter whose disk had bits flipped.
     Decayed(usize, String),
 }
 
-/// What became of a voter that was started again.
+/// The outcome of restarting a voter.
 enum Return {
-    /// It votes, hears the leader, and has what the others had.
+    /// The node is a voter, has a leader and has caught up.
     Back,
-    /// It ended by itself, with these last words.
+    /// The node exited with this message.
     Ended(String),
-    /// Neither, for [`BACK_MAX`].
+    /// The node neither caught up nor exited within [`BACK_MAX`].
     Late,
 }
 
-/// Breaks the disks of `victims` with `fault`.
+/// Injects `fault` into the disks of `victims`.
 ///
 /// # Errors
-/// The harness's own trouble; inside, why it cannot be done.
+/// The outer error is a harness failure. The inner error is the reason for skipping the fault.
 pub fn break_disk(
     fault: Fault,
     cluster: &Cluster,
@@ -95,7 +95,7 @@ pub fn break_disk(
 }
 
 impl BrokenDisk {
-    /// What was done, in a few words.
+    /// Returns a short description for the history.
     pub fn what(&self) -> &'static str {
         match self {
             Self::Off(..) => "without power",
@@ -105,10 +105,10 @@ impl BrokenDisk {
         }
     }
 
-    /// Starts the voters again, as they are or in the place of what they were, and says what became of them.
+    /// Restarts or replaces the voters and returns the outcome.
     ///
     /// # Errors
-    /// One cannot be started.
+    /// Fails if a voter cannot be started.
     pub fn mend(
         self,
         cluster: &Cluster,
@@ -126,14 +126,14 @@ impl BrokenDisk {
                     Return::Back => "it started all the same".to_owned(),
                     Return::Late => "it was not seen to start or to end".to_owned(),
                 };
-                // Whatever it thinks of its disk, nobody goes on with such a one.
+                // Replace the corrupted disk even if the voter noticed nothing.
                 give_new_disk(cluster, scout, number, &id, &said)
             }
         }
     }
 }
 
-/// Kills the first of `victims`, which leads, when nothing is synced any more by the others; the last term that they know of.
+/// Blocks the followers' fsyncs, then kills the leader (`victims[0]`). Returns the followers' highest term.
 fn hold_votes(cluster: &Cluster, scout: &Process<'_>, victims: &[usize]) -> anyhow::Result<i64> {
     let (leader, others) = victims.split_first().context("nobody leads")?;
     for other in others {
@@ -147,7 +147,7 @@ fn hold_votes(cluster: &Cluster, scout: &Process<'_>, victims: &[usize]) -> anyh
     Ok(term)
 }
 
-/// Looks whether one of the others was elected, and gives them their power back after they have lost it.
+/// Checks whether a follower was elected, then cuts the followers' power and restarts all voters.
 fn release_votes(
     cluster: &Cluster,
     scout: &Process<'_>,
@@ -196,8 +196,8 @@ fn power_up(
     })
 }
 
-/// Takes what a disk had said to keep. The others have all that is committed before the voter may vote again: what it
-/// alone had acknowledged beside the leader could be lost otherwise, and no cluster is promised to survive that.
+/// Drops the data whose fsync was faked. The voter restarts only after the others have all committed entries. Otherwise
+/// an entry stored only on this voter and the leader could be lost, which Raft does not tolerate.
 fn expose(
     cluster: &Cluster,
     scout: &Process<'_>,
@@ -241,7 +241,7 @@ fn give_new_disk(
     })
 }
 
-/// Waits until a voter that was started is whole, or has ended.
+/// Waits until a restarted voter has caught up or exited.
 fn come_back(cluster: &Cluster, scout: &Process<'_>, number: usize) -> Return {
     let plan = &cluster.nodes()[number];
     let (mut ended, least) = (false, scout.committed());
@@ -256,7 +256,7 @@ fn come_back(cluster: &Cluster, scout: &Process<'_>, number: usize) -> Return {
     }
 }
 
-/// Cuts the power of running voters while each of them waits for a sync, if it comes to that.
+/// Cuts the voters' power, if possible while each is blocked in an fsync.
 fn cut_power(
     cluster: &Cluster,
     victims: &[usize],
@@ -269,7 +269,7 @@ fn cut_power(
     cut_power_now(cluster, victims, loss, dice)
 }
 
-/// Stops all that have not ended by themselves, so that nobody says a word after its disk is off, and ends them.
+/// Cuts the power and kills the victims. Pauses them first, so that they send nothing after losing their disk.
 fn cut_power_now(
     cluster: &Cluster,
     victims: &[usize],
@@ -308,7 +308,7 @@ fn power(cluster: &Cluster, number: usize) -> anyhow::Result<&ForgetfulDisk> {
     power.context("the power of its disk cannot be cut")
 }
 
-/// The largest file below a folder, which is where a node's log is.
+/// Returns the largest file under `folder`, which normally holds the Raft log.
 fn largest_file(folder: &Path) -> anyhow::Result<PathBuf> {
     let (mut folders, mut largest) = (vec![folder.to_owned()], (0, None));
     while let Some(folder) = folders.pop() {
@@ -325,7 +325,7 @@ fn largest_file(folder: &Path) -> anyhow::Result<PathBuf> {
     largest.1.context("there is no file to damage")
 }
 
-/// Flips bits in bytes that are not zero: the rest of a file may never have been used.
+/// Flips bits in non-zero bytes only, because zero bytes may be unused space.
 fn flip_bits(path: &Path, dice: &mut StdRng) -> anyhow::Result<()> {
     let mut bytes = std::fs::read(path)?;
     let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
     use rand::SeedableRng as _;
 
-    /// The damage is done where most bytes are, and only to bytes that are in use.
+    /// Only non-zero bytes change.
     #[test]
     fn the_largest_file_is_damaged() {
         let folder = tempfile::tempdir().unwrap();

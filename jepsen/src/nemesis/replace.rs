@@ -1,5 +1,4 @@
-//! A voter that lost its disk comes back the way an operator would bring it back: as a stranger that is let in in the
-//! place of the one that is gone.
+//! Replaces a voter that lost its disk, as an operator would: removes the old id and adds the new node.
 
 use std::time::{Duration, Instant};
 
@@ -11,20 +10,20 @@ use crate::observed::ObservedPart;
 use crate::pace::Pace;
 use crate::workload::Process;
 
-/// A voter may take so long to start, to catch up, to stay close, and to be given its vote, on a busy machine.
+/// The time allowed, on a busy machine, for a new node to start, catch up, stay current and become a voter.
 const REPLACE_MAX: Duration = Duration::from_secs(120);
 
-/// The voters may take so long to be whole before one of them loses its disk.
+/// The longest wait for all voters to catch up before a disk is destroyed.
 pub const WHOLE_MAX: Duration = Duration::from_secs(30);
 
-/// Of fewer voters one is half of the disks or more.
+/// The smallest cluster in which a majority of the disks survives the loss of one.
 pub const VOTERS_MIN: usize = 3;
 
-/// Starts the voter `number`, whose disk is empty, and has the others take it in place of `old`. The disk was lost for
-/// good if no voter came in its place: that is indeterminate, with the reason.
+/// Starts the wiped node `number` and makes it a voter in place of `old`. The outcome is indeterminate, with the
+/// reason, if the replacement does not finish in time.
 ///
 /// # Errors
-/// It cannot be started.
+/// Fails if the node cannot be started.
 pub fn replace(
     cluster: &Cluster,
     scout: &Process<'_>,
@@ -49,7 +48,7 @@ pub fn replace(
     })
 }
 
-/// The next step; it is done when the old one does not vote, and the new one does and says so itself.
+/// Advances the replacement. Returns `Ok` once `old` is removed and the new node reports itself as a voter.
 fn step(cluster: &Cluster, scout: &Process<'_>, number: usize, old: &str) -> Result<(), String> {
     let plan = &cluster.nodes()[number];
     let new = scout
@@ -71,13 +70,13 @@ fn step(cluster: &Cluster, scout: &Process<'_>, number: usize, old: &str) -> Res
     }
 }
 
-/// Waits until every voter is whole. Only then no disk is the last of a majority that holds something, and one of three or
-/// more may be lost.
+/// True if there are at least three voters and all catch up in time. Only then can a disk be destroyed without risking
+/// committed entries.
 pub fn may_lose_a_disk(cluster: &Cluster, scout: &Process<'_>) -> bool {
     cluster.voters() >= VOTERS_MIN && scout.wait_until_whole(WHOLE_MAX, None)
 }
 
-/// Gives an order about the members at another voter, again and again until it is done.
+/// Sends a membership order to the other voters until one responds. Returns `Ok` if the change is complete.
 fn ordered(
     cluster: &Cluster,
     scout: &Process<'_>,

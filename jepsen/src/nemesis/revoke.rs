@@ -1,4 +1,4 @@
-//! A worker that is trusted no more: everybody turns it away, and on its machine a new node begins.
+//! The `revoke` fault: revokes a worker's certificate, waits until it is rejected, and replaces it with a new node.
 
 use std::time::Duration;
 
@@ -9,26 +9,26 @@ use crate::cluster::Cluster;
 use crate::pace::Pace;
 use crate::workload::Process;
 
-/// Workers ask voters every 15 s who is trusted, and a machine may be busy.
+/// The longest wait for the rejection. Workers fetch revocations every 15 s, and the machine may be busy.
 const TURNED_AWAY_MAX: Duration = Duration::from_secs(45);
 
-/// Orders that the node `id` be trusted no more; whether a voter said that it is done.
+/// Revokes the certificate of node `id`. Returns true if a voter acknowledged the order.
 pub fn revoke(scout: &Process<'_>, id: &str) -> bool {
     scout.ordered(&json!({"revoke-certificate": {"node": id, "reason": "a fault of the harness"}}))
 }
 
-/// Waits until the worker `number` gets no confirmed answer any more, and starts a new node in its place.
+/// Waits until voters reject the queries of worker `number`, then replaces it with a new node.
 ///
 /// # Errors
-/// It cannot be started.
+/// Fails if the node cannot be started.
 pub fn readmit(
     cluster: &Cluster,
     scout: &Process<'_>,
     number: usize,
 ) -> anyhow::Result<FaultOutcome> {
     let plan = &cluster.nodes()[number];
-    // It has no state of its own: what it tells of the leader, a voter has told it. Voters answer it again and again
-    // meanwhile, so that a busy moment is not taken for a refusal.
+    // A worker can confirm the leader only by forwarding the query to a voter. Require ten consecutive failures, so
+    // that brief overload is not mistaken for rejection.
     let mut refused = 0;
     let turned_away = Pace::default().wait_until(TURNED_AWAY_MAX, || {
         refused = match scout.confirms_a_leader(plan) {

@@ -1,4 +1,4 @@
-//! When which fault comes. Pure: the same seed, the same schedule.
+//! Fault schedules, determined entirely by their seed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,18 +14,18 @@ use super::Fault;
 /// One fault of a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Planned {
-    /// Nothing is broken for so long before it.
+    /// The fault-free time before the fault.
     pub quiet: Duration,
-    /// What is broken.
+    /// The fault to inject.
     pub fault: Fault,
-    /// For how long.
+    /// The duration of the fault.
     pub hold: Duration,
-    /// Its own choices, such as whom it hits, follow from it.
+    /// The seed for the fault's random choices, such as its victim.
     pub seed: u64,
 }
 
 impl fmt::Display for Planned {
-    /// As a run is told it: `QUIET:FAULT:HOLD:SEED`, times in milliseconds.
+    /// Formats as `QUIET:FAULT:HOLD:SEED` with times in milliseconds, as `--schedule` expects.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (quiet, hold) = (self.quiet.as_millis(), self.hold.as_millis());
         write!(f, "{quiet}:{}:{hold}:{}", self.fault, self.seed)
@@ -54,19 +54,19 @@ impl FromStr for Planned {
     }
 }
 
-/// Faults in their order.
+/// A sequence of faults.
 #[derive(Debug)]
 pub struct Schedule {
-    /// Each once in every turn, without end.
+    /// The faults to cycle through, each once per round.
     faults: Vec<Fault>,
     turn: Vec<Fault>,
     rng: StdRng,
-    /// These and no others, the last one first.
+    /// A fixed schedule to use instead, in reverse order.
     given: Option<Vec<Planned>>,
 }
 
 impl Schedule {
-    /// A schedule of `faults` without end.
+    /// Creates an endless random schedule of `faults`.
     pub fn new(faults: &[Fault], seed: u64) -> Self {
         Self {
             faults: faults.to_vec(),
@@ -76,7 +76,7 @@ impl Schedule {
         }
     }
 
-    /// Exactly these.
+    /// Creates a schedule of exactly the `planned` faults.
     pub fn given(planned: &[Planned]) -> Self {
         Self {
             given: Some(planned.iter().rev().copied().collect()),
@@ -85,12 +85,12 @@ impl Schedule {
     }
 }
 
-/// About how long faults take, with what it takes to mend them.
+/// Estimates the duration of a schedule, including recovery times.
 pub fn length(planned: &[Planned]) -> Duration {
     let mending = |fault: Fault| match fault.kind() {
-        // A voter has to learn for ten seconds before it gets a vote.
+        // A new node is a learner for ten seconds before it becomes a voter.
         _ if fault.replaces() => Duration::from_secs(35),
-        // Workers ask every 15 s who is trusted.
+        // Workers fetch revocations every 15 s.
         Fault::Revoke => Duration::from_secs(20),
         Fault::SyncError
         | Fault::DiskFull
@@ -121,7 +121,7 @@ impl Iterator for Schedule {
                 true => 12_000..30_000,
                 false => 1_000..12_000,
             },
-            // A session may be silent for its time to live of 30 s and a grace of 10 s.
+            // Longer than the session TTL of 30 s plus the grace period of 10 s.
             Fault::PauseWorker => 42_000..50_000,
             Fault::KillLeader | Fault::KillFollower | Fault::KillWorker => 500..4_000,
             // The node has to start first.
@@ -129,11 +129,11 @@ impl Iterator for Schedule {
                 8_000..16_000
             }
             Fault::Expire | Fault::MixVersions => 8_000..16_000,
-            // Longer than a worker waits for a silent job, by `JOB_SILENCE`.
+            // Longer than `JOB_SILENCE`.
             Fault::HangJob => 18_000..24_000,
-            // Longer than writes may be away: they have to come back while it is on.
+            // Longer than the allowed outage, so that writes must resume during the fault.
             Fault::SingleLink => 22_000..26_000,
-            // Time to lose a few packets, to learn of it, and to write with shorter ones.
+            // Long enough to detect the loss and switch to smaller packets.
             Fault::Mtu => 10_000..16_000,
             // An election takes a second at most, if there is one.
             Fault::HeldVotes => 2_000..4_000,
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
     use crate::nemesis::fault::FAULTS;
 
-    /// The same seed breaks the same things in the same order, and no fault is left out of a turn.
+    /// The same seed gives the same schedule, and every round contains every fault.
     #[test]
     fn schedules_follow_from_their_seed() {
         let faults: Vec<_> = FAULTS.iter().map(|(fault, ..)| *fault).collect();
@@ -169,7 +169,6 @@ mod tests {
         assert_eq!(Schedule::new(&[], 1).next(), None);
     }
 
-    /// A schedule that was written down is the same one again.
     #[test]
     fn schedules_are_read_back() {
         let faults = Fault::parse_list("all").unwrap();

@@ -1,4 +1,4 @@
-//! One fault: whom it hits, how it begins, and how it ends.
+//! Injects a single fault: picks the victims, starts the fault and heals it.
 
 use std::time::{Duration, Instant};
 
@@ -23,69 +23,69 @@ use crate::pace::Pace;
 use crate::tamper::{SyncFate, Tampering};
 use crate::workload::Process;
 
-/// A starved node runs for the second of these out of both, as under a processor quota.
+/// The paused and running time in each cycle of a starved node, which mimics a CPU quota.
 const STARVED: (Duration, Duration) = (Duration::from_millis(90), Duration::from_millis(10));
 
-/// A node notices within a second that its log has failed, and says goodbye before it ends.
+/// The longest wait for a node to exit after a failed fsync. It notices within a second, then leaves the mesh.
 const DYING_MAX: Duration = Duration::from_secs(20);
-/// A worker gets a job within this time, if there are any.
+/// The longest wait for a worker to run a job.
 const BUSY_MAX: Duration = Duration::from_secs(10);
-/// A drained worker is let in again within this time, or the run is void.
+/// The time allowed for undraining a worker, after which the fault is indeterminate.
 const UNDRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// How a fault began.
+/// The result of starting a fault.
 pub enum Begun {
-    /// It cannot be done here, and why.
+    /// The fault cannot be injected, for the given reason.
     Skipped(String),
-    /// It is on.
+    /// The fault is in effect.
     Active(Active),
 }
 
-/// A fault that is on.
+/// A fault that is in effect.
 pub struct Active {
-    /// Whom it hits.
+    /// The names of the affected nodes.
     pub nodes: Vec<String>,
-    /// What was done, in a few words.
+    /// A short description for the history.
     pub what: String,
     undo: Undo,
 }
 
 enum Undo {
-    /// Start these again.
+    /// Restart these nodes.
     Start(Vec<usize>),
-    /// Let it go on.
+    /// Resume this paused node.
     Resume(usize),
-    /// Stop and continue it in turns while the fault is on.
+    /// Pause and resume this node repeatedly during the fault.
     Strobe(usize),
-    /// Mend the wire; what its rules had done before.
+    /// Heal the network. Holds the frame counters from before the fault.
     Mend(Tally),
-    /// The same, with links that come and go while the fault is on.
+    /// Toggle these links during the fault, then heal the network.
     Flap(Tally, Links),
-    /// Mend the wire, after long writes.
+    /// Send large writes during the fault, then heal the network.
     Widen(Tally, LongWrites),
-    /// Give them their power back, or a disk that can be trusted.
+    /// Restore the power or replace the disk.
     Trust(BrokenDisk),
-    /// Empty its disk.
+    /// Free the space on this node's disk.
     Free(usize),
-    /// Let it in again in place of the one that it was.
+    /// Add this wiped node as a voter in place of its old id.
     Replace(usize, String),
-    /// Let this worker, whose id this is, have work again.
+    /// Undrain the worker with this id.
     Undrain(String),
-    /// See whether its worker has ended it.
+    /// Check whether the worker has killed the job.
     Unhang(HungJob),
     /// Let this worker open files again.
     Unlimit(usize, FileLimit),
-    /// Begin anew in the place of this worker, which is trusted no more.
+    /// Replace this revoked worker with a new node.
     Readmit(usize),
-    /// Let its syncs be; whether they failed.
+    /// Detach `strace`. The flag is true if fsyncs were failed rather than delayed.
     Untamper(usize, Tampering, bool),
-    /// Mend the network between a voter and its copy.
+    /// Heal the partition between a voter and its copy.
     Join(Box<CopiedVoter>),
-    /// Start it with the machine's clocks; what moves its wall clock while the fault is on.
+    /// Restart the node normally. Holds the wall clock to move during the fault, if any.
     Undress(usize, Option<WallClock>),
 }
 
-/// Does one fault.
+/// Injects one fault.
 pub struct Strike<'a> {
     cluster: &'a Cluster,
     scout: &'a Process<'a>,
@@ -93,7 +93,7 @@ pub struct Strike<'a> {
 }
 
 impl<'a> Strike<'a> {
-    /// Choices follow from `seed`.
+    /// Creates an injector whose random choices are determined by `seed`.
     pub fn new(cluster: &'a Cluster, scout: &'a Process<'a>, seed: u64) -> Self {
         Self {
             cluster,
@@ -102,10 +102,10 @@ impl<'a> Strike<'a> {
         }
     }
 
-    /// Breaks something.
+    /// Starts `fault`, or skips it if it cannot be injected.
     ///
     /// # Errors
-    /// The harness's own trouble.
+    /// Fails if the harness cannot control a process or disk.
     pub fn begin(&mut self, fault: Fault) -> anyhow::Result<Begun> {
         if let Some(why) = missing(fault, self.cluster.other().is_some()) {
             return Ok(Begun::Skipped(why));
@@ -136,10 +136,10 @@ impl<'a> Strike<'a> {
         }
     }
 
-    /// Waits for `time`, or until the phase ends, doing what the fault does meanwhile.
+    /// Keeps the fault active for `time`, or until the phase ends.
     ///
     /// # Errors
-    /// A process that has to be signalled is gone.
+    /// Fails if a process that must be signalled has exited.
     pub fn hold(&mut self, active: &mut Active, time: Duration, pace: &Pace) -> anyhow::Result<()> {
         let began = Instant::now();
         match &mut active.undo {
@@ -174,10 +174,10 @@ impl<'a> Strike<'a> {
         Ok(())
     }
 
-    /// Mends it, and says whether it had taken.
+    /// Heals the fault and reports whether it took effect.
     ///
     /// # Errors
-    /// A node cannot be started again.
+    /// Fails if a node cannot be restarted.
     pub fn end(&mut self, active: Active) -> anyhow::Result<FaultOutcome> {
         match active.undo {
             Undo::Start(numbers) => {
@@ -217,7 +217,7 @@ impl<'a> Strike<'a> {
                 let done = Pace::default().wait_until(UNDRAIN_MAX, || self.scout.ordered(&order));
                 Ok(match done {
                     true => FaultOutcome::Installed(active.what),
-                    // What that means is for the checks to say.
+                    // The checkers decide whether this is a violation.
                     false => FaultOutcome::Indeterminate(format!(
                         "no voter let {id} work again within {UNDRAIN_MAX:?}"
                     )),
@@ -227,7 +227,7 @@ impl<'a> Strike<'a> {
             Undo::Unlimit(number, limit) => {
                 let held = self.cluster.process(number) == Some(limit.process());
                 let lives = self.cluster.is_running(number);
-                // A node that cannot write to its disk ends, and is started again like every other.
+                // The node may have exited because it could not write to its disk. It is then restarted as usual.
                 if lives && held {
                     limit.lift()?;
                 }
@@ -359,7 +359,7 @@ impl<'a> Strike<'a> {
             (true, _) => {
                 FaultOutcome::Installed(format!("full to the end; process ended: {ended}"))
             }
-            // A node that makes room by itself was hit all the same, and one that ended gave its room back.
+            // The fault may still have had an effect: the node may have freed space itself or by exiting.
             (false, _) => FaultOutcome::Indeterminate(format!(
                 "there was room in the end; process ended: {ended}"
             )),
@@ -372,7 +372,7 @@ impl<'a> Strike<'a> {
             Fault::HeldVotes => {
                 let leader = self.leader();
                 let mut voters = self.running(true);
-                // First of all the leader; without one nobody is hit.
+                // Put the leader first. Without a leader there are no victims.
                 voters.sort_by_key(|voter| Some(*voter) != leader);
                 leader.map(|_| voters).unwrap_or_default()
             }
@@ -420,7 +420,7 @@ impl<'a> Strike<'a> {
         let within = self.rng.random_range(0..2_000);
         let order = json!({"drain-node": {"node": id, "within": within}});
         if !self.scout.ordered(&order) {
-            // It may have been carried out all the same.
+            // The order may still have taken effect.
             return Ok(self.active(&victims, "perhaps drained", Undo::Undrain(id)));
         }
         Ok(self.active(
@@ -466,7 +466,7 @@ impl<'a> Strike<'a> {
         let Some(id) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
             return Ok(Begun::Skipped("it does not say who it is".to_owned()));
         };
-        // Without an answer it may have been done all the same.
+        // An unacknowledged order may still have taken effect.
         let what = match revoke(self.scout, &id) {
             true => "trusted no more",
             false => "perhaps trusted no more",
@@ -539,7 +539,7 @@ impl<'a> Strike<'a> {
         )))
     }
 
-    /// Starts a voter again with another clock.
+    /// Restarts a voter with a skewed clock or from another build.
     fn dress(&mut self, fault: Fault) -> anyhow::Result<Begun> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
@@ -566,7 +566,7 @@ impl<'a> Strike<'a> {
         })
     }
 
-    /// Running voters, or running workers.
+    /// Returns the running voters, or the running workers if `voters` is false.
     fn running(&self, voters: bool) -> Vec<usize> {
         let nodes = self.cluster.nodes().iter().enumerate();
         let fit =
@@ -584,7 +584,7 @@ impl<'a> Strike<'a> {
         self.cluster.is_running(leads).then_some(leads)
     }
 
-    /// The voter that `fault` hits: the leader, or any that runs. Nobody, if nobody is known to lead.
+    /// Picks the victim: the leader for a leader fault (none if unknown), otherwise a random running voter.
     fn voter(&mut self, fault: Fault) -> Vec<usize> {
         match fault.hits_leader() {
             true => self.leader().into_iter().collect(),

@@ -1,4 +1,4 @@
-//! What the frames of nodes come out of and go into: a device in each one's namespace, or a port on loopback.
+//! The endpoints that attach nodes to the wire: a TAP device in a namespace, or a UDP proxy port on loopback.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -8,22 +8,22 @@ use std::sync::Arc;
 
 use super::frame::{self, Datagram, UDP_HEADERS};
 
-/// Longest payload of a datagram on Ethernet. Nodes on loopback could send longer ones, but no wire takes those.
+/// The largest UDP payload on Ethernet. Loopback allows more, but larger datagrams are dropped as on a real network.
 const PAYLOAD_MAX: usize = 1_472;
 
 /// One end of the wire.
 pub enum WireEnd {
     /// A TAP device.
     Device(File),
-    /// The port by which the other nodes know a node on loopback.
+    /// The loopback port through which other nodes reach a node.
     Face(Face),
 }
 
 impl WireEnd {
-    /// Reads the next frame; its length.
+    /// Reads the next frame and returns its length.
     ///
     /// # Errors
-    /// There is none now, or it is not for the wire.
+    /// Fails if no frame is ready or the frame cannot be forwarded.
     pub fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Device(device) => (&*device).read(buffer),
@@ -31,10 +31,10 @@ impl WireEnd {
         }
     }
 
-    /// Gives a frame to the node at this end.
+    /// Delivers a frame to this end's node.
     ///
     /// # Errors
-    /// The device or the socket does not take it.
+    /// Fails if the device or socket rejects the frame.
     pub fn write(&self, frame: &mut [u8]) -> io::Result<()> {
         match self {
             Self::Device(device) => (&*device).write_all(frame),
@@ -52,8 +52,8 @@ impl AsFd for WireEnd {
     }
 }
 
-/// The face of one node: what another node sends there is for it, and leaves by the face of the sender, so that the answer comes
-/// back the same way. Each node sees nothing but faces.
+/// A node's UDP proxy port. Datagrams sent to it are forwarded to the node from the sender's proxy port, so that
+/// replies take the same path. Nodes see only each other's proxy ports.
 pub struct Face {
     node: usize,
     all: Arc<Faces>,
@@ -61,15 +61,15 @@ pub struct Face {
 
 struct Faces {
     sockets: Vec<UdpSocket>,
-    /// Where the nodes listen in truth.
+    /// The nodes' real listen addresses.
     nodes: Vec<SocketAddr>,
 }
 
 impl Face {
-    /// Makes a face for each of the nodes that listen at `nodes`, on ports that are free.
+    /// Binds a free proxy port for each listen address in `nodes`.
     ///
     /// # Errors
-    /// There is no port.
+    /// Fails if a port cannot be bound.
     pub fn make(nodes: Vec<SocketAddr>) -> io::Result<Vec<Self>> {
         let socket = |_: &_| {
             let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -85,10 +85,10 @@ impl Face {
         Ok((0..all.nodes.len()).map(face).collect())
     }
 
-    /// Where other nodes find the node.
+    /// Returns the address through which other nodes reach the node.
     ///
     /// # Errors
-    /// The operating system does not say.
+    /// Fails if the socket's address cannot be read.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.all.sockets[self.node].local_addr()
     }
@@ -97,7 +97,7 @@ impl Face {
         let (headers, payload) = buffer.split_at_mut(UDP_HEADERS);
         let (length, source) = self.all.sockets[self.node].recv_from(payload)?;
         let from = self.all.nodes.iter().position(|node| *node == source);
-        // A node asks from a port of its own whether another's is closed. There is nobody whom the answer could be brought to.
+        // Drop closed-port probes: they come from a separate port, to which no reply could be routed.
         let from = from.ok_or(io::ErrorKind::AddrNotAvailable)?;
         if length > PAYLOAD_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -124,7 +124,7 @@ mod tests {
     use crate::net::rule::Rule;
     use crate::net::wire::Wire;
 
-    /// Datagrams reach the node behind a face and come from the face of their sender; a cut takes them, and only in its direction.
+    /// Datagrams arrive from the sender's proxy port, and a cut drops them in one direction only.
     #[test]
     fn nodes_on_loopback_see_faces() {
         let node = || {

@@ -1,4 +1,4 @@
-//! The few bytes of an Ethernet frame that the wire looks at.
+//! Minimal parsing and rewriting of Ethernet frames.
 
 use std::net::Ipv4Addr;
 
@@ -8,14 +8,14 @@ const HEADER: usize = 14;
 const IPV4: [u8; 2] = [0x08, 0x00];
 const UDP: u8 = 17;
 
-/// Whom a frame is for.
+/// The recipient of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Destination {
     /// The node with this number.
     Node(usize),
     /// Every node but the sender.
     All,
-    /// Nobody here.
+    /// No known node.
     Nobody,
 }
 
@@ -30,21 +30,22 @@ pub fn destination(frame: &[u8]) -> Destination {
     node(*to).map_or(Destination::Nobody, Destination::Node)
 }
 
-/// The node that sent a frame.
+/// Returns the node that sent a frame.
 pub fn sender(frame: &[u8]) -> Option<usize> {
     node(*frame.get(6..)?.first_chunk()?)
 }
 
-/// Whose hardware this is.
+/// Returns the node with this MAC address.
 fn node(hardware: [u8; 6]) -> Option<usize> {
     let number = hardware[5].wrapping_sub(1);
     (hardware == hardware_address(number)).then_some(number.into())
 }
 
-/// Bytes in front of what a datagram of ours carries.
+/// The combined length of the Ethernet, IPv4 and UDP headers.
 pub const UDP_HEADERS: usize = HEADER + 20 + 8;
 
-/// What stands in front of `length` bytes from one node to another, numbers below 255 both. Checksums are left out: nobody checks them.
+/// Builds the headers for a payload of `length` bytes. Both node numbers must be below 255. Checksums are omitted
+/// because nothing verifies them.
 pub fn udp_headers(from: usize, to: usize, length: usize) -> [u8; UDP_HEADERS] {
     let (from, to, length) = (from as u8, to as u8, length as u16);
     let mut headers = [0; UDP_HEADERS];
@@ -60,10 +61,10 @@ pub fn udp_headers(from: usize, to: usize, length: usize) -> [u8; UDP_HEADERS] {
     headers
 }
 
-/// Flips bit `bit` (modulo their number) of what a UDP datagram carries; whether the frame carries one.
+/// Flips bit `bit` (modulo the payload size) of a UDP payload. Returns false if the frame has no UDP payload.
 ///
-/// The datagram's checksum is taken out, which IPv4 permits: otherwise the kernel would drop the frame, and corruption
-/// would be nothing but loss. It is for the receiver to notice.
+/// Also clears the UDP checksum, as IPv4 permits. Otherwise the kernel would drop the frame, and the node would never
+/// have to detect the corruption.
 pub fn corrupt(frame: &mut [u8], bit: usize) -> bool {
     let is_udp = frame.get(12..14) == Some(&IPV4) && frame.get(23) == Some(&UDP);
     let header = usize::from(frame.get(14).copied().unwrap_or(0) & 0x0f) * 4;
@@ -83,13 +84,13 @@ const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 const HOP_BY_HOP: u8 = 0;
 
-/// Whether a frame is what kernels say to each other to find addresses and to report failures.
+/// True for ARP and ICMP frames, over IPv4 or IPv6.
 pub fn is_housekeeping(frame: &[u8]) -> bool {
     let protocol = |at: usize| frame.get(at).copied();
     match frame.get(12..14) {
         Some(kind) if kind == ARP => true,
         Some(kind) if kind == IPV4 => protocol(23) == Some(ICMP),
-        // Reports of multicast listeners come behind a hop-by-hop header.
+        // Multicast listener reports follow a hop-by-hop header.
         Some(kind) if kind == IPV6 => {
             protocol(20) == Some(ICMPV6)
                 || (protocol(20) == Some(HOP_BY_HOP) && protocol(54) == Some(ICMPV6))
@@ -98,15 +99,15 @@ pub fn is_housekeeping(frame: &[u8]) -> bool {
     }
 }
 
-/// A frame with a whole UDP datagram over IPv4 in it.
+/// A frame that contains an unfragmented IPv4 UDP datagram.
 pub struct Datagram<'a> {
     frame: &'a mut [u8],
-    /// Where the UDP header begins.
+    /// The offset of the UDP header.
     udp: usize,
 }
 
 impl<'a> Datagram<'a> {
-    /// Reads one; none for anything else, parts of one among it.
+    /// Parses a frame. Returns `None` for fragments and other protocols.
     pub fn of(frame: &'a mut [u8]) -> Option<Self> {
         let is_udp = frame.get(12..14) == Some(&IPV4) && frame.get(23) == Some(&UDP);
         let udp = HEADER + usize::from(*frame.get(HEADER)? & 0x0f) * 4;
@@ -123,7 +124,7 @@ impl<'a> Datagram<'a> {
         (self.address(30), self.port(self.udp + 2))
     }
 
-    /// What it carries.
+    /// Returns the UDP payload.
     pub fn payload(&self) -> &[u8] {
         let length = usize::from(self.port(self.udp + 4)).max(8);
         let end = (self.udp + length).min(self.frame.len());
@@ -138,7 +139,7 @@ impl<'a> Datagram<'a> {
         self.set(30, self.udp + 2, to);
     }
 
-    /// The checksum of the datagram is taken out, which IPv4 permits; that of the header is made anew.
+    /// Rewrites an address and port, clears the optional UDP checksum, and recomputes the IP header checksum.
     fn set(&mut self, address: usize, port: usize, to: (Ipv4Addr, u16)) {
         self.frame[address..address + 4].copy_from_slice(&to.0.octets());
         self.frame[port..port + 2].copy_from_slice(&to.1.to_be_bytes());
@@ -169,7 +170,7 @@ impl<'a> Datagram<'a> {
 pub(super) mod tests {
     use super::*;
 
-    /// A frame with a datagram from one end to the other, to node 2's hardware.
+    /// Builds a UDP frame addressed to node 2's MAC address.
     pub fn udp(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16), payload: &[u8]) -> Vec<u8> {
         let mut frame = datagram(payload);
         frame[26..30].copy_from_slice(&from.0.octets());
@@ -180,7 +181,7 @@ pub(super) mod tests {
         frame
     }
 
-    /// A rewritten header sums up to what receivers check (RFC 1071), and the payload stays.
+    /// A rewritten header has a valid checksum (RFC 1071), and the payload is unchanged.
     #[test]
     fn rewritten_datagrams_are_valid() {
         let ends = (Ipv4Addr::new(10, 0, 0, 1), 7_700);
@@ -214,7 +215,7 @@ pub(super) mod tests {
         frame
     }
 
-    /// A frame goes to whom its first bytes name; what is too short or for a stranger goes nowhere.
+    /// Truncated frames and unknown MAC addresses have no destination.
     #[test]
     fn destinations_are_read() {
         assert_eq!(destination(&datagram(b"x")), Destination::Node(2));
@@ -224,7 +225,7 @@ pub(super) mod tests {
         assert_eq!(destination(&[0; 60]), Destination::Nobody);
     }
 
-    /// Exactly one bit of the payload changes, the checksum goes, and other frames are left alone.
+    /// The checksum is cleared, and frames without a UDP payload are unchanged.
     #[test]
     fn corruption_flips_one_bit_of_the_payload() {
         for bit in 0..40 {

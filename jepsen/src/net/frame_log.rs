@@ -1,4 +1,4 @@
-//! What became of every frame, to be looked at afterwards: one line each, as long as there is room.
+//! A size-limited log with one line per frame.
 
 use std::fmt;
 use std::fs::File;
@@ -12,25 +12,25 @@ use super::rule::Fate;
 
 /// Name of the file in a run's folder.
 pub const FRAMES_FILE: &str = "frames.log";
-/// The file grows no further: more than a million frames.
+/// The size limit of the file, enough for over a million frames.
 const BYTES_MAX: usize = 32 << 20;
 
-/// What the rule of its link did to a frame.
+/// The effect of a link's rule on a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    /// Passed on at once.
+    /// Delivered without delay.
     Passed,
-    /// Passed on later.
+    /// Delivered with a delay.
     Late,
-    /// Passed on twice.
+    /// Delivered, then duplicated.
     Twice,
-    /// Passed on with a flipped bit.
+    /// Delivered with a flipped bit.
     Flipped,
-    /// Taken by a cut.
+    /// Dropped by a partition.
     Cut,
-    /// Too long for the link.
+    /// Dropped for exceeding the MTU.
     TooLong,
-    /// Lost by chance.
+    /// Dropped at random.
     Lost,
 }
 
@@ -46,7 +46,7 @@ const TREATMENTS: [(Treatment, &str); 7] = [
 ];
 
 impl Treatment {
-    /// Whether the frame arrived.
+    /// True if the frame is delivered.
     pub fn arrives(self) -> bool {
         !matches!(self, Self::Cut | Self::TooLong | Self::Lost)
     }
@@ -62,22 +62,22 @@ impl fmt::Display for Treatment {
 /// One frame on one link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameRecord {
-    /// Microseconds of the run when it was sent.
+    /// The send time, in microseconds since the run started.
     pub at_us: u64,
-    /// Who sent it, by number.
+    /// The sender's node number.
     pub from: usize,
-    /// Whom it was for.
+    /// The receiver's node number.
     pub to: usize,
-    /// Its length.
+    /// The frame's length.
     pub bytes: usize,
-    /// What was done to it.
+    /// The effect of the link's rule.
     pub treatment: Treatment,
-    /// So many microseconds later it arrived, if it did.
+    /// The delivery delay in microseconds, or 0 for a dropped frame.
     pub after_us: u64,
 }
 
 impl FrameRecord {
-    /// The record of a frame that was sent `at` into the run.
+    /// Creates the record of a frame sent at time `at` of the run.
     pub fn new(at: Duration, link: (usize, usize), bytes: usize, fate: &Fate) -> Self {
         let (treatment, after) = match fate {
             Fate::Cut => (Treatment::Cut, Duration::ZERO),
@@ -139,7 +139,7 @@ impl fmt::Display for FrameRecord {
     }
 }
 
-/// Takes frames down.
+/// The writer of the frame log.
 pub struct FrameLog {
     began: Instant,
     file: BufWriter<File>,
@@ -147,10 +147,10 @@ pub struct FrameLog {
 }
 
 impl FrameLog {
-    /// Writes into `folder` with times since `began`. The first line names the nodes, in the order of their numbers.
+    /// Creates the log in `folder`, with times relative to `began`. The first line lists the node names by number.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn create(folder: &Path, began: Instant, names: &[&str]) -> anyhow::Result<Self> {
         let path = folder.join(FRAMES_FILE);
         let file =
@@ -164,7 +164,7 @@ impl FrameLog {
         })
     }
 
-    /// Takes down what becomes of a frame that is sent now.
+    /// Logs a frame that is being sent now.
     pub fn note(&mut self, link: (usize, usize), bytes: usize, fate: &Fate) {
         let line = FrameRecord::new(self.began.elapsed(), link, bytes, fate).to_string();
         if line.len() < self.room {
@@ -180,17 +180,17 @@ impl FrameLog {
 /// The frames of a run, and the names of the nodes.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Frames {
-    /// By number.
+    /// The node names, indexed by number.
     pub names: Vec<String>,
-    /// In about the order they were sent.
+    /// The frames, roughly in send order.
     pub frames: Vec<FrameRecord>,
 }
 
 impl Frames {
-    /// Reads those sent between two moments, in microseconds of the run; a last line that was cut off is left out.
+    /// Reads the frames sent in `from_us..to_us`, ignoring a truncated last line.
     ///
     /// # Errors
-    /// There is no log of frames in the folder: it was not kept.
+    /// Fails if the folder has no frame log.
     pub fn read(folder: &Path, from_us: u64, to_us: u64) -> anyhow::Result<Self> {
         let path = folder.join(FRAMES_FILE);
         let text = std::fs::read_to_string(&path)
@@ -211,7 +211,7 @@ impl Frames {
 mod tests {
     use super::*;
 
-    /// What was done to a frame reads back, and only frames of the time asked for.
+    /// Only frames in the requested time range are returned.
     #[test]
     fn frames_are_read_back() {
         let folder = tempfile::tempdir().unwrap();
@@ -237,7 +237,6 @@ mod tests {
         assert_eq!(Frames::read(folder.path(), 0, 0).unwrap().frames, []);
     }
 
-    /// A log that is full takes nothing more.
     #[test]
     fn the_log_is_bounded() {
         let folder = tempfile::tempdir().unwrap();

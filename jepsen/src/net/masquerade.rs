@@ -1,20 +1,19 @@
-//! A router with address translation between one node and all others, as it stands before rented machines and homes: what the
-//! node sends leaves under another address and a port of its own for each destination; what answers it comes in; nothing
-//! else does. Pure, but for the time, which is told.
+//! A symmetric NAT in front of one node, as found at hosting providers and in homes. Outgoing packets get the public
+//! address and a separate port per destination, and only replies are let in. Does no I/O; the caller passes the time.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use super::frame::Datagram;
 
-/// A flow is forgotten after so long without a packet, as many routers do.
+/// The idle timeout of a flow, typical of many routers.
 const FLOW_MAX: Duration = Duration::from_secs(30);
-/// First of the ports given to flows.
+/// The first public port assigned to flows.
 const FIRST_PORT: u16 = 40_000;
-/// Flows at a time; a packet that would begin one more is lost.
+/// The maximum number of flows. A packet that would open another is dropped.
 const FLOWS_MAX: usize = 1_024;
 
-/// The router.
+/// A NAT router and its flow table.
 #[derive(Debug)]
 pub struct Masquerade {
     inside: Ipv4Addr,
@@ -32,7 +31,7 @@ struct Flow {
 }
 
 impl Masquerade {
-    /// A router for the node at `inside`, which others see as `outside`.
+    /// Creates a NAT that maps the private address `inside` to the public address `outside`.
     pub fn new(inside: Ipv4Addr, outside: Ipv4Addr) -> Self {
         Self {
             inside,
@@ -42,7 +41,7 @@ impl Masquerade {
         }
     }
 
-    /// Translates a frame that the node sends; whether it leaves.
+    /// Translates an outgoing frame. Returns false if the frame must be dropped.
     pub fn leave(&mut self, frame: &mut [u8], now: Instant) -> bool {
         let Some(mut datagram) = Datagram::of(frame) else {
             return false;
@@ -58,7 +57,7 @@ impl Masquerade {
         true
     }
 
-    /// Translates a frame for the node; whether it comes in.
+    /// Translates an incoming frame. Returns false if the frame must be dropped.
     pub fn enter(&mut self, frame: &mut [u8], now: Instant) -> bool {
         let Some(mut datagram) = Datagram::of(frame) else {
             return false;
@@ -113,8 +112,7 @@ mod tests {
     const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 208);
     const PEER: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 77, 0, 1), 7_700);
 
-    /// Answers come in under the address they went to, for as long as the flow is fresh; what nobody asked for does not, by
-    /// whatever address.
+    /// Replies are admitted until the flow expires. Unsolicited packets are dropped, whatever their destination.
     #[test]
     fn only_answers_come_in() {
         let (mut router, now) = (Masquerade::new(INSIDE, OUTSIDE), Instant::now());

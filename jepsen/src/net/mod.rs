@@ -1,4 +1,4 @@
-//! Where the nodes of a run live, and what lies between them.
+//! Node isolation and the simulated network between nodes.
 
 pub mod end;
 mod frame;
@@ -13,14 +13,13 @@ pub mod wire;
 
 use clap::ValueEnum;
 
-/// How nodes are kept apart. A choice of the user: a run that fell back by itself would claim faults it cannot make.
+/// The way nodes are isolated. The user must choose, because an automatic fallback would silently omit faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Isolation {
-    /// Each node in a network namespace and on a small disk of its own, with a wire between them that can be broken.
-    /// Needs root and iproute2.
+    /// Each node has its own network namespace and small disk. Needs root and iproute2.
     Namespaces,
-    /// Processes on loopback that know each other by ports of the harness, which is the wire between them. They have no disks of their
-    /// own: faults of disks are skipped, and a run that ordered them is void.
+    /// Nodes run on loopback and communicate through the harness's proxy ports. Disk faults are skipped, and a run that
+    /// requests them has the verdict unknown.
     Loopback,
 }
 

@@ -23,7 +23,7 @@ pub struct Namespace {
 /// Runs `ip` with `arguments`.
 ///
 /// # Errors
-/// It is missing or fails; the text is its own.
+/// Fails if `ip` is missing or fails. The error includes its stderr.
 pub fn ip<'a>(arguments: impl IntoIterator<Item = &'a str>) -> anyhow::Result<()> {
     let arguments: Vec<_> = arguments.into_iter().collect();
     let output = Command::new("ip")
@@ -41,20 +41,20 @@ pub fn ip<'a>(arguments: impl IntoIterator<Item = &'a str>) -> anyhow::Result<()
     Ok(())
 }
 
-/// The address of the node with this number, from 0.
+/// Returns the IP address of node `number`, counting from 0.
 pub fn address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, number + 1)
 }
 
-/// The hardware address of the node with this number. The last byte says who it is.
+/// Returns the MAC address of node `number`. The last byte identifies the node.
 pub fn hardware_address(number: u8) -> [u8; 6] {
     [0x02, b'r', b'i', b'f', b't', number.wrapping_add(1)]
 }
 
-/// Tells a namespace whose hardware an address belongs to.
+/// Adds a static ARP entry to namespace `name` that maps `address` to node `number`.
 ///
 /// # Errors
-/// `ip` fails.
+/// Fails if `ip` fails.
 pub fn know(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
     let hardware = hardware_address(number).map(|byte| format!("{byte:02x}"));
     let (at, lladdr) = (address.to_string(), hardware.join(":"));
@@ -63,22 +63,22 @@ pub fn know(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
     ])
 }
 
-/// Gives a namespace another address than it had.
+/// Changes the IP address of namespace `name`.
 ///
 /// # Errors
-/// `ip` fails.
+/// Fails if `ip` fails.
 pub fn replace_address(name: &str, old: Ipv4Addr, new: Ipv4Addr) -> anyhow::Result<()> {
     let (old, new) = (format!("{old}/24"), format!("{new}/24"));
-    // In this order: with the first address of a network the kernel takes all others of it away.
+    // Delete first, because deleting a subnet's primary address also deletes its secondary addresses.
     ip(["-n", name, "addr", "del", &old, "dev", DEVICE])?;
     ip(["-n", name, "addr", "add", &new, "dev", DEVICE])
 }
 
 impl Namespace {
-    /// Makes the namespace of node `number` of `count`, and the end of the wire that its frames come out of.
+    /// Creates the namespace and TAP device of node `number` out of `count`.
     ///
     /// # Errors
-    /// Not root, or `ip` fails.
+    /// Fails if the process is not root or `ip` fails.
     pub fn create(name: &str, number: u8, count: u8) -> anyhow::Result<(Self, WireEnd)> {
         ip(["netns", "add", name])?;
         let path = format!("/run/netns/{name}");
@@ -105,19 +105,19 @@ impl Namespace {
         ip(["-n", name, "addr", "add", &own, "dev", DEVICE])?;
         ip(["-n", name, "link", "set", DEVICE, "up"])?;
         ip(["-n", name, "link", "set", "lo", "up"])?;
-        // Everyone knows everyone: an address that could not be resolved would outlast the fault that hid it.
+        // Use static ARP entries, because a failed resolution would outlast the fault that caused it.
         for other in (0..count).filter(|other| *other != number) {
             know(name, address(other), other)?;
         }
         Ok((namespace, WireEnd::Device(end)))
     }
 
-    /// Runs `act` inside: sockets it makes and processes it starts belong to this namespace.
+    /// Runs `act` in this namespace, which its sockets and child processes inherit.
     ///
     /// # Errors
-    /// The namespace cannot be entered.
+    /// Fails if the namespace cannot be entered.
     pub fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> std::io::Result<T> {
-        // A thread of its own, so that none is ever left in the wrong place.
+        // Use a temporary thread, so that no thread is left in the wrong namespace.
         std::thread::scope(|scope| {
             let inside = scope.spawn(|| {
                 let network = Some(LinkNameSpaceType::Network);

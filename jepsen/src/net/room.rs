@@ -1,7 +1,7 @@
-//! A room for a run: namespaces of processes, mounts and networks that end with the process that entered them.
+//! The sandbox of a run: private PID, mount and network namespaces.
 //!
-//! Whatever is started, mounted or wired up inside is taken down by the kernel when the room's first process dies, be
-//! it by `kill -9`. So nothing has to be cleaned up, and nothing can be forgotten.
+//! The kernel removes all processes, mounts and devices in the sandbox when its first process exits, even after `kill
+//! -9`, so the harness needs no cleanup.
 
 use std::convert::Infallible;
 use std::ffi::CStr;
@@ -12,13 +12,13 @@ use rustix::mount::{MountFlags, mount};
 
 use super::namespace;
 
-/// Option of the command line that says: this is the program inside.
+/// The flag that tells the re-executed harness that it is inside the sandbox.
 pub const INSIDE: &str = "--in-room";
 
-/// Runs the same command inside a new room, and ends as that does.
+/// Re-executes the current command in a new sandbox and exits with its status. Returns only on error.
 ///
 /// # Errors
-/// The room cannot be made, or a signal ends it; otherwise this function does not return.
+/// Fails if the sandbox cannot be created or is killed by a signal.
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
@@ -26,7 +26,8 @@ pub const INSIDE: &str = "--in-room";
 )]
 pub fn enter() -> anyhow::Result<Infallible> {
     let program = std::env::current_exe()?;
-    // `unshare` and the first process of a room ignore what should end them. This process does not, and they go with it.
+    // `unshare` and the sandbox's PID 1 ignore termination signals. This process does not, and `--pdeathsig` kills them
+    // when it exits.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--", "unshare"]);
     if !rustix::process::geteuid().is_root() {
@@ -54,12 +55,12 @@ pub fn enter() -> anyhow::Result<Infallible> {
     )
 }
 
-/// Furnishes the room: names of network namespaces are kept to it, and its own loopback is up.
+/// Sets up the sandbox: mounts a private `/run` and brings up loopback.
 ///
 /// # Errors
-/// The mount is refused, or `ip` is missing.
+/// Fails if the mount is refused or `ip` is missing.
 pub fn furnish() -> anyhow::Result<()> {
-    // `ip netns` keeps its names below /run; those of the host are not ours to see or to leave anything in.
+    // `ip netns` stores names under /run. A private mount keeps them separate from the host's.
     let none: Option<&CStr> = None;
     mount("none", "/run", "tmpfs", MountFlags::empty(), none)
         .context("cannot mount inside the room")?;

@@ -1,67 +1,67 @@
-//! What the wire does to the frames of one direction of one link. Pure: the same dice, the same fate.
+//! The fault rule for one direction of a link. Deterministic for a given random generator.
 
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-/// A longer queue behind a limited rate loses what comes next, as a router does.
+/// The longest queueing delay of a rate-limited link. Further frames are dropped, as in a router.
 const BACKLOG_MAX: Duration = Duration::from_secs(1);
 
-/// Bytes of a frame before its packet.
+/// The length of the Ethernet header.
 const HEADER_BYTES: usize = 14;
 
-/// A rule. The default passes everything on at once.
+/// The faults on one direction of a link. The default forwards every frame immediately.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// Nothing passes.
+    /// True to drop all frames.
     pub cut: bool,
-    /// Frames lost, in a thousand.
+    /// The loss probability, in thousandths.
     pub loss: u32,
-    /// Every frame comes so much later.
+    /// The fixed delay of every frame.
     pub delay: Duration,
-    /// And up to so much later again, each by its own amount, which reorders them.
+    /// The maximum additional random delay, which also reorders frames.
     pub jitter: Duration,
-    /// Frames that come twice, in a thousand.
+    /// The duplication probability, in thousandths.
     pub duplicate: u32,
-    /// Frames held back behind those that follow, in a thousand.
+    /// The probability that a frame is held back behind later frames, in thousandths.
     pub reorder: u32,
-    /// Frames with a flipped bit, in a thousand.
+    /// The probability of a flipped bit, in thousandths.
     pub corrupt: u32,
-    /// Bytes a second; none for no limit.
+    /// The bandwidth in bytes per second, or `None` for no limit.
     pub rate: Option<u32>,
-    /// Bytes of the longest packet that passes, the link's own header not counted; longer ones vanish without a word.
+    /// The maximum packet size in bytes, excluding the Ethernet header. Larger packets are dropped silently.
     pub mtu: Option<u16>,
 }
 
-/// What becomes of one frame.
+/// A rule's decision about one frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Taken by a cut.
+    /// Dropped by a partition.
     Cut,
-    /// Longer than the link takes.
+    /// Dropped for exceeding the MTU.
     TooLong,
-    /// Lost by chance, or behind a full queue.
+    /// Dropped at random or because the queue is full.
     Lost,
-    /// It arrives.
+    /// The frame is delivered.
     Passes {
-        /// So much later.
+        /// The delivery delay.
         after: Duration,
-        /// And a second time after so long.
+        /// The delay of a duplicate, if any.
         again: Option<Duration>,
-        /// Held back behind frames that follow.
+        /// True if the frame is held back behind later frames.
         held_back: bool,
         /// The bit to flip.
         flip: Option<usize>,
     },
 }
 
-/// How long a frame that was picked for it is held back: longer than the frames of one burst take.
+/// The extra delay of a reordered frame, longer than one burst of frames.
 const HOLD_BACK_MS: std::ops::Range<u64> = 5..40;
 
 impl Rule {
-    /// Decides about a frame of `length` bytes. `backlog` is the time until the link is free, at a limited rate; it grows
-    /// by what this frame takes.
+    /// Applies the rule to a frame of `length` bytes. `backlog` is the time until a rate-limited link is free; the
+    /// frame's transmission time is added to it.
     pub fn decide(&self, length: usize, backlog: &mut Duration, dice: &mut StdRng) -> Fate {
         let mut chance = |per_mille: u32| per_mille > 0 && dice.random_range(0..1_000) < per_mille;
         if self.cut {
@@ -99,7 +99,7 @@ impl Rule {
         }
     }
 
-    /// Whether it changes anything.
+    /// True if the rule injects any fault.
     pub fn is_broken(&self) -> bool {
         *self != Self::default()
     }
@@ -133,7 +133,7 @@ mod tests {
         assert!(!Rule::default().is_broken());
     }
 
-    /// Packets of the limit's length pass, longer ones do not.
+    /// A packet of exactly the MTU passes.
     #[test]
     fn long_packets_vanish() {
         let rule = Rule {
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(fate(1_301 + HEADER_BYTES), Fate::TooLong);
     }
 
-    /// Each number of a rule shows in the share of frames it is for, and the same dice give the same fates.
+    /// Frames are affected at the configured rates, and the same seed gives the same decisions.
     #[test]
     fn rules_do_what_they_say() {
         let count = |rule: Rule, of: fn(&Fate) -> bool| {
@@ -206,7 +206,7 @@ mod tests {
         ));
     }
 
-    /// At 10,000 bytes a second, a thousand bytes take a tenth of a second each, and a second's backlog is the most.
+    /// At 10,000 bytes per second, each 1,000-byte frame takes 100 ms, and the queue holds one second.
     #[test]
     fn a_limited_rate_queues_and_then_loses() {
         let rule = Rule {

@@ -1,31 +1,31 @@
-//! What a packet capture shows: every frame between the nodes passes through this process, so it can look for itself.
+//! Inspects all frames between nodes to check that the traffic is encrypted QUIC.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::frame::{self, Datagram};
 
-/// Longer runs of readable characters do not occur in what is encrypted: once in a hundred million years here.
+/// The longest allowed run of printable characters. Longer runs are practically impossible in ciphertext.
 const READABLE_MAX: usize = 32;
-/// Findings kept; more would say nothing new.
+/// The maximum number of violations kept.
 const FOUND_MAX: usize = 20;
-/// What nodes send to ask whether a port is closed: one byte that is no packet.
+/// The one-byte datagram with which nodes probe for a closed port.
 const KNOCK: &[u8] = &[0];
-/// Version 1 of QUIC (RFC 9000), in packets that name one.
+/// QUIC version 1 (RFC 9000), as it appears in long headers.
 const QUIC_VERSION: [u8; 4] = [0, 0, 0, 1];
 
-/// Looks at frames.
+/// Classifies frames and records plaintext or unexpected protocols.
 #[derive(Debug, Default)]
 pub struct Spy {
     port: u16,
     words: Vec<(String, Vec<u8>)>,
     frames: BTreeMap<&'static str, u64>,
-    /// What should not have been seen.
+    /// The violations seen so far.
     found: Vec<String>,
 }
 
 impl Spy {
-    /// Expects QUIC on this port, and none of these words in it.
+    /// Expects QUIC on `port`. `words` are `(description, bytes)` pairs that must not appear in any payload.
     pub fn new(port: u16, words: impl IntoIterator<Item = (String, Vec<u8>)>) -> Self {
         Self {
             port,
@@ -34,12 +34,12 @@ impl Spy {
         }
     }
 
-    /// Expects this word neither, from now on.
+    /// Adds a byte string that must not appear in later payloads.
     pub fn seek(&mut self, what: &str, word: &[u8]) {
         self.words.push((what.to_owned(), word.to_vec()));
     }
 
-    /// Takes note of a frame.
+    /// Inspects one frame.
     pub fn look(&mut self, frame: &[u8]) {
         let mut frame = frame.to_vec();
         let (kind, problem) = self.judge(&mut frame);
@@ -51,12 +51,12 @@ impl Spy {
         }
     }
 
-    /// What should not have been there.
+    /// Returns the violations seen so far.
     pub fn found(&self) -> &[String] {
         &self.found
     }
 
-    /// How many frames carried QUIC.
+    /// Returns the number of QUIC frames seen.
     pub fn quic(&self) -> u64 {
         self.frames.get("QUIC").copied().unwrap_or(0)
     }
@@ -80,7 +80,7 @@ impl Spy {
         if from.1 != self.port && to.1 != self.port {
             return ("other", complaint("UDP on another port"));
         }
-        // Other packets have no fixed bits: even the one that version 1 fixes is greased (RFC 9287).
+        // Only long headers can be checked. In short headers even the fixed bit is greased (RFC 9287).
         let is_long = payload.first().is_some_and(|first| first & 0x80 != 0);
         if is_long
             && payload
@@ -138,7 +138,7 @@ mod tests {
     use super::super::frame::tests::udp;
     use super::*;
 
-    /// QUIC passes; words, text, other ports and other protocols do not.
+    /// QUIC is accepted. Secrets, plaintext, other ports and other protocols are reported.
     #[test]
     fn what_can_be_read_is_noticed() {
         let ends = |port| {

@@ -17,11 +17,11 @@ struct InterfaceRequest {
 }
 
 const TUNSETIFF: Opcode = opcode::write::<c_int>(b'T', 202);
-/// Ethernet frames, with nothing in front of them.
+/// `IFF_TAP | IFF_NO_PI`: Ethernet frames without a packet information header.
 const TAP_WITHOUT_HEADER: c_short = 0x0002 | 0x1000;
 
-/// Makes the device `name` in the network namespace of the calling thread. It lives as long as the file, from which its
-/// frames are read one at a time, without waiting.
+/// Creates the device `name` in the calling thread's network namespace. The device exists until the returned file is
+/// closed. Reads are non-blocking and return one frame each.
 pub fn open(name: &str) -> io::Result<File> {
     let flags = i32::try_from(OFlags::NONBLOCK.bits()).map_err(io::Error::other)?;
     let file = OpenOptions::new()
@@ -34,7 +34,7 @@ pub fn open(name: &str) -> io::Result<File> {
         flags: TAP_WITHOUT_HEADER,
         rest: [0; 22],
     };
-    // The last byte stays 0, as the kernel wants it.
+    // Keep the last byte as the NUL terminator.
     for (byte, letter) in request.name[..15].iter_mut().zip(name.bytes()) {
         *byte = letter;
     }

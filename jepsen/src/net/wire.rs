@@ -1,4 +1,4 @@
-//! The wire between nodes: one process forwards every frame by a table of rules that can be changed at any time.
+//! The wire: a software switch that forwards all frames between nodes, under link rules that can change at any time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -18,39 +18,39 @@ use super::frame_log::FrameLog;
 use super::masquerade::Masquerade;
 use super::rule::{Fate, Rule};
 
-/// Longest frame a TAP device of ours gives.
+/// The largest frame that the TAP devices produce.
 const FRAME_BYTES_MAX: usize = 2_048;
-/// Frames under way at most; more are lost.
+/// The maximum number of delayed frames in flight. Further frames are dropped.
 const UNDER_WAY_MAX: usize = 16_384;
-/// How often a reader looks whether the wire was taken down.
+/// The interval at which a reader thread checks for shutdown.
 const LOOK_EVERY: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 200_000_000,
 };
 
-/// What rules did to frames since the wire was laid, or over a time.
+/// Frame counts by outcome, in total or over an interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Passed on, at once or late.
+    /// Frames delivered, with or without delay.
     pub passed: u64,
-    /// Taken by a cut.
+    /// Frames dropped by a partition or NAT.
     pub cut: u64,
-    /// Longer than the link takes.
+    /// Frames dropped for exceeding the MTU.
     pub too_long: u64,
-    /// Lost by chance or behind a full queue.
+    /// Frames dropped at random or because a queue was full.
     pub lost: u64,
-    /// Came later than they could have.
+    /// Frames delivered with a delay.
     pub delayed: u64,
-    /// Came twice.
+    /// Frames delivered twice.
     pub doubled: u64,
-    /// Held back behind later ones.
+    /// Frames held back behind later frames.
     pub reordered: u64,
-    /// Came with a flipped bit.
+    /// Frames delivered with a flipped bit.
     pub corrupted: u64,
 }
 
 impl Tally {
-    /// What was added since `earlier`.
+    /// Returns the increase since `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
             passed: self.passed - earlier.passed,
@@ -64,7 +64,7 @@ impl Tally {
         }
     }
 
-    /// Frames that a rule did something to.
+    /// Returns the number of times that a rule affected a frame.
     pub fn touched(&self) -> u64 {
         self.cut
             + self.too_long
@@ -108,17 +108,17 @@ struct Counters {
     corrupted: AtomicU64,
 }
 
-/// A frame on its way: when it is due, its number (for a stable order), where to, and its bytes.
+/// A delayed frame: due time, sequence number (to break ties), receiver and bytes.
 type UnderWay = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
-/// Is shown every frame that a node sends.
+/// A callback that receives every frame sent.
 type Watch = Box<dyn FnMut(&[u8]) + Send>;
 
 struct Shared {
     ends: Vec<WireEnd>,
-    /// By sender and receiver, row by row.
+    /// Indexed by `sender * nodes + receiver`.
     rules: RwLock<Vec<Rule>>,
-    /// Of nodes that nobody can send to unasked.
+    /// The NAT routers, by the number of the node behind each.
     routers: Mutex<BTreeMap<usize, Masquerade>>,
     watch: Mutex<Option<Watch>>,
     log: Mutex<Option<FrameLog>>,
@@ -129,14 +129,14 @@ struct Shared {
     down: AtomicBool,
 }
 
-/// A wire that is laid. Dropping it takes it down.
+/// The simulated network. Dropping it stops the forwarding threads.
 pub struct Wire {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Wire {
-    /// Lays the wire between `ends`, one for each node. The dice of its rules follow from `seed`.
+    /// Starts forwarding between `ends`, one per node. `seed` determines the random decisions of the rules.
     pub fn lay(ends: Vec<WireEnd>, seed: u64) -> Self {
         let count = ends.len();
         let shared = Arc::new(Shared {
@@ -163,7 +163,7 @@ impl Wire {
         Self { shared, threads }
     }
 
-    /// Changes every rule at once; `of` is asked for each sender and receiver.
+    /// Atomically replaces all rules with `of(sender, receiver)`.
     pub fn set(&self, of: impl Fn(usize, usize) -> Rule) {
         let count = self.shared.ends.len();
         let rules = (0..count * count)
@@ -176,27 +176,27 @@ impl Wire {
             .unwrap_or_else(PoisonError::into_inner) = rules;
     }
 
-    /// Puts a router with address translation before a node, from now on.
+    /// Puts `node` behind a NAT router.
     pub fn masquerade(&self, node: usize, router: Masquerade) {
         lock(&self.shared.routers).insert(node, router);
     }
 
-    /// Shows every frame that a node sends to `watch` from now on, as it is on the wire.
+    /// Passes every later frame to `watch`, after the sender's address translation.
     pub fn watch(&self, watch: impl FnMut(&[u8]) + Send + 'static) {
         *lock(&self.shared.watch) = Some(Box::new(watch));
     }
 
-    /// Takes down what becomes of every frame from now on.
+    /// Records every later frame in `log`.
     pub fn log(&self, log: FrameLog) {
         *lock(&self.shared.log) = Some(log);
     }
 
-    /// Makes every link whole.
+    /// Removes the faults from all links.
     pub fn mend(&self) {
         self.set(|_, _| Rule::default());
     }
 
-    /// What was done so far.
+    /// Returns the frame counts so far.
     pub fn tally(&self) -> Tally {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.shared.counters;
@@ -234,11 +234,11 @@ impl Shared {
         self.down.load(Ordering::Relaxed)
     }
 
-    /// Takes the frames that come out of end `number`, until the wire is taken down.
+    /// Forwards the frames read from end `number` until shutdown.
     fn read(&self, number: usize, mut dice: StdRng) {
         let mut buffer = [0; FRAME_BYTES_MAX];
         let count = self.ends.len();
-        // By sender and receiver: when the link is free again, for rules with a rate.
+        // The time at which each rate-limited link is free again, indexed like `rules`.
         let mut free_at = vec![Instant::now(); count * count];
         let end = &self.ends[number];
         while !self.is_down() {
@@ -246,7 +246,7 @@ impl Shared {
             if !poll(&mut ready, Some(&LOOK_EVERY)).is_ok_and(|count| count > 0) {
                 continue;
             }
-            // A node that is being killed may take its device down for a moment.
+            // The device may be unavailable briefly while its node is being killed.
             let Ok(length) = end.read(&mut buffer) else {
                 continue;
             };
@@ -356,7 +356,7 @@ impl Shared {
         self.changed.notify_one();
     }
 
-    /// Delivers what is late, until the wire is taken down.
+    /// Delivers delayed frames when they are due, until shutdown.
     fn deliver_late(&self) {
         let mut under_way = self
             .under_way
@@ -380,7 +380,7 @@ impl Shared {
     }
 
     fn deliver(&self, to: usize, bytes: &mut [u8]) {
-        // A full or closed device loses the frame, as a real one does.
+        // A full or closed device drops the frame, like real hardware.
         if self.ends[to].write(bytes).is_err() {
             self.counters.lost.fetch_add(1, Ordering::Relaxed);
         }

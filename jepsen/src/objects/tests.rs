@@ -1,4 +1,4 @@
-//! The checker against public histories whose verdicts are known, and the reading of histories.
+//! Tests history parsing, and the checker against public histories with known verdicts.
 
 use super::*;
 
@@ -7,8 +7,7 @@ fn judged(text: &str, keys: Keys) -> Finding {
     registers_are_linearizable(&history, keys, Budget::default())
 }
 
-/// A sample of the etcd histories that Porcupine is tested with, with its verdicts. `porcupine/ORIGIN.md` says where
-/// they come from and how to judge all of them.
+/// A sample of Porcupine's etcd test histories. `porcupine/ORIGIN.md` gives their source and how to check the full set.
 #[test]
 fn public_histories_get_their_known_verdicts() {
     for (name, text, expected) in [
@@ -30,7 +29,7 @@ fn public_histories_get_their_known_verdicts() {
     }
 }
 
-/// Histories of Jepsen's own tools: keys in values, no index, values left out.
+/// Jepsen's own format has keys in values, no index, and omitted nil values.
 #[test]
 fn keyed_histories_are_split() {
     let text = "
@@ -53,8 +52,7 @@ fn keyed_histories_are_split() {
     );
 }
 
-/// Two dozen writes of which nobody knows anything, and a read before any of them took effect: their orders are too many to be
-/// tried, and a run with many such registers was judged for half an hour.
+/// 24 unacknowledged writes have too many orderings to try, so the search must skip those that were never observed.
 #[test]
 fn what_nobody_saw_hardly_counts() {
     let writes = (0..24).map(|number| {
@@ -72,7 +70,6 @@ fn what_nobody_saw_hardly_counts() {
     assert_eq!(finding.validity.to_string(), "valid", "{finding}");
 }
 
-/// What cannot be read is no pass, and neither is an empty history.
 #[test]
 fn what_proves_nothing_is_unknown() {
     let text = "{:process 0, :type :invoke, :f :write, :value \"x\"}";

@@ -1,4 +1,4 @@
-//! What a watch tells: entries of the log, and what happened at each.
+//! The lines of an event stream: log entries and their effects.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -7,33 +7,33 @@ use serde_json::Value;
 
 use crate::edn::Edn;
 
-/// Beginnings of the names of what checkers ask for one by one. Everything else that happened is in the digest.
+/// The name prefixes of the effects that checkers inspect. Other effects are compared only by digest.
 const FOLLOWED: [&str; 3] = ["job-", "session-", "model-"];
 
-/// A line of a watch: what happened at an entry of the log.
+/// One line of an event stream: the effects of one log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedChange {
-    /// Of the entry.
+    /// The entry's index.
     pub index: i64,
-    /// A digest of everything that happened.
+    /// A digest of all effects.
     pub digest: String,
-    /// Revisions of the settings that were written: one number more for each, in the whole cluster.
+    /// The revisions of the settings written. Revisions are consecutive across all settings.
     pub revisions: Vec<i64>,
-    /// What happened to jobs, sessions and models, in order.
+    /// The effects on jobs, sessions and models, in order.
     pub steps: Vec<ObservedStep>,
 }
 
-/// One thing that happened.
+/// One effect of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedStep {
-    /// Such as `job-granted`.
+    /// The effect's name, such as `job-granted`.
     pub what: String,
-    /// The rest, as the API tells it.
+    /// The effect's fields, as returned by the API.
     pub about: Edn,
 }
 
 impl ObservedStep {
-    /// A text of what is told about it, such as its `job`.
+    /// Returns a text field, such as `job`.
     pub fn text(&self, field: &str) -> Option<&str> {
         self.about.get(field)?.text()
     }
@@ -63,10 +63,10 @@ impl ObservedStep {
 }
 
 impl ObservedChange {
-    /// Reads a line of `/v1/events`; none for a gap.
+    /// Parses a line of `/v1/events`. Returns `None` for a gap.
     ///
     /// # Errors
-    /// The line is neither.
+    /// Fails if the line is neither an entry nor a gap.
     pub fn from_line(line: &str) -> anyhow::Result<Option<Self>> {
         let line: Value = serde_json::from_str(line)?;
         if line == "gap" {
@@ -87,7 +87,7 @@ impl ObservedChange {
         }))
     }
 
-    /// As a value of a history: `[index digest revision... [what about]...]`; a gap is nil.
+    /// Encodes a line for a history as `[index digest revision... [what about]...]`, or a gap as nil.
     pub fn to_edn(change: Option<&Self>) -> Edn {
         change.map_or(Edn::Nil, |change| {
             let first = [Edn::Int(change.index), Edn::from(change.digest.as_str())];
@@ -97,7 +97,7 @@ impl ObservedChange {
         })
     }
 
-    /// Back from a history; none when it is another kind of value.
+    /// Decodes a history value. Returns `Some(None)` for a gap, and `None` for a value of another shape.
     pub fn from_edn(value: &Edn) -> Option<Option<Self>> {
         if *value == Edn::Nil {
             return Some(None);
@@ -120,7 +120,6 @@ impl ObservedChange {
 mod tests {
     use super::*;
 
-    /// A line of a watch is what happened, or a gap.
     #[test]
     fn lines_of_a_watch_are_read() {
         let line = r#"{"applied":{"index":7,"effects":[{"job-granted":{"job":"j1","token":"t9"}},{"setting-changed":{"key":"a","revision":4}}]}}"#;

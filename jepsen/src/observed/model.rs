@@ -1,4 +1,4 @@
-//! Models in the registry, as the API tells them.
+//! Registry models as returned by the API.
 
 use anyhow::Context;
 use serde_json::Value;
@@ -6,18 +6,18 @@ use serde_json::Value;
 use super::state_name;
 use crate::edn::Edn;
 
-/// A model and the games that speak for it.
+/// A model and its match results.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedModel {
-    /// What it plays.
+    /// The model's configuration, such as `hex8_2p`.
     pub configuration: String,
-    /// Its hash.
+    /// The model's hash.
     pub model: String,
-    /// Such as `candidate`.
+    /// The model's state, such as `candidate`.
     pub state: String,
-    /// It is the champion.
+    /// True if the model is the champion.
     pub leads: bool,
-    /// Whom it has played for its place; none for untrained networks.
+    /// The opponent in the promotion match, or `None` for an untrained network.
     pub opponent: Option<String>,
     /// Simulations per decision in these games.
     pub simulations: i64,
@@ -28,10 +28,10 @@ pub struct ObservedModel {
 }
 
 impl ObservedModel {
-    /// Reads an element of an answer of `/v1/models`.
+    /// Parses one element of a response of `/v1/models`.
     ///
     /// # Errors
-    /// Names the field that is missing.
+    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let entry = &answer["entry"];
         let evidence = &entry["evidence"];
@@ -57,7 +57,7 @@ impl ObservedModel {
         })
     }
 
-    /// As a value of a history.
+    /// Encodes the value for a history.
     pub fn to_edn(&self) -> Edn {
         Edn::map([
             ("configuration", Edn::from(self.configuration.as_str())),
@@ -71,7 +71,7 @@ impl ObservedModel {
         ])
     }
 
-    /// Back from a history; none when it is another kind of value.
+    /// Decodes a history value. Returns `None` if it has another shape.
     pub fn from_edn(value: &Edn) -> Option<Self> {
         let text = |name: &str| Some(value.get(name)?.text()?.to_owned());
         let number = |name: &str| value.get(name)?.int();

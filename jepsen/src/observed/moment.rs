@@ -1,4 +1,4 @@
-//! How far a state has come, as answers tell.
+//! The log position of the state behind a response.
 
 use anyhow::Context;
 use serde_json::Value;
@@ -6,24 +6,24 @@ use serde_json::Value;
 use super::is_linearizable;
 use crate::edn::Edn;
 
-/// Where the state stood from which a question was answered.
+/// The applied index and cluster time of the state that answered a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedMoment {
-    /// Id of the node that answered, which may be another than the one that was asked.
+    /// The id of the node that answered. It differs from the queried node if the query was forwarded.
     pub by: String,
-    /// Whether the answer includes every write acknowledged before the question.
+    /// True if the response reflects every write acknowledged before the query.
     pub linearizable: bool,
-    /// The last entry in the state, or one of the last: a node notes it a moment after it has it.
+    /// The applied index. It may lag slightly, because a node publishes it after applying.
     pub applied: i64,
-    /// Cluster time there, which is part of the state and never falls.
+    /// The cluster time, which is part of the state and never decreases.
     pub now: i64,
 }
 
 impl ObservedMoment {
-    /// Reads an answer of `/v1/queue`.
+    /// Parses a response of `/v1/queue`.
     ///
     /// # Errors
-    /// Names the field that is missing.
+    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let applied = answer["applied_index"].as_i64();
         Ok(Self {
@@ -39,7 +39,7 @@ impl ObservedMoment {
         })
     }
 
-    /// As a value of a history.
+    /// Encodes the value for a history.
     pub fn to_edn(&self, node: &str) -> Edn {
         Edn::map([
             ("node", Edn::from(node)),
@@ -50,7 +50,7 @@ impl ObservedMoment {
         ])
     }
 
-    /// Back from a history; none when it is another kind of value.
+    /// Decodes a history value. Returns `None` if it has another shape.
     pub fn from_edn(value: &Edn) -> Option<Self> {
         Some(Self {
             by: value.get("by")?.text()?.to_owned(),

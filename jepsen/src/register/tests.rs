@@ -18,7 +18,7 @@ fn timed(op: RegisterOp, called: i64, returned: impl Into<Option<i64>>) -> Timed
     }
 }
 
-/// A read must not go back behind one that returned before it began.
+/// A read must not return an older value than a read that completed before it.
 #[test]
 fn a_stale_read_is_found() {
     let mut history = vec![
@@ -31,7 +31,7 @@ fn a_stale_read_is_found() {
         check(&Register, &history, BUDGET),
         Linearizability::Violated(3)
     );
-    // Concurrent with the write, either value may be read, in this order.
+    // Reads concurrent with the write may see the old value and then the new value.
     history.swap(2, 3);
     (history[2].called, history[2].returned) = (3, Some(4));
     (history[3].called, history[3].returned) = (5, Some(6));
@@ -79,7 +79,7 @@ fn a_small_budget_is_admitted() {
     );
 }
 
-/// Forty readers at once cost next to nothing, whether there is an order or not: they were tried in every one.
+/// The search must not try every ordering of forty concurrent reads, even if the history is invalid.
 #[test]
 fn readers_are_cheap() {
     let mut history: Vec<_> = (0..40)
@@ -99,7 +99,7 @@ fn readers_are_cheap() {
     );
 }
 
-/// A thousand operations of eight clients on a real register: found linearizable, and quickly.
+/// A correct history of 1,000 operations by eight clients is decided within the budget.
 #[test]
 fn a_long_history_is_decided() {
     let mut rng = StdRng::seed_from_u64(5);
@@ -110,8 +110,7 @@ fn a_long_history_is_decided() {
     );
 }
 
-/// The search agrees with the definition, executed literally, on a hundred thousand small random histories of both
-/// kinds.
+/// Compares the search with the definition on 100,000 small random histories, both valid and invalid.
 #[test]
 fn the_search_agrees_with_brute_force() {
     let (mut linearizable, mut violated) = (0, 0);
@@ -146,8 +145,8 @@ fn the_search_agrees_with_brute_force() {
     );
 }
 
-/// Operations of `clients` on one register, each taking effect at an instant between its call and its return; one
-/// in ten is never acknowledged, and half of those take no effect.
+/// Generates a linearizable history of one register. One operation in ten is never acknowledged, and half of those have
+/// no effect.
 fn honest_history(rng: &mut StdRng, operations: usize, clients: usize) -> Vec<Timed<RegisterOp>> {
     let mut free_at = vec![0_i64; clients];
     let mut spans: Vec<(i64, i64, i64)> = (0..operations)
@@ -195,7 +194,7 @@ fn brute_force(history: &[Timed<RegisterOp>], order: &mut Vec<usize>, state: &Op
         return true;
     }
     left.iter().any(|&next| {
-        // Nothing that is still to come may have returned before this one was called.
+        // No remaining operation may have returned before this operation was called.
         let too_early = |&other: &usize| {
             history[other]
                 .returned

@@ -6,7 +6,7 @@ use super::svg::Chart;
 use crate::checker::outages;
 use crate::history::{Actor, History, Kind};
 
-/// Latencies are drawn from a millisecond to ten seconds, by their logarithm.
+/// The ticks of the logarithmic latency axis.
 const DECADES: [(f64, &str); 5] = [
     (0.0, "1 ms"),
     (1.0, "10 ms"),
@@ -21,7 +21,7 @@ const OUTCOMES: [(Kind, &str, &str); 3] = [
 ];
 const RATE_TOPS: [f64; 8] = [10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1_000.0, 5_000.0];
 
-/// Every operation as a dot: when it ended and how long it took.
+/// Plots each operation's latency against its completion time.
 pub fn latency(history: &History) -> String {
     let marks = DECADES.map(|(height, text)| (height, text.to_owned()));
     let mut chart = Chart::new("latency", seconds(history), 4.0, &marks);
@@ -40,7 +40,7 @@ pub fn latency(history: &History) -> String {
     chart.finish()
 }
 
-/// Operations ended in every second, by their outcome.
+/// Plots the operations completed per second, by outcome.
 pub fn rate(history: &History) -> String {
     let mut counts: BTreeMap<(usize, i64), u32> = BTreeMap::new();
     for event in &history.events {
@@ -97,7 +97,7 @@ fn seconds(history: &History) -> f64 {
 mod tests {
     use super::*;
 
-    /// Every operation that ended is a dot in the colour of its outcome, and a fault is a band over its time.
+    /// Each completed operation is a dot, and each fault is a band.
     #[test]
     fn charts_show_operations_and_faults() {
         let history = History::parse(

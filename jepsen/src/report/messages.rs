@@ -1,21 +1,21 @@
-//! Frames between the nodes as arrows, time going down: what a protocol's designer would draw on a board.
+//! Draws the frames between nodes as a sequence diagram.
 
 use super::svg::escape;
 use crate::history::{Actor, Event, History, Kind};
 use crate::net::frame_log::{FrameRecord, Frames, Treatment};
 
-/// Arrows drawn at most; the time shown ends with the last of them.
+/// The maximum number of arrows. The diagram ends at the last arrow drawn.
 const ARROWS_MAX: usize = 3_000;
-/// Pixels between two nodes, beside them for events, and above.
+/// The distance between nodes, the left margin for events, and the top margin, in pixels.
 const LANE: f64 = 150.0;
 const LEFT: f64 = 330.0;
 const TOP: f64 = 30.0;
-/// Pixels of the whole time.
+/// The diagram's height in pixels.
 const HEIGHT: f64 = 1_600.0;
-/// An arrow goes down by so much at least, so that its direction is seen.
+/// The minimum vertical drop of an arrow, which makes its direction visible.
 const SLOPE: f64 = 2.0;
 
-/// The frames and events between two moments, in microseconds of the run.
+/// Draws the frames and events in `from_us..to_us`, in microseconds since the run started.
 pub fn svg(frames: &Frames, history: &History, from_us: u64, to_us: u64) -> String {
     let shown = &frames.frames[..frames.frames.len().min(ARROWS_MAX)];
     let left_out = frames.frames.len() - shown.len();
@@ -74,7 +74,7 @@ fn colour(treatment: Treatment) -> &'static str {
     }
 }
 
-/// A frame's way; one that did not arrive ends half-way with a dot.
+/// Draws one frame. A dropped frame ends halfway with a larger dot.
 fn arrow(frame: &FrameRecord, y: &impl Fn(u64) -> f64) -> String {
     let arrives = frame.treatment.arrives();
     let (x1, to) = (lane(frame.from), lane(frame.to));
@@ -91,7 +91,7 @@ fn arrow(frame: &FrameRecord, y: &impl Fn(u64) -> f64) -> String {
     )
 }
 
-/// What the harness did or a client was told, beside the nodes.
+/// Draws a fault or a client's outcome in the left margin.
 fn note(event: &Event, y: f64, width: f64) -> String {
     let is_fault = event.actor == Actor::Nemesis;
     if event.kind == Kind::Invoke && !is_fault {
@@ -121,7 +121,7 @@ mod tests {
     use crate::net::rule::Fate;
     use std::time::Duration;
 
-    /// Each frame is an arrow, the time that is shown ends where the arrows do, and events stand beside them.
+    /// Also checks that events are labelled and that the time range ends at the last arrow drawn.
     #[test]
     fn frames_are_arrows() {
         let frame = |at| FrameRecord::new(Duration::from_micros(at), (0, 1), 60, &Fate::Cut);

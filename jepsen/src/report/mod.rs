@@ -1,4 +1,4 @@
-//! A run's folder: plan, history, results, pictures, and the logs of every process.
+//! A run's folder: plan, history, results, charts, and the logs of every process.
 
 mod chart;
 mod messages;
@@ -25,15 +25,15 @@ pub const HISTORY_FILE: &str = "history.edn";
 pub const RESULTS_FILE: &str = "results.json";
 /// Name of the link to the newest run, beside the runs.
 const LATEST: &str = "latest";
-/// Time around a violation of which the messages are drawn.
+/// The time span around a violation for which messages are drawn.
 const SHOWN: Duration = Duration::from_millis(200);
-/// Runs of one store.
+/// The maximum number of runs in a store.
 const RUNS_MAX: u32 = 100_000;
 
-/// Makes a folder for a new run below `store`, named by its number and `title`, and points `latest` to it.
+/// Creates a run folder in `store`, named by its number and `title`, and points `latest` to it.
 ///
 /// # Errors
-/// The store cannot be written, or is full.
+/// Fails if the store is full or cannot be written.
 pub fn make_folder(store: &Path, title: &str) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(store).with_context(|| format!("cannot make {}", store.display()))?;
     let last = run_folders(store)?.last().and_then(|name| number_of(name));
@@ -51,10 +51,10 @@ pub fn make_folder(store: &Path, title: &str) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// The names of the runs in a store, in their order.
+/// Returns the names of the run folders in a store, oldest first.
 ///
 /// # Errors
-/// The store cannot be read.
+/// Fails if the store cannot be read.
 pub fn run_folders(store: &Path) -> anyhow::Result<BTreeSet<String>> {
     let entries = std::fs::read_dir(store);
     let entries = entries.with_context(|| format!("cannot read {}", store.display()))?;
@@ -63,16 +63,16 @@ pub fn run_folders(store: &Path) -> anyhow::Result<BTreeSet<String>> {
     Ok(names.filter(|name| number_of(name).is_some()).collect())
 }
 
-/// The number before a run's title.
+/// Parses the number at the start of a run folder's name.
 fn number_of(name: &str) -> Option<u32> {
     let (number, _) = name.split_once('-')?;
     (number.len() == 5).then(|| number.parse().ok())?
 }
 
-/// Writes the results and the pictures beside the history.
+/// Writes the results and charts next to the history.
 ///
 /// # Errors
-/// A file cannot be written.
+/// Fails if a file cannot be written.
 pub fn write(
     folder: &Path,
     plan: &RunPlan,
@@ -99,10 +99,10 @@ pub fn write(
     }
 }
 
-/// Draws the messages between the nodes around the moment `at` of a run, for `time`.
+/// Draws the messages between nodes in a span of length `time` centred on `at`.
 ///
 /// # Errors
-/// The folder has no log of frames, or a file cannot be written.
+/// Fails if the folder has no frame log or a file cannot be written.
 pub fn draw_messages(
     folder: &Path,
     history: &History,
@@ -119,7 +119,7 @@ pub fn draw_messages(
     )
 }
 
-/// When a violation came to light, in nanoseconds of the run: the first event that the first broken property names.
+/// Returns the time of the first event named by an invalid finding (as `event N`), in nanoseconds of the run.
 pub fn moment(results: &Value, history: &History) -> Option<i64> {
     let findings = results["findings"].as_array()?.iter();
     let mut broken = findings.filter(|finding| finding["validity"] == "invalid");
@@ -135,7 +135,7 @@ pub fn moment(results: &Value, history: &History) -> Option<i64> {
 /// Draws the timeline and the charts of a history.
 ///
 /// # Errors
-/// A file cannot be written.
+/// Fails if a file cannot be written.
 pub fn draw(folder: &Path, history: &History) -> anyhow::Result<()> {
     put(folder, "timeline.html", &timeline::html(history))?;
     put(folder, "latency.svg", &chart::latency(history))?;
@@ -176,10 +176,10 @@ fn put(folder: &Path, name: &str, text: &str) -> anyhow::Result<()> {
     std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Reads a history, or that of a run's folder.
+/// Reads a history from a file or a run's folder.
 ///
 /// # Errors
-/// It is missing or damaged.
+/// Fails if the history is missing or invalid.
 pub fn read_history(path: &Path) -> anyhow::Result<History> {
     let path = match path.is_dir() {
         true => path.join(HISTORY_FILE),
@@ -206,7 +206,6 @@ mod tests {
         assert_eq!(latest.to_str(), Some("00002-lock"));
     }
 
-    /// The moment of a violation is that of the event that its text names.
     #[test]
     fn violations_have_a_moment() {
         let history = History::parse(

@@ -1,15 +1,15 @@
-//! The little of SVG that charts need.
+//! Minimal SVG drawing for charts.
 
 use std::fmt::Write as _;
 
-/// Size of a chart and of the space around what it shows.
+/// The size and margins of a chart, in pixels.
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 320.0;
 const LEFT: f64 = 60.0;
 const BOTTOM: f64 = 30.0;
 const TOP: f64 = 26.0;
 
-/// A chart of something over the seconds of a run.
+/// A chart whose horizontal axis is the run's time in seconds.
 pub struct Chart {
     seconds: f64,
     top: f64,
@@ -17,7 +17,7 @@ pub struct Chart {
 }
 
 impl Chart {
-    /// A chart up to `top`, whose vertical axis is cut into `marks`, each a height and its text.
+    /// Creates a chart whose vertical axis ends at `top` and has the ticks `marks`, each a value and a label.
     pub fn new(title: &str, seconds: f64, top: f64, marks: &[(f64, String)]) -> Self {
         let mut chart = Self {
             seconds: seconds.max(1.0),
@@ -46,7 +46,7 @@ impl Chart {
         chart
     }
 
-    /// A band from one second to another, behind what is drawn later.
+    /// Draws a labelled band over a time range. Later elements appear on top of it.
     pub fn band(&mut self, from: f64, to: f64, name: &str) {
         let (x, width) = (self.x(from), (self.x(to) - self.x(from)).max(1.0));
         let height = HEIGHT - BOTTOM - TOP;
@@ -57,7 +57,7 @@ impl Chart {
         ));
     }
 
-    /// A dot.
+    /// Draws a dot.
     pub fn dot(&mut self, second: f64, height: f64, colour: &str) {
         let (x, y) = (self.x(second), self.y(height));
         self.add(&format!(
@@ -65,7 +65,7 @@ impl Chart {
         ));
     }
 
-    /// A line through points.
+    /// Draws a line through `points`.
     pub fn line(&mut self, points: impl IntoIterator<Item = (f64, f64)>, colour: &str) {
         let mut path = String::new();
         for (second, height) in points {
@@ -80,7 +80,7 @@ impl Chart {
         ));
     }
 
-    /// The name of a colour, the `number`th in the legend.
+    /// Draws the legend item at position `number`.
     pub fn legend(&mut self, number: usize, name: &str, colour: &str) {
         let x = 420.0 + number as f64 * 110.0;
         self.add(&format!(
@@ -89,7 +89,7 @@ impl Chart {
         self.text(x + 13.0, 16.0, name);
     }
 
-    /// The whole file.
+    /// Returns the SVG document.
     pub fn finish(self) -> String {
         format!(
             r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" font-family="sans-serif" font-size="11"><style>.b{{font-size:8px;fill:#a04000}}</style><rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>{}</svg>
@@ -117,7 +117,7 @@ impl Chart {
     }
 }
 
-/// Text as it may stand in XML and HTML.
+/// Escapes text for XML and HTML.
 pub fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

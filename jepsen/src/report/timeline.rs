@@ -1,4 +1,4 @@
-//! Every operation as a bar in the lane of its client, with the faults behind them, as one page without any script.
+//! Renders a static HTML timeline with a bar for each operation and fault.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,9 +7,9 @@ use super::svg::escape;
 use crate::checker::outages;
 use crate::history::{Actor, History, Kind};
 
-/// Operations drawn at most, the earliest first; a browser shows no more in reasonable time.
+/// The maximum number of operations drawn, earliest first. Browsers render more too slowly.
 const BARS_MAX: usize = 20_000;
-/// Pixels of a second, and of a lane.
+/// The width of a second and the height of a lane, in pixels.
 const SECOND: f64 = 60.0;
 const LANE: usize = 14;
 const TEXT_MAX: usize = 400;
@@ -20,7 +20,7 @@ body{font:11px sans-serif;margin:8px}#t{position:relative}
 #t .f{background:#fbdcc8;color:#a04000}.ok{background:#bfe3c6}.fail{background:#f0b8b8}.info{background:#f3e0a0}.invoke{background:#ccc}
 </style>"#;
 
-/// The page.
+/// Renders the timeline.
 pub fn html(history: &History) -> String {
     let operations = history.operations();
     let end = history.events.last().map_or(0, |event| event.time_ns);
@@ -38,7 +38,7 @@ pub fn html(history: &History) -> String {
             operation.invoke.time_ns,
             operation.outcome.map_or(end, |event| event.time_ns),
         );
-        // The first lane that is free: clients change their numbers after an unknown outcome, lanes need not.
+        // Use the first free lane instead of a lane per client, because clients are renumbered after unknown outcomes.
         let lane = lanes
             .iter()
             .position(|busy| *busy <= from)

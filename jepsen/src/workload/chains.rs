@@ -1,5 +1,5 @@
-//! Pairs of jobs: a child that waits for its parent. Some parents give way to more urgent jobs, and some orders are given
-//! again when their job may long be done.
+//! Submits pairs of dependent jobs. Some parents are preemptible, and some orders are repeated, possibly long after
+//! their job has finished.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use super::jobs::{JobOrder, selfplay, short_match};
 use super::queue::KEY_PREFIX;
 use crate::pace::Pace;
 
-/// Games of a parent that plays against itself: enough that one is at times lost while it runs.
+/// The games of a self-play parent, enough that faults sometimes interrupt it.
 const PARENT_GAMES: u32 = 8;
-/// Orders that may be given again: the last few, since a cluster does not know the answers to all orders for ever.
+/// The number of recent orders that may be repeated. The cluster caches replies only for a limited time.
 const REMEMBERED: usize = 3;
-/// The level of the cluster that has jobs which give way is so many above the first.
+/// The number of level raises needed to enable preemption.
 const LEVELS: usize = 2;
 
 impl Process<'_> {
-    /// Enters pairs until the phase ends.
+    /// Submits pairs of jobs until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn chain_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
         let mut given = Vec::new();
         for count in 0_u64.. {
-            // Until the cluster is at the level that has them, jobs that give way are refused.
+            // Preemptible jobs are refused until the cluster's level supports them.
             for _ in 0..LEVELS {
                 self.ordered(&json!("raise-level"));
             }

@@ -1,4 +1,4 @@
-//! The cluster's clock, and jobs that are to wait for a time on it.
+//! Reads cluster time and submits delayed jobs.
 
 use std::time::Duration;
 
@@ -13,15 +13,14 @@ use crate::edn::Edn;
 use crate::observed::ObservedMoment;
 use crate::pace::Pace;
 
-/// Where the cluster's clock is told, confirmed by a quorum if there is one.
+/// The route that returns the cluster time, linearizably if there is a quorum.
 const NEWEST: &str = "/v1/queue";
 
 impl Process<'_> {
-    /// Looks at the cluster's clock until the phase ends, at each voter in turn, half of the time content with what that voter
-    /// has.
+    /// Reads the cluster time from each voter in turn until the phase ends. Half of the reads may be stale.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn look_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
             let path = match self.rng.random_bool(0.5) {
@@ -36,10 +35,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Enters jobs that are to wait for some seconds of cluster time, until the phase ends.
+    /// Submits jobs delayed by a few seconds of cluster time, until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn delay_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
         for count in 0_u64.. {
@@ -64,7 +63,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Where a voter's state stands, if it answers.
+    /// Reads a voter's applied index and cluster time. Returns `None` if the query fails.
     fn look(&mut self, voter: &NodePlan, path: &str) -> anyhow::Result<Option<ObservedMoment>> {
         let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
         let seen = self.operation("look", node, |api| {

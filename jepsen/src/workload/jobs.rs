@@ -1,4 +1,4 @@
-//! Jobs as the API takes them, entered by orders that can be given again.
+//! Builds job submissions and sends them as repeatable orders.
 
 use rand::RngExt as _;
 use serde_json::{Value, json};
@@ -7,21 +7,21 @@ use super::queue::numbers;
 use super::{Process, unreadable};
 use crate::edn::Edn;
 
-/// A job to be entered.
+/// A job to submit.
 pub(super) struct JobOrder<'a> {
-    /// Unique.
+    /// The job's unique key.
     pub key: &'a str,
     /// `selfplay`, `train` or `evaluate`.
     pub kind: &'a str,
-    /// For this configuration.
+    /// The configuration, such as `hex8_2p`.
     pub configuration: &'a str,
-    /// What its runner is told, without the kind.
+    /// The job's parameters, without the kind.
     pub payload: Value,
     /// 0 to 255; higher comes first.
     pub priority: u8,
-    /// Jobs that have to be done before.
+    /// The jobs that must be done first.
     pub after: &'a [i64],
-    /// Cluster time before which it is not granted.
+    /// The earliest cluster time at which the job may be granted.
     pub not_before: i64,
 }
 
@@ -50,12 +50,12 @@ impl JobOrder<'_> {
     }
 }
 
-/// What games between fixed players are told: two of them.
+/// Returns the payload of a two-game match between baselines.
 pub(super) fn short_match() -> Value {
     json!({"seed": 1, "shape": "tiny", "candidate": "heuristic", "opponent": "random", "games": 2})
 }
 
-/// What self-play without a champion is told.
+/// Returns the payload of a self-play job that needs no champion.
 pub(super) fn selfplay(games: u32) -> Value {
     json!({
         "seed": 1, "shape": "tiny", "beginner": "heuristic", "games": games, "simulations": 8,
@@ -63,9 +63,9 @@ pub(super) fn selfplay(games: u32) -> Value {
     })
 }
 
-/// An order that was given and acknowledged.
+/// An acknowledged submission.
 pub(super) struct Given {
-    /// The job it made.
+    /// The id of the created job.
     pub job: i64,
     key: String,
     client: u64,
@@ -73,7 +73,7 @@ pub(super) struct Given {
 }
 
 impl Process<'_> {
-    /// Enters one job, as the operation `f`. What is acknowledged names the jobs it waits for, then itself.
+    /// Submits one job, recorded as operation `f`. The recorded result lists the job's parents, then the job.
     pub(super) fn enter(
         &mut self,
         f: &str,
@@ -105,7 +105,7 @@ impl Process<'_> {
         }))
     }
 
-    /// Gives an order that was acknowledged once more, at any voter: it has to get the answer that it got.
+    /// Repeats an acknowledged submission on a random voter, which must return the original reply.
     pub(super) fn enter_again(&mut self, given: &Given) -> anyhow::Result<()> {
         let voter = self.any_voter();
         let told = |jobs: Edn| Edn::map([("key", Edn::from(given.key.as_str())), ("jobs", jobs)]);

@@ -1,4 +1,4 @@
-//! Locks that guard something: two counters outside the cluster, of which one checks tokens, and a setting inside.
+//! The lock workload. Each lock guards a cluster setting and two external counters, one of which checks fencing tokens.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,26 +12,26 @@ use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::pace::Pace;
 
-/// Locks that the clients fight for.
+/// The number of locks that clients contend for.
 const LOCKS: u32 = 3;
 
-/// What a lock guards outside the cluster.
+/// The external counters guarded by one lock.
 #[derive(Debug, Clone, Copy, Default)]
 struct Guarded {
-    /// Counts without looking at tokens.
+    /// The counter that ignores tokens.
     bare: i64,
-    /// Counts only for the highest token it has seen.
+    /// The counter that accepts only the highest token seen.
     fenced: i64,
-    /// That token.
+    /// The highest token seen.
     seen: i64,
 }
 
-/// A service outside the cluster, such as a file server, that keeps what the locks guard.
+/// Simulates an external service, such as a file server, that stores the guarded counters.
 #[derive(Debug, Default)]
 pub struct Counters(Mutex<BTreeMap<String, Guarded>>);
 
 impl Counters {
-    /// Both counts, of the fenced one only for a token that is not older than any it has seen.
+    /// Returns both counters. The fenced counter is `None` if `token` is stale.
     fn read(&self, lock: &str, token: i64) -> (i64, Option<i64>) {
         let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let guarded = counters.entry(lock.to_owned()).or_default();
@@ -42,7 +42,7 @@ impl Counters {
         )
     }
 
-    /// Sets what was read plus one; whether the fenced counter took it.
+    /// Writes back the values read, plus one. Returns true if the fenced counter accepted the write.
     fn write(&self, lock: &str, token: i64, bare: i64, fenced: Option<i64>) -> bool {
         let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let guarded = counters.entry(lock.to_owned()).or_default();
@@ -58,10 +58,10 @@ impl Counters {
 }
 
 impl Process<'_> {
-    /// Takes locks, counts under them, sometimes for longer than they are held, until the phase ends.
+    /// Acquires locks and increments their counters until the phase ends, sometimes after the lock has expired.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn use_locks_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         while pace.wait(Duration::from_millis(self.rng.random_range(50..300))) {
             let lock = format!("lock-{}", self.rng.random_range(0..LOCKS));
@@ -104,7 +104,7 @@ impl Process<'_> {
         Ok(held.as_ref().and_then(|held| held.get("token")?.int()))
     }
 
-    /// Adds one to both counters from what was read of them before.
+    /// Increments both counters, based on the earlier `read`.
     fn count(&mut self, lock: &str, token: i64, read: (i64, Option<i64>)) -> anyhow::Result<()> {
         let counters = &self.clients.counters;
         self.operation("count", held(lock, token), |_| {
@@ -160,7 +160,7 @@ fn number_of(token: &str) -> Option<i64> {
 mod tests {
     use super::*;
 
-    /// A holder that was overtaken between its read and its write loses its count at the fence, and breaks the bare one.
+    /// A holder that loses the lock between read and write is fenced, but causes a lost update on the unfenced counter.
     #[test]
     fn the_fence_stops_whom_the_lock_left() {
         let counters = Counters::default();

@@ -1,5 +1,5 @@
-//! Voters that lose their vote, learn, and get one again, by the orders that an operator gives: one after the other, each on
-//! condition that the members are those that were seen.
+//! The membership workload: removes voters and adds them back as learners and voters. Orders are sequential, and each
+//! is conditional on the membership last seen.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,19 +15,19 @@ use crate::edn::Edn;
 use crate::observed::ObservedGroup;
 use crate::pace::Pace;
 
-/// An order is given again for so long at most: a learner gets its vote after ten seconds close behind.
+/// The time for which an order is retried. A learner must stay caught up for ten seconds to become a voter.
 const ORDER_MAX: Duration = Duration::from_secs(40);
-/// After the faults, so long at most until all vote again.
+/// The time allowed for restoring all voters after the faults.
 const RESTORE_MAX: Duration = Duration::from_secs(120);
 
-/// One order about the members.
+/// A membership change.
 #[derive(Debug, Clone)]
 struct VoterOrder {
     /// Name of the operation.
     f: &'static str,
-    /// What the API is told.
+    /// The order as sent to the API.
     order: Value,
-    /// Who is to have a vote then, and who is not.
+    /// The affected nodes, each with true if it should be a voter afterwards.
     wishes: Vec<(String, bool)>,
 }
 
@@ -78,14 +78,14 @@ impl VoterOrder {
     }
 }
 
-/// Ids of the voters that were started, with their addresses.
+/// The addresses of the original voters, by node id.
 type Known = BTreeMap<String, String>;
 
 impl Process<'_> {
-    /// Changes who votes until the phase ends. Never is more than one of the voters that were started without its vote.
+    /// Changes the voter set until the phase ends. At most one original voter is missing at a time.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn change_members_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let mut known = Known::new();
         while pace.wait(Duration::from_millis(self.rng.random_range(500..2_500))) {
@@ -99,10 +99,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Looks who votes until the phase ends, at each voter in turn.
+    /// Reads the voter set from each voter in turn until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn read_members_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
             let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
@@ -127,10 +127,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// After the faults: gives everybody a vote again; whether that was done.
+    /// Restores all original voters after the faults. Returns false on timeout.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn restore_members(&mut self) -> anyhow::Result<bool> {
         let (began, pace) = (Instant::now(), Pace::default());
         let mut known = Known::new();
@@ -149,7 +149,7 @@ impl Process<'_> {
         Ok(false)
     }
 
-    /// Learns the ids of the voters that were started; whether all are known.
+    /// Looks up the ids of the original voters. Returns true once all are known.
     fn meet(&self, known: &mut Known) -> bool {
         for voter in self.voters() {
             let address = voter.mesh.to_string();
@@ -162,8 +162,8 @@ impl Process<'_> {
         known.len() == self.voters().len()
     }
 
-    /// Who votes, by the first voter that answers and knows of no change under way. It may be behind: then the next order
-    /// is refused.
+    /// Returns the first committed, non-joint membership that a voter reports. If it is stale, the next order is
+    /// refused.
     fn group(&mut self) -> Option<ObservedGroup> {
         let first = self.any_voter();
         let others = self.voters();
@@ -190,8 +190,8 @@ impl Process<'_> {
         })
     }
 
-    /// Gives an order, again and again until it is done, on condition that the members are those of `index` and after that
-    /// those that the step before left.
+    /// Repeats an order until it completes. The first request is conditional on membership entry `index`, and later
+    /// requests on the entry that the previous step returned.
     fn change(&mut self, order: &VoterOrder, index: i64, pace: &Pace) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut nodes = self.voters();
@@ -206,7 +206,8 @@ impl Process<'_> {
                         why
                     }
                     Err(Trouble::Refused(why)) if !begun => return Err(Trouble::Refused(why)),
-                    // A step was taken, perhaps: somebody else's turn now, unless nobody led at the moment.
+                    // An earlier step may have taken effect, so the outcome is unknown. Retry only if there was no
+                    // leader.
                     Err(Trouble::Refused(why)) if !why.contains(NO_LEADER) => {
                         return Err(Trouble::Unknown(why));
                     }
@@ -225,11 +226,11 @@ impl Process<'_> {
     }
 }
 
-/// How far an order has come.
+/// The progress of a membership change.
 enum Step {
-    /// It is done; the entry that holds the members then.
+    /// Complete, with the index of the resulting membership entry.
     Done(i64),
-    /// Not yet, and why.
+    /// Incomplete, with the current membership index and the reason.
     Waiting(i64, String),
 }
 

@@ -1,4 +1,4 @@
-//! What the clients do. Every step goes into the history.
+//! Client workloads. Their operations are recorded in the history.
 
 mod chains;
 mod delays;
@@ -31,22 +31,22 @@ use crate::pace::Pace;
 use locks::Counters;
 pub use queue::{JOBS_LISTED, KEY_PREFIX};
 
-/// A kind of work for clients.
+/// A client workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
-    /// Jobs are entered, read and watched, some in pairs, some for later; workers run them.
+    /// Submit, list and watch jobs, including dependent and delayed jobs; workers run them.
     Queue,
-    /// Registers in the settings: read, write, compare-and-set.
+    /// Use settings as registers: read, write, compare-and-set.
     Register,
-    /// Locks that guard counters outside the cluster, with and without a check of the token, and settings inside.
+    /// Guard settings and external counters, fenced and unfenced, with locks.
     Lock,
-    /// Every order is given several times, to several nodes, at once.
+    /// Send every order several times, concurrently and to several nodes.
     Repeat,
-    /// Voters lose their vote, learn, and get one again; 5 voters or more.
+    /// Remove voters and add them back as learners and voters; 5 voters or more.
     Members,
-    /// What happens is watched, at one voter after the other.
+    /// Follow the event stream, resuming on different voters.
     Watch,
-    /// Networks are trained, matched, promoted, rejected and rolled back.
+    /// Train, evaluate, promote, reject and roll back models.
     Model,
 }
 
@@ -65,7 +65,7 @@ impl std::fmt::Display for Workload {
 }
 
 impl Workload {
-    /// Operations that have to succeed under faults, or the run has tested nothing.
+    /// Returns the operations that must each succeed under faults for the run to count.
     pub fn operations(self) -> &'static [&'static str] {
         match self {
             Self::Queue => &["submit", "chain", "delay", "again", "jobs", "watch"],
@@ -78,35 +78,35 @@ impl Workload {
         }
     }
 
-    /// A run with less time under faults has mostly not seen all of them succeed.
+    /// Returns the fault time usually needed for all of [`Self::operations`] to succeed.
     pub fn time_min(self) -> Duration {
         Duration::from_secs(match self {
-            // A learner gets its vote after ten seconds close behind, and then the next one may lose its own.
+            // A learner must stay caught up for ten seconds to become a voter, and only then is the next voter removed.
             Self::Members => 150,
-            // The first champion takes data, a training and some hundred games.
+            // The first champion needs self-play, training and a few hundred games.
             Self::Model => 90,
             Self::Queue | Self::Register | Self::Lock | Self::Repeat | Self::Watch => 0,
         })
     }
 }
 
-/// One thread's work: until the phase ends.
+/// The body of a client thread, which runs until the phase ends.
 pub type Work = fn(&mut Process<'_>, &Pace) -> anyhow::Result<()>;
 
-/// What the clients share.
+/// The state shared by all clients.
 pub struct Clients {
     cluster: Arc<Cluster>,
     recorder: Arc<Recorder>,
     configuration: String,
     next_process: AtomicI64,
-    /// Counts the operations on registers, which choose the register, and the values written.
+    /// A counter that selects the current register and provides unique values to write.
     turns: AtomicI64,
     counters: Counters,
-    /// The last entry that any watch told of.
+    /// The highest entry index seen by any watch.
     watched: AtomicI64,
 }
 
-/// One client: at most one operation under way.
+/// One client (a "process" in Jepsen's terms), with at most one pending operation.
 pub struct Process<'a> {
     clients: &'a Clients,
     api: Api,
@@ -115,7 +115,7 @@ pub struct Process<'a> {
 }
 
 impl Clients {
-    /// Clients of `cluster` that write down what they do.
+    /// Creates the shared state for clients of `cluster` that record to `recorder`.
     pub fn new(cluster: Arc<Cluster>, recorder: Arc<Recorder>, configuration: String) -> Self {
         Self {
             cluster,
@@ -128,7 +128,7 @@ impl Clients {
         }
     }
 
-    /// A new client.
+    /// Creates a client.
     pub fn process(&self, seed: u64) -> Process<'_> {
         let number = self.next_process.fetch_add(1, Ordering::Relaxed);
         let rng = StdRng::seed_from_u64(seed ^ number.unsigned_abs());
@@ -140,7 +140,7 @@ impl Clients {
         }
     }
 
-    /// The work of every thread of a run: `threads` of them for each of `workloads`, and the probes.
+    /// Returns one function per client thread: those of `workloads`, scaled by `threads`, and the read probes.
     pub fn work(&self, workloads: &[Workload], threads: usize) -> Vec<Work> {
         let mut work: Vec<Work> = Vec::new();
         for workload in workloads {
@@ -165,7 +165,7 @@ impl Clients {
                     let one: Work = |process, pace| process.repeat_until(pace);
                     work.extend(vec![one; threads.div_ceil(2)]);
                 }
-                // One operator: what it was told is compared with what it sees.
+                // Use a single writer, whose acknowledgements are compared with the reads.
                 Workload::Members => {
                     work.push(|process, pace| process.change_members_until(pace));
                     work.push(|process, pace| process.read_members_until(pace));
@@ -174,7 +174,7 @@ impl Clients {
                     let one: Work = |process, pace| process.watch_until(pace);
                     work.extend(vec![one; threads.div_ceil(2)]);
                 }
-                // Two who judge: each may have seen another champion than there is.
+                // Two clients judge concurrently, so that either may act on a stale champion.
                 Workload::Model => {
                     work.push(|process, pace| process.teach_until(pace));
                     work.push(|process, pace| process.judge_until(pace));
@@ -196,10 +196,10 @@ impl Clients {
 }
 
 impl Process<'_> {
-    /// After the faults: what every voter shows in the end.
+    /// Records the final reads from every voter after the faults.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn read_finally(&mut self, workloads: &[Workload]) -> anyhow::Result<()> {
         let has = |workload| workloads.contains(&workload);
         if has(Workload::Queue) || has(Workload::Model) {
@@ -216,7 +216,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Gives an order under the number `client`, which makes it this one order for ever.
+    /// Sends an order and returns its reply. The cluster deduplicates orders by `client`.
     fn order(api: &Api, node: &NodePlan, client: u64, order: &Value) -> Result<Value, Trouble> {
         let answer = api.post(
             node,
@@ -229,14 +229,14 @@ impl Process<'_> {
         }
     }
 
-    /// An order to write a setting.
+    /// Builds an order that writes a setting.
     fn write_setting(key: &str, value: &str, expected: &Value, guard: &Value) -> Value {
         json!({"write-setting": {
             "key": key, "value": value, "expected": expected, "author": "jepsen", "guard": guard,
         }})
     }
 
-    /// Records an operation around `act`. After an unknown outcome this client goes on under a new number.
+    /// Runs `act` and records its invocation and outcome. The client takes a new number after an unknown outcome.
     fn operation(
         &mut self,
         f: &str,
@@ -272,23 +272,23 @@ impl Process<'_> {
         voters.swap_remove(chosen)
     }
 
-    /// A number that nothing else has.
+    /// Returns a number that is unique within the run.
     fn next_turn(&self) -> i64 {
         self.clients.turns.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// An answer that came and cannot be read: the request was carried out, and nothing is known of the result.
+/// Returns the error for a malformed response: the request was executed, but its result is unknown.
 fn unreadable(answer: &Value) -> Trouble {
     Trouble::Unknown(format!("an answer of another shape: {answer}"))
 }
 
-/// A line that cannot be read; nothing was changed by it.
+/// Returns the error for a malformed stream line. Reads have no effect, so this is a definite failure.
 fn unreadable_line(line: &str, error: &anyhow::Error) -> Trouble {
     Trouble::Refused(format!("a line of another shape: {line}: {error:#}"))
 }
 
-/// What an answer of a read lists, if the answer includes every write acknowledged before the question.
+/// Returns the list in a response, or an error if the read was not linearizable.
 fn fresh_list(answer: &Value) -> Result<&Vec<Value>, Trouble> {
     let linearizable = crate::observed::is_linearizable(answer)
         .map_err(|error| Trouble::Refused(error.to_string()))?;

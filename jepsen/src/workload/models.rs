@@ -1,5 +1,5 @@
-//! Champions: workers play, train and match; two operators judge the candidates, reject one now and then, and put former
-//! champions back. All for a configuration that the cluster does not learn by itself, so that nobody else judges.
+//! The model workload. Workers play, train and evaluate, while two clients judge candidates and occasionally reject or
+//! roll back a model. It uses a configuration that the cluster does not train, so the scheduler does not interfere.
 
 use std::time::Duration;
 
@@ -15,32 +15,32 @@ use crate::edn::Edn;
 use crate::observed::{ObservedJob, ObservedModel, ObservedQueue};
 use crate::pace::Pace;
 
-/// Keys of these jobs begin with it. Nobody waits for all of them to be done.
+/// The key prefix of this workload's jobs. The run does not wait for them to finish.
 const KEY_PREFIX: &str = "lesson";
-/// Where models are taught, and where if the cluster learns that one.
+/// The workload uses the first of these that the cluster does not train itself.
 const CONFIGURATIONS: [&str; 2] = ["square8_2p", "hex8_2p"];
-/// Simulations per decision in matches: none, so that they are over soon.
+/// Simulations per decision in matches; zero keeps matches short.
 const SIMULATIONS: i64 = 0;
-/// Games of one match job.
+/// The number of games per match job.
 const MATCH_GAMES: i64 = 60;
-/// Games of one self-play job.
+/// The number of games per self-play job.
 const PLAY_GAMES: u32 = 16;
-/// Segments before the first training.
+/// The number of segments needed before the first training.
 const SEGMENTS_MIN: usize = 2;
-/// Optimiser steps of the first training: enough to beat an untrained network surely. Each further one makes twice as many,
-/// which beats the one before now and then.
+/// The optimiser steps of the first training, enough to beat an untrained network reliably. Each later training doubles
+/// the steps, so that it sometimes beats its predecessor.
 const STEPS: u64 = 10;
-/// How often that doubles.
+/// The maximum number of times that the steps double.
 const DOUBLINGS_MAX: usize = 6;
 
-/// What is known of the models and the jobs that make them.
+/// The current state of this workload's models and jobs.
 #[derive(Debug, Default)]
 struct School {
-    /// Hashes of the segments, oldest first, and their rows.
+    /// The hash and row count of each segment, oldest first.
     segments: Vec<(String, i64)>,
-    /// Kinds of the jobs that are not over.
+    /// The kinds of the unfinished jobs.
     busy: Vec<String>,
-    /// Newest first.
+    /// The models, newest first.
     models: Vec<ObservedModel>,
 }
 
@@ -55,14 +55,14 @@ impl School {
         models.filter(|model| model.state == "candidate").collect()
     }
 
-    /// Who was champion and is not.
+    /// Returns the former champions.
     fn former(&self) -> Vec<&ObservedModel> {
         let former =
             |model: &&ObservedModel| ["superseded", "rolled-back"].contains(&model.state.as_str());
         self.models.iter().filter(former).collect()
     }
 
-    /// Kind, payload and priority of the job that is needed most, if one is.
+    /// Returns the kind, payload and priority of the next job to submit, if any.
     fn next_lesson(&self) -> Option<(&'static str, Value, u8)> {
         let is_busy = |kind: &str| self.busy.iter().any(|of| of == kind);
         if let Some(candidate) = self.candidates().first() {
@@ -95,10 +95,10 @@ impl School {
 }
 
 impl Process<'_> {
-    /// Sees to it that there is always a candidate, and games that speak for or against it, until the phase ends.
+    /// Submits self-play, training and match jobs until the phase ends, so that there are candidates to judge.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn teach_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let configuration = self.taught();
         let mut count = 0;
@@ -124,13 +124,12 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Has the promotion rule look at candidates, rejects one now and then, and puts former champions back, until the phase
-    /// ends.
+    /// Judges candidates until the phase ends, and occasionally rejects one or restores a former champion.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn judge_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
-        // What was seen the time before: who judges by that may come too late.
+        // The previous view, used to send some orders with a stale expected champion.
         let mut before = School::default();
         while pace.wait(Duration::from_millis(self.rng.random_range(300..1_200))) {
             let Some(school) = self.school()? else {
@@ -160,7 +159,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// After the faults: all models, by a confirmed answer.
+    /// Records the final model lists after the faults.
     pub(super) fn read_models(&mut self) -> anyhow::Result<()> {
         for _ in self.voters() {
             self.models()?;
@@ -194,7 +193,7 @@ impl Process<'_> {
         Ok(models)
     }
 
-    /// The models that are taught and the jobs behind them; none when no voter could say for sure.
+    /// Reads this workload's models and jobs. Returns `None` unless both reads were linearizable.
     fn school(&mut self) -> anyhow::Result<Option<School>> {
         let configuration = self.taught();
         let Some(mut models) = self.models()? else {
@@ -231,7 +230,7 @@ impl Process<'_> {
         Ok(Some(school))
     }
 
-    /// Has the rule look at a candidate, on condition that the champion is the one that was seen.
+    /// Applies the promotion rule to a candidate, on condition that the champion is `expected`.
     fn judge(&mut self, model: &str, expected: Option<&str>) -> anyhow::Result<()> {
         let (voter, client) = (self.any_voter(), self.rng.random());
         let order = json!({"judge-model": {
@@ -254,7 +253,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// An operator's own decision about a model.
+    /// Sends a manual rejection or rollback.
     fn decide(&mut self, f: &str, order: &str, model: &str) -> anyhow::Result<()> {
         let (voter, client) = (self.any_voter(), self.rng.random());
         let order = json!({order: {
@@ -286,7 +285,7 @@ mod tests {
         }
     }
 
-    /// Data, a network, its match, and the next network from it; one job of a kind at a time.
+    /// Self-play, training, a match, then training from the newest model, with one job of each kind at a time.
     #[test]
     fn lessons_follow_on_each_other() {
         let mut school = School::default();

@@ -1,4 +1,4 @@
-//! Clients that do nothing but ask: who leads, and does each voter take writes?
+//! Availability probes, and the queries and orders that the nemesis uses.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::pace::Pace;
 const WRITE_EVERY: Duration = Duration::from_millis(100);
 
 impl Process<'_> {
-    /// Writes at the voter number `number` until the phase ends, so that an outage is seen from every side.
+    /// Writes to voter `number` until the phase ends, to measure that voter's outages.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn probe_writes_until(&mut self, number: usize, pace: &Pace) -> anyhow::Result<()> {
         let Some(voter) = self.voters().get(number).cloned() else {
             return Ok(());
@@ -40,10 +40,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Asks who leads until the phase ends, each voter in turn, a few times a second.
+    /// Queries each voter in turn for the leader, a few times per second, until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn ask_leader_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let voters = self.voters();
         for voter in voters.iter().cycle() {
@@ -55,8 +55,8 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Waits until every voter, but for the one of the name `except`, has its vote, hears the leader, and has all that any
-    /// of them knew to be committed when the wait began; whether they came so far within `time`.
+    /// Waits until every voter other than `except` has its vote, has a leader and has applied the highest commit index
+    /// first reported. Returns false if `time` elapses.
     pub fn wait_until_whole(&self, time: Duration, except: Option<&str>) -> bool {
         let mut voters = self.voters();
         voters.retain(|voter| Some(voter.name.as_str()) != except);
@@ -71,25 +71,25 @@ impl Process<'_> {
         })
     }
 
-    /// The last entry that any voter knows to be committed.
+    /// Returns the highest commit index that any voter reports.
     pub fn committed(&self) -> i64 {
         let parts = self.voters();
         let parts = parts.iter().filter_map(|voter| self.part(voter));
         parts.map(|part| part.committed).max().unwrap_or(0)
     }
 
-    /// What a voter says of its own part in the group, if it answers.
+    /// Returns a voter's own Raft status, or `None` if the query fails.
     pub fn part(&self, voter: &NodePlan) -> Option<ObservedPart> {
         let answer = self.api.get(voter, "/v1/raft").ok()?;
         ObservedPart::from_json(&answer).ok()
     }
 
-    /// The name of the leader that a quorum confirms, if some voter knows one.
+    /// Returns the name of the quorum-confirmed leader, if any voter reports one.
     pub fn leader(&self) -> Option<String> {
         self.voters().iter().find_map(|voter| self.leader_by(voter))
     }
 
-    /// Whether a node tells of a leader that a quorum confirms.
+    /// True if `node` reports a quorum-confirmed leader.
     pub fn confirms_a_leader(&self, node: &NodePlan) -> bool {
         self.leader_by(node).is_some()
     }
@@ -100,30 +100,30 @@ impl Process<'_> {
         leader.name.filter(|_| leader.confirmed)
     }
 
-    /// The id that a node gives itself, if it answers. It is asked for its certificate, which is its own: most questions
-    /// a node passes on that has no state or cannot confirm it, and the answer names who gave it.
+    /// Returns the node's id, or `None` if the query fails. Uses `/v1/certificate` because most other queries may be
+    /// forwarded, and their response then carries the id of another node.
     pub fn own_id(&self, node: &NodePlan) -> Option<String> {
         let answer = self.api.get(node, "/v1/certificate").ok()?;
         answer["node"].as_str().map(str::to_owned)
     }
 
-    /// Gives an order at any voter that takes it; whether one said that it is done.
+    /// Sends an order to each voter in turn until one acknowledges it. Returns false if none does.
     pub fn ordered(&self, order: &Value) -> bool {
         let client = rand::random();
         let done = |voter: &NodePlan| Self::order(&self.api, voter, client, order).is_ok();
         self.voters().iter().any(done)
     }
 
-    /// Writes a setting that nobody reads, at any voter that takes it; whether one said that it is done.
+    /// Writes `value` to an otherwise unused setting. Returns true if a voter acknowledged the write.
     pub fn write_long(&self, value: &str) -> bool {
         let (any, free) = (json!("any"), Value::Null);
         self.ordered(&Self::write_setting("long", value, &any, &free))
     }
 
-    /// Gives an order about who votes; the answer says whether it is done.
+    /// Sends a membership order. The response says whether the change is complete.
     ///
     /// # Errors
-    /// In words.
+    /// Returns the error message if the request fails.
     pub fn change_members(&self, node: &NodePlan, order: &Value) -> Result<Value, String> {
         let request = json!({"order": order, "expected": null});
         match self.api.post(node, "/v1/raft/members", &request) {
@@ -159,7 +159,7 @@ mod tests {
     use crate::net::wire::Wire;
     use crate::workload::Clients;
 
-    /// Clients of one voter that gives these answers.
+    /// Returns clients of a mock voter with fixed responses.
     fn clients(answers: Vec<(&'static str, String)>, folder: &Path) -> Clients {
         let site = Site {
             plans: vec![node(serve(answers))],
@@ -182,8 +182,8 @@ mod tests {
         format!(r#"{{"node":"0b","mode":"stale","answer":{{"status":{status}}}}}"#)
     }
 
-    /// A node that lost its disk passes questions on to those that vote. It is not taken for one of them, nor for a voter:
-    /// it was, and the next disk that was wiped was then the majority's.
+    /// A wiped node forwards queries to the voters. If the harness mistook it for a voter, the next wipe would destroy
+    /// a majority of the disks.
     #[test]
     fn who_passes_questions_on_is_not_who_answers_them() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The queue: enter matches, read the jobs, count games.
+//! The queue workload: submits matches, lists jobs and counts games.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use crate::edn::Edn;
 use crate::observed::{ObservedJob, ObservedQueue, is_linearizable};
 use crate::pace::Pace;
 
-/// Jobs asked for in one list: as many as the API gives. A run is short enough to see them all.
+/// The limit of a job list, which is the API's maximum. Runs normally create fewer jobs.
 pub const JOBS_LISTED: usize = 1_000;
-/// Games of a match: one pair, so that it is over soon.
+/// The games per match; one pair keeps matches short.
 const MATCH_GAMES: i64 = 2;
 
-/// Keys of our jobs begin with it.
+/// The key prefix of jobs submitted by the harness.
 pub const KEY_PREFIX: &str = "jepsen";
 
 impl Process<'_> {
-    /// Enters matches until the phase ends.
+    /// Submits matches until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn submit_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         for count in 0_u64.. {
             let key = format!("{KEY_PREFIX}-{}-{count}", self.number);
@@ -36,10 +36,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Reads the queue and counts games until the phase ends.
+    /// Lists the jobs repeatedly until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn read_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         while pace.wait(Duration::from_millis(self.rng.random_range(300..900))) {
             let voter = self.any_voter();
@@ -48,10 +48,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// After the faults: every voter's queue, and the games counted between two reads of it.
+    /// Records every voter's final game count between two reads of its queue.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn read_queue_finally(&mut self) -> anyhow::Result<()> {
         for voter in self.voters() {
             self.read_jobs("final-jobs", &voter)?;
@@ -63,8 +63,8 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// How many jobs have to be over yet, by a linearizable read: all of ours, and one of self-play, so that there are
-    /// games to count. None when no voter can say.
+    /// Returns the number of unfinished harness jobs, plus one until a self-play job has produced games to count.
+    /// Returns `None` if no voter can serve a linearizable read.
     pub fn unfinished(&self) -> Option<usize> {
         let path = format!("/v1/jobs?limit={JOBS_LISTED}");
         let look = |voter: &NodePlan| {
@@ -151,19 +151,19 @@ impl Process<'_> {
     }
 }
 
-/// Whether a job is of a match that some client here entered.
+/// True if the harness submitted the job.
 fn is_ours(job: &ObservedJob) -> bool {
     job.key
         .as_deref()
         .is_some_and(|key| key.contains(KEY_PREFIX))
 }
 
-/// The jobs in the answer to a submission.
+/// Returns the job ids in the response to a submission.
 fn job_numbers(answer: &Value) -> Option<Vec<i64>> {
     numbers(&answer["answer"])
 }
 
-/// The numbers in a list of ids of jobs.
+/// Parses a list of job ids such as `j42`.
 pub(super) fn numbers(ids: &Value) -> Option<Vec<i64>> {
     let number = |id: &Value| id.as_str()?.strip_prefix('j')?.parse().ok();
     ids.as_array()?.iter().map(number).collect()

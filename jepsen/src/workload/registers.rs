@@ -1,4 +1,4 @@
-//! Registers in the settings: the values of one history each, with a key that is used for a while and then left.
+//! The register workload. Each register is a setting that is used for a limited number of operations.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::edn::Edn;
 use crate::history::MISMATCH;
 use crate::pace::Pace;
 
-/// Operations on a register before the next one's turn: few enough for the checker to decide.
+/// The operations per register, few enough for the checker to decide.
 const OPERATIONS_OF_REGISTER: i64 = 150;
 
-/// How the API says that a setting was not as expected.
+/// Fragments of the API errors that report a revision mismatch.
 const OTHER_REVISION: [&str; 3] = ["has revision", "exists with revision", "has no revision"];
 
-/// What a register held when it was read.
+/// The result of a register read.
 #[derive(Debug, Clone, Copy)]
 struct Held {
     key: i64,
@@ -27,10 +27,10 @@ struct Held {
 }
 
 impl Process<'_> {
-    /// Reads, writes and compares-and-sets registers until the phase ends.
+    /// Performs reads, writes and compare-and-sets until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn use_registers_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let mut held: Option<Held> = None;
         while pace.wait(Duration::from_millis(self.rng.random_range(10..120))) {
@@ -68,7 +68,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Compares the revision, and so the value: no value is written twice.
+    /// Performs a compare-and-set by revision. This is equivalent to comparing values, because values are unique.
     fn set_register(&mut self, node: &NodePlan, held: Held, value: i64) -> anyhow::Result<()> {
         let client = self.rng.random();
         let change = Edn::Vector(vec![Edn::Int(held.value), Edn::Int(value)]);

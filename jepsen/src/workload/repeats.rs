@@ -1,4 +1,4 @@
-//! Orders given several times: the same answer each time, and one effect.
+//! The repeat workload: sends each order several times, expecting identical replies and a single effect.
 
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::pace::Pace;
 
-/// Settings that are written to this end.
+/// The number of settings that this workload writes.
 const KEYS: i64 = 4;
-/// Times an order is given.
+/// The number of times that each order is sent.
 const TIMES: usize = 4;
 
 impl Process<'_> {
-    /// Gives every order several times until the phase ends.
+    /// Sends repeated orders until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn repeat_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         while pace.wait(Duration::from_millis(self.rng.random_range(50..300))) {
             let number = self.next_turn();
@@ -37,7 +37,7 @@ impl Process<'_> {
             self.operation("repeat", value, |api| {
                 let mut replies = Vec::new();
                 let mut trouble = None;
-                // Twice at once, on two nodes or one, and then again.
+                // Send in concurrent pairs, each to one or two nodes.
                 for nodes in nodes.chunks(2) {
                     for outcome in at_once(api, nodes, client, &order) {
                         match outcome {
@@ -59,10 +59,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Reads the changes of the settings until the phase ends, before newer ones push them out.
+    /// Polls the bounded list of setting changes until the phase ends, so that changes are seen before eviction.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn read_changes_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         while pace.wait(Duration::from_millis(1_500)) {
             let voter = self.any_voter();
@@ -71,7 +71,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// The changes of settings as `[revision key value]`, without those of registers and probes.
+    /// Records the setting changes of the repeat and lock workloads as `[revision key value]`.
     pub(super) fn read_changes(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
         let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
         self.operation("changes", node, |api| {
@@ -99,7 +99,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// All settings as text, to be compared between voters when nobody writes.
+    /// Records all settings as text, for comparison between voters after writes have stopped.
     pub(super) fn read_settings(&mut self, voter: &NodePlan) -> anyhow::Result<()> {
         let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
         self.operation("final-settings", node, |api| {

@@ -1,4 +1,4 @@
-//! The states on the voters' disks in the end, as the product's own `inspect` reads them.
+//! Reads the voters' final on-disk states with `riftmesh inspect`.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +7,17 @@ use crate::client::Trouble;
 use crate::edn::Edn;
 use crate::pace::Pace;
 
-/// The log stands still when no voter has a new entry for so long.
+/// The log is idle once no voter has applied an entry for this long.
 const STILL: Duration = Duration::from_millis(1_500);
-/// It may take so long: the leader has to miss the workers first.
+/// The longest wait for an idle log. The leader must first expire the workers' sessions.
 const STILL_MAX: Duration = Duration::from_secs(45);
 
 impl Process<'_> {
-    /// Ends the workers, then the voters when their logs stand still at the same entry, and looks at what they have on their
-    /// disks. The cluster is over after that.
+    /// Shuts the cluster down and records each voter's on-disk state. Kills the workers first, and the voters once they
+    /// are idle at the same entry.
     ///
     /// # Errors
-    /// A process cannot be ended, or the history cannot be written.
+    /// Fails if a process cannot be killed or the history cannot be written.
     pub fn examine_states(&mut self) -> anyhow::Result<()> {
         let clients = self.clients;
         let cluster = &clients.cluster;
@@ -29,7 +29,7 @@ impl Process<'_> {
         if !self.wait_until_still() {
             tracing::warn!("the log did not stand still");
         }
-        // All at the same moment, or those who are left elect another leader.
+        // Pause all voters first, so that the survivors cannot elect a new leader.
         for (number, _) in &voters {
             if cluster.is_running(*number) {
                 cluster.pause(*number)?;

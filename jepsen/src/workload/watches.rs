@@ -1,4 +1,4 @@
-//! Watching what happens: a while at one voter, then on at another, after the last entry that was told.
+//! The watch workload: follows the event stream on one voter, then resumes on another after the last entry seen.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use crate::edn::Edn;
 use crate::observed::ObservedChange;
 use crate::pace::Pace;
 
-/// Where a watch stands.
+/// The position of a watch.
 #[derive(Debug, Clone)]
 struct Seen {
     index: i64,
-    /// The last revision of a setting that was told; none behind a gap.
+    /// The last setting revision seen, or `None` after a gap.
     revision: Option<i64>,
-    /// Who told it to this watcher.
+    /// The voter that sent the last entry.
     by: Option<String>,
 }
 
-/// How long what is left is watched.
+/// The duration of the final watch.
 const REST: Duration = Duration::from_secs(2);
 
 impl Process<'_> {
-    /// Watches until the phase ends, each time at any voter.
+    /// Watches randomly chosen voters until the phase ends.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub fn watch_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
         let mut seen = None;
         while pace.wait(Duration::from_millis(self.rng.random_range(20..300))) {
@@ -37,10 +37,10 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Watches what nobody was told yet, when nothing much happens any more.
+    /// Reads the entries that no watch has seen yet, at the end of the run.
     ///
     /// # Errors
-    /// The history cannot be written.
+    /// Fails if the history cannot be written.
     pub(super) fn watch_the_rest(&mut self) -> anyhow::Result<()> {
         let seen = Seen {
             index: self.clients.watched.load(Ordering::Relaxed),
@@ -51,7 +51,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Watches for `time` at any voter, from the first entry on or from where `seen` stands, and says where it stands then.
+    /// Watches a random voter for `time`, from `seen` or from the start of the log. Returns the new position.
     fn watch(&mut self, seen: Option<Seen>, time: Duration) -> anyhow::Result<Option<Seen>> {
         let voter = self.any_voter();
         let after = seen.as_ref().map_or(0, |seen| seen.index);
@@ -91,7 +91,7 @@ impl Process<'_> {
     }
 }
 
-/// Where a watch stands after a line.
+/// Advances a watch's position by one line.
 fn on(seen: Option<Seen>, change: Option<ObservedChange>, by: &str) -> Option<Seen> {
     let Some(change) = change else {
         return seen.map(|seen| Seen {
