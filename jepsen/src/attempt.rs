@@ -39,7 +39,7 @@ impl Runner {
     /// Fails if the store cannot be created or the reaper cannot be started.
     pub fn new(binaries: &Binaries, store: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(store)
-            .with_context(|| format!("cannot make {}", store.display()))?;
+            .with_context(|| format!("cannot create {}", store.display()))?;
         let program = std::env::current_exe()?;
         Ok(Self {
             reaper: Reaper::start(&program)?,
@@ -107,7 +107,7 @@ fn validity_of(status: ExitStatus) -> Option<Validity> {
         Some(2) => Some(Validity::Unknown),
         Some(3) => None,
         _ => {
-            tracing::error!(%status, "a run did not end as runs do");
+            tracing::error!(%status, "run exited with an unexpected status");
             None
         }
     }

@@ -105,7 +105,7 @@ impl Cluster {
         {
             ensure!(
                 binary.is_file(),
-                "{} is not there; build it with `cargo build`, or name another with --binary",
+                "{} does not exist; build it with `cargo build`, or name another with --binary",
                 binary.display()
             );
         }
@@ -236,7 +236,7 @@ impl Cluster {
     /// Fails if the node has no process.
     pub fn kill(&self, number: usize) -> anyhow::Result<()> {
         let mut children = self.lock();
-        let mut child = children[number].take().context("the node does not run")?;
+        let mut child = children[number].take().context("the node is not running")?;
         let id = child.id();
         child.kill()?;
         child.wait()?;
@@ -299,7 +299,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the node is running or its files cannot be removed.
     pub fn wipe(&self, number: usize) -> anyhow::Result<()> {
-        ensure!(!self.is_running(number), "a running node is not wiped");
+        ensure!(!self.is_running(number), "cannot wipe a running node");
         let folder = self.folder.join(&self.nodes()[number].name);
         // Keep the folder itself, because it may be a mount point.
         for entry in std::fs::read_dir(&folder)? {
@@ -362,7 +362,9 @@ impl Cluster {
 
     fn signal(&self, number: usize, signal: Signal) -> anyhow::Result<()> {
         let children = self.lock();
-        let child = children[number].as_ref().context("the node does not run")?;
+        let child = children[number]
+            .as_ref()
+            .context("the node is not running")?;
         let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         kill_process(pid.context("the process has no usable id")?, signal)?;
         Ok(())
@@ -400,7 +402,7 @@ impl Drop for Cluster {
         for mut child in children {
             let ended = kill_group(child.id()).and_then(|()| child.wait());
             if let Err(error) = ended {
-                tracing::warn!(process = child.id(), %error, "could not be ended");
+                tracing::warn!(process = child.id(), %error, "failed to kill the process");
             }
         }
     }

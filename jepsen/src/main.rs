@@ -87,7 +87,7 @@ fn replay(folder: &Path, binaries: BinaryArgs, in_room: bool) -> anyhow::Result<
     let folder = folder.canonicalize()?;
     let store = folder
         .parent()
-        .context("the folder has no store around it")?;
+        .context("the run folder has no parent folder")?;
     let mut binaries = binaries.find()?;
     plan.other = binaries.other.take().or(plan.other);
     binaries.other.clone_from(&plan.other);
@@ -235,7 +235,7 @@ fn hunt(args: &MutantsArgs) -> anyhow::Result<Validity> {
     if let Some(name) = args.only.iter().find(|name| !known(name)) {
         let all: Vec<_> = HUNTS.iter().map(|hunt| hunt.mutant).collect();
         bail!(
-            "--only {name}: there is no such rule, only {}",
+            "--only {name}: unknown mutant; expected one of {}",
             all.join(", ")
         );
     }

@@ -54,7 +54,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 6,
         workloads: &[Register, Lock, Repeat],
         faults: "power-cut-all",
-        why: "all lose what they had not synced, acknowledged writes among it",
+        why: "all voters lose unsynced data, including acknowledged writes",
     },
     Hunt {
         mutant: "leader-restore",
@@ -72,7 +72,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 6,
         workloads: &[Register],
         faults: "held-votes",
-        why: "somebody is elected though no vote can be synced",
+        why: "a leader is elected although no vote can be synced",
     },
     Hunt {
         mutant: "forget-purge-point",
@@ -90,7 +90,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 4,
         workloads: &[Register],
         faults: "single-link",
-        why: "a majority obeys a leader that has none",
+        why: "a leader without a quorum blocks the majority from electing another",
     },
     Hunt {
         mutant: "no-pre-vote",
@@ -117,7 +117,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 4,
         workloads: &[Members, Watch],
         faults: "power-cut-all",
-        why: "an acknowledged change of the members is lost, and entries that were told of are others",
+        why: "an acknowledged membership change is lost, and watched entries are replaced",
     },
     Hunt {
         mutant: "local-clock",
@@ -126,7 +126,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 4,
         workloads: &[Queue],
         faults: "kill-leader",
-        why: "each voter has a time of its own in its state",
+        why: "cluster time differs between the voters' states",
     },
     Hunt {
         mutant: "no-repeat-check",
@@ -135,7 +135,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 4,
         workloads: &[Queue],
         faults: "kill-leader",
-        why: "an order that is given again when its job is done makes another one",
+        why: "an order repeated after its job is done creates a second job",
     },
     Hunt {
         mutant: "no-token-check",
@@ -144,7 +144,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 4,
         workloads: &[Queue, Lock],
         faults: "drain",
-        why: "who lost a job or a lock is believed all the same",
+        why: "stale fencing tokens are accepted",
     },
     Hunt {
         mutant: "reused-id",
@@ -153,7 +153,7 @@ pub const HUNTS: &[Hunt] = &[
         clients: 1,
         workloads: &[Register],
         faults: "",
-        why: "the binary does nothing else with it: the simulation wipes disks and keeps the ids",
+        why: "affects only the simulation, which wipes disks and keeps the ids",
     },
 ];
 
@@ -233,7 +233,11 @@ impl Hunt {
         runner.plant(self.mutant);
         while began.elapsed() < budget.time {
             let plan = self.plan(budget.seed + runs as u64)?;
-            tracing::info!(mutant = self.mutant, command = plan.command(), "hunt");
+            tracing::info!(
+                mutant = self.mutant,
+                command = plan.command(),
+                "testing mutant"
+            );
             let attempt = runner.attempt(&plan)?;
             runs += 1;
             failures = match attempt.validity {
@@ -299,7 +303,7 @@ fn confessed(store: &Path, attempt: &Attempt) -> anyhow::Result<()> {
     let log = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
         String::from_utf8_lossy(&log).contains(CONFESSION),
-        "the binary breaks no rule: build it with `cargo build --release -p riftmesh --features mutants`"
+        "the binary has no mutants: build it with `cargo build --release -p riftmesh --features mutants`"
     );
     Ok(())
 }

@@ -145,7 +145,7 @@ fn timed(
     let (key, value) = match (keys, value) {
         (Keys::None, value) => (String::new(), value),
         (Keys::InValue, Edn::Vector(pair)) if pair.len() == 2 => (pair[0].to_string(), &pair[1]),
-        (Keys::InValue, other) => bail!("`{other}` is no [key value]"),
+        (Keys::InValue, other) => bail!("`{other}` is not [key value]"),
     };
     let op = match (f, value) {
         ("read", Edn::Nil) => RegisterOp::Read(None),
@@ -157,9 +157,9 @@ fn timed(
                 expected: *expected,
                 new: *new,
             },
-            _ => bail!("`{value}` is no [expected new] of whole numbers"),
+            _ => bail!("`{value}` is not an integer pair [expected new]"),
         },
-        _ => bail!("`{value}` is no value of a register: whole numbers and nil are"),
+        _ => bail!("`{value}` is not a register value: expected an integer or nil"),
     };
     let at = |index: usize| i64::try_from(index).unwrap_or(i64::MAX);
     let returned = operation.outcome.filter(|_| kind != Kind::Info);

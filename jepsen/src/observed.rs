@@ -100,7 +100,7 @@ impl ObservedPart {
         let node = status["node"].as_str().context("`node` is missing")?;
         let members = status["members"]
             .as_array()
-            .context("`members` is no list")?;
+            .context("`members` is not a list")?;
         let truth = |name: &str| {
             let value = status[name].as_bool();
             value.with_context(|| format!("`{name}` is missing"))
@@ -140,7 +140,7 @@ impl ObservedGroup {
         let status = &answer["answer"]["status"];
         let members = status["members"]
             .as_array()
-            .context("`members` is no list")?;
+            .context("`members` is not a list")?;
         let joint = status["joint"].as_bool().context("`joint` is missing")?;
         let of = |voter: bool| {
             let is = move |member: &&Value| member["voter"] == voter;
@@ -168,7 +168,9 @@ impl ObservedQueue {
     /// # Errors
     /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
-        let jobs = answer["answer"].as_array().context("`answer` is no list")?;
+        let jobs = answer["answer"]
+            .as_array()
+            .context("`answer` is not a list")?;
         Ok(Self {
             linearizable: is_linearizable(answer)?,
             jobs: jobs
@@ -262,7 +264,9 @@ impl ObservedJob {
     }
 
     fn from_json(job: &Value) -> anyhow::Result<Self> {
-        let outputs = job["outputs"].as_array().context("`outputs` is no list")?;
+        let outputs = job["outputs"]
+            .as_array()
+            .context("`outputs` is not a list")?;
         let token = match &job["last_token"] {
             Value::Null => None,
             token => Some(number_behind(token, 't').context("`last_token`")?),
@@ -347,11 +351,15 @@ fn state_name(state: &Value) -> anyhow::Result<String> {
 
 /// Parses the number in an id such as `j42`.
 fn number_behind(id: &Value, letter: char) -> anyhow::Result<i64> {
-    let text = id.as_str().with_context(|| format!("{id} is no text"))?;
+    let text = id
+        .as_str()
+        .with_context(|| format!("{id} is not a string"))?;
     let digits = text
         .strip_prefix(letter)
         .with_context(|| format!("`{text}` does not begin with `{letter}`"))?;
-    digits.parse().with_context(|| format!("`{text}` is no id"))
+    digits
+        .parse()
+        .with_context(|| format!("`{text}` is not an id"))
 }
 
 /// Returns the number of games in a segment or match output.
@@ -414,6 +422,6 @@ mod tests {
         let job = serde_json::json!({"id": 7, "outputs": [], "last_token": null});
         let wrong = serde_json::json!({"mode": "stale", "answer": [job]});
         let error = ObservedQueue::from_json(&wrong).unwrap_err();
-        assert_eq!(format!("{error:#}"), "`id`: 7 is no text");
+        assert_eq!(format!("{error:#}"), "`id`: 7 is not a string");
     }
 }

@@ -102,11 +102,11 @@ impl RunPlan {
         let votes_move = self.workloads.contains(&Workload::Members);
         ensure!(
             !votes_move || self.layout.voters >= 5,
-            "the members workload needs --nodes 5 or more: one of them is without its vote most of the time"
+            "the members workload needs --nodes 5 or more: one voter is removed most of the time"
         );
         ensure!(
             !votes_move || !self.faults.iter().any(|fault| fault.replaces()),
-            "the members workload and faults that cost a disk both change who votes; leave one of them out"
+            "the members workload and disk-destroying faults both change the voter set; leave one of them out"
         );
         Ok(())
     }
@@ -154,12 +154,12 @@ impl RunPlan {
         let text = |name: &str| {
             plan[name]
                 .as_str()
-                .with_context(|| format!("`{name}` is no text"))
+                .with_context(|| format!("`{name}` is not a string"))
         };
         let number = |name: &str| {
             plan[name]
                 .as_u64()
-                .with_context(|| format!("`{name}` is no number"))
+                .with_context(|| format!("`{name}` is not a number"))
         };
         let named = |name: &str| anyhow::anyhow!("`{name}` is not known");
         let net = text("net")?;
@@ -240,6 +240,6 @@ mod tests {
         assert!(plan.command().ends_with(&end), "{}", plan.command());
         std::fs::write(folder.path().join(PLAN_FILE), "{}").unwrap();
         let error = RunPlan::read(folder.path()).unwrap_err();
-        assert!(format!("{error:#}").ends_with("`net` is no text"));
+        assert!(format!("{error:#}").ends_with("`net` is not a string"));
     }
 }

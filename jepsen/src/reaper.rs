@@ -76,7 +76,7 @@ impl Drop for Reaper {
                 .take(),
         );
         if let Err(error) = self.process.wait() {
-            tracing::warn!(%error, "the reaper cannot be waited for");
+            tracing::warn!(%error, "failed to wait for the reaper");
         }
     }
 }

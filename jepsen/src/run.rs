@@ -76,7 +76,7 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     if plan.workloads.contains(&Workload::Members)
         && !clients.process(plan.seed).restore_members()?
     {
-        tracing::warn!("not everybody has a vote again");
+        tracing::warn!("failed to restore all voters");
     }
     let mut settled = vec![led_everywhere(&scout)];
     if plan.workloads.contains(&Workload::Queue) {
@@ -128,14 +128,14 @@ fn led_everywhere(scout: &Process<'_>) -> Finding {
     match scout.wait_until_whole(HEAL_MAX, None) {
         true => {
             let detail = format!(
-                "every voter is led and has everything after {:.1} s",
+                "every voter has caught up after {:.1} s",
                 began.elapsed().as_secs_f64()
             );
             Finding::valid(PROPERTY, detail)
         }
         false => Finding::invalid(
             PROPERTY,
-            format!("not every voter is led and has everything after {HEAL_MAX:?}"),
+            format!("not every voter has caught up after {HEAL_MAX:?}"),
         ),
     }
 }
@@ -225,7 +225,7 @@ fn chaos(
             started = (0..cluster.nodes().len()).try_for_each(|number| cluster.start(number));
             back = scout.wait_until_whole(SUPERVISED_EVERY, None);
         }
-        tracing::info!(back, "the faults are over");
+        tracing::info!(back, "fault injection finished");
         pace.wait(AFTER_HEALING);
         work_end.end();
         let ended = workers.into_iter().map(join);

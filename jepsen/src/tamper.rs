@@ -62,7 +62,7 @@ impl Tampering {
         let log = match std::fs::read_to_string(&self.log) {
             Ok(log) => log,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(error).context("what strace noted"),
+            Err(error) => return Err(error).context("cannot read the strace log"),
         };
         let met = |line: &&str| line.contains("(DELAYED)") || line.contains("(INJECTED)");
         Ok(log.lines().filter(met).count())
@@ -85,7 +85,7 @@ impl Tampering {
 impl Drop for Tampering {
     fn drop(&mut self) {
         if let Err(error) = self.detach() {
-            tracing::warn!(%error, "strace");
+            tracing::warn!(%error, "failed to detach strace");
         }
     }
 }

@@ -61,10 +61,10 @@ impl Ledger {
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("cannot read {}", path.display()))?;
         let found = Self::from_json(&serde_json::from_str(&text)?)
-            .with_context(|| format!("{} is no campaign's", path.display()))?;
+            .with_context(|| format!("{} is not a campaign ledger", path.display()))?;
         ensure!(
             found.terms == terms && found.subject == subject && found.impossible == impossible,
-            "{} holds a campaign of {} with {}, without {:?}; go on with the same, or name another --store",
+            "{} holds a campaign of {} with {}, without {:?}; resume with the same options, or use another --store",
             campaign.store.display(),
             found.subject,
             found.terms,

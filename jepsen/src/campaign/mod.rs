@@ -63,7 +63,7 @@ pub fn run(campaign: &Campaign) -> anyhow::Result<Validity> {
         tracing::info!(command = plan.command(), "run {}", number + 1);
         let attempt = runner.attempt(&plan)?;
         let row = ledger::row(&campaign.store, &plan, &attempt);
-        tracing::info!(verdict = %row["verdict"], wrong = %row["wrong"], "run {} is over", number + 1);
+        tracing::info!(verdict = %row["verdict"], wrong = %row["wrong"], "run {} finished", number + 1);
         if let (Some(Validity::Valid), Some(folder)) = (attempt.validity, &attempt.folder) {
             // The frame log takes tens of megabytes and is not needed for a valid run.
             drop(std::fs::remove_file(

@@ -111,7 +111,7 @@ fn wrong(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     }
     writeln!(
         text,
-        "## What was not valid\n\n| seed | | property | detail |\n|---|---|---|---|\n{rows}"
+        "## Invalid and unknown findings\n\n| seed | | property | detail |\n|---|---|---|---|\n{rows}"
     )
 }
 
@@ -147,9 +147,9 @@ fn faults(
         })
         .collect();
     text.push_str(
-        "## Faults\n\nHow often each was seen to take, and how long no write was acknowledged because of it: at half of its times, and \
-         at the longest, in ms. Recovery is from its end to the next acknowledged write.\n\n\
-         | fault | installed | indeterminate | skipped | outage | bar | recovery |\n|---|---|---|---|---|---|---|\n",
+        "## Faults\n\nOutcomes of each fault. Outage is the time without an acknowledged write, as median / \
+         maximum in ms. Recovery is the time from healing to the next acknowledged write.\n\n\
+         | fault | installed | indeterminate | skipped | outage | target | recovery |\n|---|---|---|---|---|---|---|\n",
     );
     for (fault, mut tried) in tried {
         let [installed, indeterminate, skipped] = tried.counts;
@@ -161,8 +161,8 @@ fn faults(
         )?;
     }
     match never.as_slice() {
-        [] => writeln!(text, "\nEvery fault there is was seen to take."),
-        never => writeln!(text, "\nNever seen to take: {}.", never.join(", ")),
+        [] => writeln!(text, "\nEvery fault took effect at least once."),
+        never => writeln!(text, "\nNever took effect: {}.", never.join(", ")),
     }
 }
 
@@ -254,7 +254,7 @@ mod tests {
             "| pause | 4 | 2 | 0 | 200 / 200 | - | 5 / 5 |",
             "| read | 20 | 2 | 4 |",
             "| 3 | harness error | `riftmesh-jepsen run --seed 3` |",
-            "Never seen to take: kill-leader,",
+            "Never took effect: kill-leader,",
             "slow-sync (no strace)",
         ] {
             assert!(page.contains(line), "{line}\n{page}");

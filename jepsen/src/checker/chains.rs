@@ -49,7 +49,10 @@ pub fn parents_come_first(history: &History) -> Finding {
         }
     }
     match seen {
-        0 => Finding::unknown(PROPERTY, "no child was seen that waits no more"),
-        seen => Finding::valid(PROPERTY, format!("{seen} looks at {} pairs", parents.len())),
+        0 => Finding::unknown(PROPERTY, "no child was seen after it stopped waiting"),
+        seen => Finding::valid(
+            PROPERTY,
+            format!("{seen} observations of {} pairs", parents.len()),
+        ),
     }
 }

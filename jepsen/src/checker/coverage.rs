@@ -50,14 +50,14 @@ pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
         parts.push(format!("{} {fault}", fired.installed));
         if fired.installed == 0 {
             let why = fired.why.unwrap_or_else(|| match fired.indeterminate {
-                0 => "the run was over before its turn".to_owned(),
+                0 => "the run ended before its turn".to_owned(),
                 count => format!("{count} times indeterminate"),
             });
             missing.push(format!("{fault} ({why})"));
         }
     }
     if parts.is_empty() {
-        return Finding::unknown(PROPERTY, "none was ordered");
+        return Finding::unknown(PROPERTY, "no fault was requested");
     }
     if !missing.is_empty() {
         return Finding::unknown(PROPERTY, format!("never: {}", missing.join(", ")));

@@ -64,7 +64,7 @@ pub fn counted_once(history: &History) -> Finding {
     match checked.last() {
         Some(0) => Finding::unknown(PROPERTY, "no game was recorded"),
         Some(games) => Finding::valid(PROPERTY, format!("{games} games, {} counts", checked.len())),
-        None => Finding::unknown(PROPERTY, "no count between two whole linearizable lists"),
+        None => Finding::unknown(PROPERTY, "no count between two complete linearizable lists"),
     }
 }
 

@@ -66,7 +66,7 @@ impl Book {
                     ));
                 }
                 if grants.over {
-                    return Err(format!("{job} is granted under {token} and was over"));
+                    return Err(format!("{job} is granted under {token} after it finished"));
                 }
                 grants.held = Some((token, session));
                 grants.last.clone_from(&grants.held);
@@ -75,7 +75,7 @@ impl Book {
             "job-lost" | "job-failed" | "job-gave-way" | "job-returned" => {
                 if held != Some(token.as_str()) {
                     return Err(format!(
-                        "{token} of {job} ends, which is held under {held:?}"
+                        "lease {token} of {job} ends, but the job is held under {held:?}"
                     ));
                 }
                 grants.held = None;
@@ -84,7 +84,7 @@ impl Book {
             }
             "job-done" => {
                 if held.is_none() {
-                    return Err(format!("{job} is done and nobody holds it"));
+                    return Err(format!("{job} completed without a lease"));
                 }
                 (grants.held, grants.over) = (None, true);
             }
@@ -100,7 +100,7 @@ pub fn are_held_by_one(history: &History) -> Finding {
     const PROPERTY: &str = "one lease per job";
     match Book::of(history) {
         Err(why) => Finding::invalid(PROPERTY, why),
-        Ok(book) if book.grants == 0 => Finding::unknown(PROPERTY, "no grant was told"),
+        Ok(book) if book.grants == 0 => Finding::unknown(PROPERTY, "no grant was observed"),
         Ok(book) => {
             let detail = format!("{} grants, {}", book.grants, book.extent);
             Finding::valid(PROPERTY, detail)
@@ -113,7 +113,7 @@ pub fn are_held_by_one(history: &History) -> Finding {
 pub fn attempts_add_up(history: &History) -> Finding {
     const PROPERTY: &str = "attempts add up";
     let Ok(book) = Book::of(history) else {
-        return Finding::unknown(PROPERTY, "the grants make no sense");
+        return Finding::unknown(PROPERTY, "the grants are inconsistent");
     };
     let operations = history.operations();
     let finals = reads(&operations, "final-jobs");
@@ -133,7 +133,7 @@ pub fn attempts_add_up(history: &History) -> Finding {
         (lost, failed) = (lost + grants.lost, failed + grants.failed);
     }
     match done.len() {
-        0 => Finding::unknown(PROPERTY, "of no job that is done everything was told"),
+        0 => Finding::unknown(PROPERTY, "no done job has a complete event history"),
         count => {
             let detail = format!("{count} jobs, {lost} grants lost, {failed} failed");
             Finding::valid(PROPERTY, detail)
@@ -144,7 +144,7 @@ pub fn attempts_add_up(history: &History) -> Finding {
 fn adds_up(job: &ObservedJob, grants: &Grants, book: &Book) -> Result<(), String> {
     if (job.losses, job.failures) != (grants.lost, grants.failed) {
         return Err(format!(
-            "it counts {} losses and {} failures, and {} and {} were told",
+            "it counts {} losses and {} failures, but the events show {} and {}",
             job.losses, job.failures, grants.lost, grants.failed
         ));
     }
@@ -158,9 +158,9 @@ fn adds_up(job: &ObservedJob, grants: &Grants, book: &Book) -> Result<(), String
         ));
     }
     match (job.holder(), book.nodes.get(session)) {
-        (Some(maker), Some(node)) if maker != *node => {
-            Err(format!("{maker} made it, and {node} held it under {token}"))
-        }
+        (Some(maker), Some(node)) if maker != *node => Err(format!(
+            "{maker} produced the output, but {node} held the job under {token}"
+        )),
         _ => Ok(()),
     }
 }

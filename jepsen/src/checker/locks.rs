@@ -67,7 +67,7 @@ pub fn are_held_by_one(history: &History) -> Finding {
     }
     Finding::valid(
         PROPERTY,
-        format!("{all} times taken, {expired} times after its time was over"),
+        format!("{all} acquisitions, {expired} after expiry"),
     )
 }
 
@@ -153,7 +153,7 @@ pub fn fenced_counts_hold(history: &History) -> Finding {
         "{taken} counted, {refused} refused at the fence; without it {lost} counts were lost"
     );
     match refused {
-        0 => Finding::unknown(PROPERTY, format!("no holder was overtaken: {detail}")),
+        0 => Finding::unknown(PROPERTY, format!("no stale token was rejected: {detail}")),
         _ => Finding::valid(PROPERTY, detail),
     }
 }

@@ -104,7 +104,7 @@ pub fn follow_orders(history: &History) -> Finding {
         (done, groups) => Finding::valid(
             PROPERTY,
             format!(
-                "{done} changes; {groups} groups, looked at {} times",
+                "{done} changes; {groups} memberships, {} reads",
                 shown.len()
             ),
         ),
@@ -125,7 +125,7 @@ fn disagreement(shown: &[Shown<'_>]) -> Option<String> {
         }
         if one.voters.len() + 1 < all {
             return Some(format!(
-                "event {} shows {} of {all} voters, and nobody asked for that",
+                "event {} shows {} of {all} voters, which no order requested",
                 one.ended,
                 one.voters.len()
             ));

@@ -129,7 +129,7 @@ fn never(history: &History, faults: &[Fault], mark: &str, property: &'static str
         return Finding::invalid(property, format!("event {index}: {detail}"));
     }
     match met.len() {
-        0 => Finding::unknown(property, "the fault never took"),
+        0 => Finding::unknown(property, "the fault never took effect"),
         count => Finding::valid(property, format!("each of {count} times")),
     }
 }

@@ -35,7 +35,7 @@ impl Succession {
                 let previous = text("previous");
                 if previous != champion {
                     return Err(format!(
-                        "{model} takes the place of {previous:?}, and {champion:?} is champion"
+                        "{model} replaces {previous:?}, but {champion:?} is champion"
                     ));
                 }
                 if self.promoted.contains_key(&model) || self.rejected.contains(&model) {
@@ -54,7 +54,7 @@ impl Succession {
                 let (from, to) = (text("from"), text("to").unwrap_or_default());
                 if from != champion || !self.promoted.contains_key(&to) {
                     return Err(format!(
-                        "{to} takes the place of {from:?} again, and {champion:?} is champion"
+                        "rollback from {from:?} to {to} while {champion:?} is champion"
                     ));
                 }
                 self.champions.insert(configuration, to);
@@ -92,7 +92,7 @@ pub fn champions_follow_each_other(history: &History) -> Finding {
             continue;
         };
         if previous.as_deref() != text("expected") {
-            let detail = format!("{value} was acknowledged, and it took the place of {previous:?}");
+            let detail = format!("{value} was acknowledged, but the model replaced {previous:?}");
             return Finding::invalid(PROPERTY, detail);
         }
     }
@@ -115,7 +115,7 @@ type Pairing = (String, Option<String>, i64);
 pub fn promotions_have_evidence(history: &History) -> Finding {
     const PROPERTY: &str = "promotions are earned";
     let Ok((all, _)) = Succession::of(history) else {
-        return Finding::unknown(PROPERTY, "the champions make no line");
+        return Finding::unknown(PROPERTY, "the champion history is inconsistent");
     };
     let operations = history.operations();
     let lists = operations.iter().filter(|one| one.invoke.f == "models");
@@ -141,11 +141,11 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
         let pairing = (model.clone(), previous.clone(), shown.simulations);
         let (wins, losses) = played.get(&pairing).copied().unwrap_or_default();
         let problem = if shown.opponent != *previous {
-            "they were against somebody else"
+            "wrong opponent"
         } else if !suffices(games.0, games.1) {
-            "they are too few"
+            "too few wins"
         } else if is_whole && (games.0 > wins || games.1 > losses) {
-            "not so many were played"
+            "fewer games were played"
         } else {
             earned += 1;
             continue;

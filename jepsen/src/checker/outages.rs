@@ -106,7 +106,7 @@ pub fn writes_go_on(history: &History) -> Finding {
     match longest_refusal(history) {
         Some((voter, time)) if time > RECOVERY_NS_MAX => {
             let detail = format!(
-                "{voter} took no write for {:.1} s without a fault; {detail}",
+                "{voter} accepted no write for {:.1} s without a fault; {detail}",
                 seconds(time)
             );
             Finding::invalid(PROPERTY, detail)

@@ -114,7 +114,7 @@ pub fn no_job_is_invented(history: &History) -> Finding {
                 continue;
             };
             let problem = match (asked.get(key), made.get(key)) {
-                (None, _) => "nobody asked for it".to_owned(),
+                (None, _) => "it was never submitted".to_owned(),
                 (Some(Kind::Fail), _) => "it was refused".to_owned(),
                 (_, Some(other)) if *other != job.id => format!("j{other} is the same order"),
                 _ => {
@@ -138,12 +138,12 @@ pub fn no_job_is_invented(history: &History) -> Finding {
         if let (Some(job), Some(first)) = (job, first)
             && job != first
         {
-            let detail = format!("an order made j{first}, and j{job} when it was given again");
+            let detail = format!("an order made j{first}, and j{job} when it was repeated");
             return Finding::invalid(PROPERTY, detail);
         }
         repeated += 1;
     }
-    let detail = format!("{} jobs, {repeated} orders given again", made.len());
+    let detail = format!("{} jobs, {repeated} orders repeated", made.len());
     match made.len() {
         0 => Finding::unknown(PROPERTY, detail),
         _ => Finding::valid(PROPERTY, detail),

@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(
             of(shown().looked("0b", false, 40)),
             Validity::Valid,
-            "it says so"
+            "the read is marked stale"
         );
         assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);

@@ -184,7 +184,7 @@ fn what_a_fault_must_not_do_is_found() {
     );
     let held = |detail| healed(Fault::HeldVotes, "votes last", detail);
     assert_eq!(held("4 of 4 unsynced sectors lost"), Validity::Valid);
-    let elected = "v2 had no vote that lasts; it was elected all the same";
+    let elected = "v2 had no durable vote; it was elected all the same";
     assert_eq!(held(elected), Validity::Invalid);
 }
 

@@ -38,13 +38,13 @@ pub fn tell_everything_once(history: &History) -> Finding {
             };
             let index = change.index;
             if let Some(last) = last.filter(|last| index <= *last) {
-                let detail = format!("event {at}: entry {index} was told after entry {last}");
+                let detail = format!("event {at}: entry {index} arrived after entry {last}");
                 return Finding::invalid(PROPERTY, detail);
             }
             for next in &change.revisions {
                 if let Some(known) = revision.filter(|known| *next != known + 1) {
                     let detail = format!(
-                        "event {at}: at entry {index} revision {next} was told after revision {known}, and no gap between them"
+                        "event {at}: at entry {index} revision {next} arrived after revision {known}, and no gap between them"
                     );
                     return Finding::invalid(PROPERTY, detail);
                 }
@@ -52,14 +52,14 @@ pub fn tell_everything_once(history: &History) -> Finding {
             }
             let (digest, by) = digests.entry(index).or_insert((change.digest.clone(), at));
             if *digest != change.digest {
-                let detail = format!("events {by} and {at} tell different things of entry {index}");
+                let detail = format!("events {by} and {at} disagree about entry {index}");
                 return Finding::invalid(PROPERTY, detail);
             }
             (last, lines) = (Some(index), lines + 1);
         }
     }
     let detail = format!(
-        "{lines} lines about {} entries, {gaps} gaps; taken up at another voter {resumed} times",
+        "{lines} lines about {} entries, {gaps} gaps; resumed on another voter {resumed} times",
         digests.len()
     );
     match resumed {

@@ -29,7 +29,7 @@ impl Cluster {
     /// # Errors
     /// Fails if nodes have no namespaces or the directory cannot be copied.
     pub fn copy(&self, number: usize, host: usize) -> anyhow::Result<CopiedNode> {
-        ensure!(!self.is_running(number), "a running node is not copied");
+        ensure!(!self.is_running(number), "cannot copy a running node");
         let plan = &self.nodes()[host];
         let namespace = plan.namespace.clone();
         let namespace = namespace.context("the nodes are on one machine")?;
@@ -99,7 +99,7 @@ impl Drop for CopiedNode {
         if let Some(mut child) = self.child.take() {
             let ended = kill_group(child.id()).and_then(|()| child.wait());
             if let Err(error) = ended {
-                tracing::warn!(process = child.id(), %error, "could not be ended");
+                tracing::warn!(process = child.id(), %error, "failed to kill the process");
             }
         }
     }

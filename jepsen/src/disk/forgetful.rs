@@ -170,7 +170,7 @@ impl Drop for Mounted {
     fn drop(&mut self) {
         // Inside a sandbox, the kernel removes the mount on exit anyway.
         if let Err(error) = unmount(&self.0.at, UnmountFlags::DETACH) {
-            tracing::warn!(%error, disk = %self.0.at.display(), "cannot be unmounted");
+            tracing::warn!(%error, disk = %self.0.at.display(), "failed to unmount the disk");
         }
     }
 }
@@ -224,7 +224,7 @@ impl Shared {
     fn say(&self, number: u64, outcome: Result<Vec<u8>, Errno>) {
         // The write fails if the requesting process has been killed.
         if let Err(error) = (&self.connection).write(&answer(number, outcome)) {
-            tracing::debug!(%error, "an answer of a disk that nobody waits for");
+            tracing::debug!(%error, "failed to send a FUSE response");
         }
     }
 }

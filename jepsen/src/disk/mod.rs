@@ -34,7 +34,7 @@ impl NodeDisk {
     /// # Errors
     /// Fails if the process may not mount, which needs root or a sandbox.
     pub fn mount(at: &Path, forgetful: bool) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(at).with_context(|| format!("cannot make {}", at.display()))?;
+        std::fs::create_dir_all(at).with_context(|| format!("cannot create {}", at.display()))?;
         if forgetful && missing().is_none() {
             let power = Some(ForgetfulDisk::mount(at, Volume::new((MIB as usize) << 20))?);
             return Ok(Self {

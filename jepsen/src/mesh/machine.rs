@@ -47,7 +47,7 @@ impl Machine {
     ) -> anyhow::Result<Self> {
         let folder = folder.join(name);
         std::fs::create_dir_all(&folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(Self {
             name: name.to_owned(),
             address: namespace::address(number),
@@ -100,7 +100,7 @@ impl Machine {
     /// # Errors
     /// Fails if the node is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
-        let mut child = self.child.take().context("the node does not run")?;
+        let mut child = self.child.take().context("the node is not running")?;
         kill_group(child.id())?;
         child.wait()?;
         Ok(())
@@ -123,7 +123,7 @@ impl Machine {
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let child = self.child.as_ref().context("the node does not run")?;
+        let child = self.child.as_ref().context("the node is not running")?;
         let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         Ok(kill_process_group(group.context("no process id")?, signal)?)
     }
@@ -199,7 +199,10 @@ impl Machine {
                 self.name
             )
         })?;
-        answer.get("answer").cloned().context("no answer in it")
+        answer
+            .get("answer")
+            .cloned()
+            .context("the output has no `answer` field")
     }
 
     fn run(&self, arguments: &[&str]) -> anyhow::Result<Output> {
@@ -219,7 +222,7 @@ impl Drop for Machine {
         if self.child.is_some()
             && let Err(error) = self.kill()
         {
-            tracing::warn!(name = self.name, %error, "could not be ended");
+            tracing::warn!(name = self.name, %error, "failed to kill the process");
         }
     }
 }

@@ -163,14 +163,14 @@ impl<'a> Eight<'a> {
             eight.everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
         })?;
         self.wait_for(
-            "one whose first address leads nowhere is reached at its other one",
+            "a node with an unreachable first address is reached at its second",
             |eight| {
                 let ping = ["mesh", "ping", NAMES[ASTRAY], "--count", "1"];
                 let mut voters = eight.machines[..VOTERS].iter();
                 voters.all(|voter| voter.say(&ping).is_ok())
             },
         )?;
-        self.wait_for("everybody knows the relay of the hidden one", |eight| {
+        self.wait_for("all nodes know the relay of the node behind NAT", |eight| {
             let relay = eight.relay_of_hidden();
             relay.is_some() && eight.everybody(|members| relay_of(members) == relay)
         })
@@ -180,26 +180,29 @@ impl<'a> Eight<'a> {
     fn work_behind_the_router(&mut self) -> anyhow::Result<()> {
         let id = self.id_of(HIDDEN)?;
         let mut claimed: Vec<(String, String)> = Vec::new();
-        self.wait_for("the hidden one completes a job that it claimed", |eight| {
-            let Ok(jobs) = eight.machines[1].ask(&["job", "list", "--limit", "200"]) else {
-                return false;
-            };
-            for job in jobs.as_array().into_iter().flatten() {
-                if let Some(token) = lease_of(job, &id)
-                    && let Some(job) = job["id"].as_str()
-                {
-                    claimed.push((job.to_owned(), token));
+        self.wait_for(
+            "the node behind NAT completes a job that it claimed",
+            |eight| {
+                let Ok(jobs) = eight.machines[1].ask(&["job", "list", "--limit", "200"]) else {
+                    return false;
+                };
+                for job in jobs.as_array().into_iter().flatten() {
+                    if let Some(token) = lease_of(job, &id)
+                        && let Some(job) = job["id"].as_str()
+                    {
+                        claimed.push((job.to_owned(), token));
+                    }
                 }
-            }
-            let is_done = |job: &Value| {
-                let key = (job["id"].as_str(), job["last_token"].as_str());
-                let claim = claimed
-                    .iter()
-                    .any(|(id, token)| key == (Some(id), Some(token)));
-                claim && job["state"].to_string().to_lowercase().contains("done")
-            };
-            jobs.as_array().into_iter().flatten().any(is_done)
-        })
+                let is_done = |job: &Value| {
+                    let key = (job["id"].as_str(), job["last_token"].as_str());
+                    let claim = claimed
+                        .iter()
+                        .any(|(id, token)| key == (Some(id), Some(token)));
+                    claim && job["state"].to_string().to_lowercase().contains("done")
+                };
+                jobs.as_array().into_iter().flatten().any(is_done)
+            },
+        )
     }
 
     /// Checks that no member is declared down under a simultaneous one-way partition, flapping link and packet loss.
@@ -225,7 +228,7 @@ impl<'a> Eight<'a> {
                 for name in NAMES {
                     ensure!(
                         matches!(state(&members, name), Some("up" | "suspect")),
-                        "FAILED  {} gave {name} up in bad weather, after {:?}: {members}",
+                        "FAILED  {} declared {name} down under network faults, after {:?}: {members}",
                         machine.name,
                         begin.elapsed()
                     );
@@ -237,11 +240,10 @@ impl<'a> Eight<'a> {
         self.wire.mend();
         ensure!(
             tally.cut > 0 && tally.lost > 0 && looks > unanswered,
-            "FAILED  the weather was not bad, or hardly anybody could be asked: {tally}, {looks} answers, {unanswered} questions \
-             without"
+            "FAILED  the faults had no effect, or most queries failed: {tally}, {looks} answered, {unanswered} failed"
         );
         (self.tell)(&format!(
-            "ok      nobody was given up by anybody in {looks} looks over {:?} of a one-way cut, a flapping link and {} % loss \
+            "ok      no member was declared down in {looks} queries over {:?} of a one-way cut, a flapping link and {} % loss \
              ({tally})",
             begin.elapsed(),
             LOSS / 10
@@ -260,20 +262,17 @@ impl<'a> Eight<'a> {
         machine.move_to(NEW_PLACE)?;
         machine.start(&["--seeds", &seeds, "--slots", "1"])?;
         let address = format!("{NEW_PLACE}:{PORT}");
-        self.wait_for(
-            "one that moved is known by its new address, as who it was",
-            |eight| {
-                eight.everybody(|members| {
-                    member(members, NAMES[MOVING]).is_some_and(|member| {
-                        (
-                            member["address"].as_str(),
-                            member["node"].as_str(),
-                            member["state"].as_str(),
-                        ) == (Some(&address), Some(&id), Some("up"))
-                    })
+        self.wait_for("a moved node keeps its id at its new address", |eight| {
+            eight.everybody(|members| {
+                member(members, NAMES[MOVING]).is_some_and(|member| {
+                    (
+                        member["address"].as_str(),
+                        member["node"].as_str(),
+                        member["state"].as_str(),
+                    ) == (Some(&address), Some(&id), Some("up"))
                 })
-            },
-        )
+            })
+        })
     }
 
     fn the_relay_dies(&mut self) -> anyhow::Result<()> {
@@ -293,7 +292,7 @@ impl<'a> Eight<'a> {
             answers
         };
         self.wait_for(
-            "the hidden one has another relay, and is up for all who are left",
+            "the node behind NAT has another relay, and all remaining nodes see it as up",
             |eight| {
                 living(eight, number).iter().all(|members| {
                     let now = relay_of(members);
@@ -327,7 +326,7 @@ impl<'a> Eight<'a> {
     fn the_hidden_one_dies(&mut self) -> anyhow::Result<()> {
         self.machines[HIDDEN].kill()?;
         self.wait_for(
-            "the hidden one is down everywhere, and has no session and no job",
+            "the node behind NAT is down everywhere, and has no session and no job",
             |eight| {
                 eight.machines[..HIDDEN].iter().all(|machine| {
                     let members = machine.ask(&["members"]).unwrap_or_default();
@@ -397,7 +396,7 @@ impl<'a> Eight<'a> {
     fn id_of(&self, number: usize) -> anyhow::Result<String> {
         let members = self.machines[0].ask(&["members"])?;
         let id = member(&members, NAMES[number]).and_then(|member| member["node"].as_str());
-        id.map(str::to_owned).context("it is no member")
+        id.map(str::to_owned).context("the node is not a member")
     }
 
     fn relay_of_hidden(&self) -> Option<String> {

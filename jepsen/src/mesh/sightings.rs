@@ -69,7 +69,7 @@ fn read(line: &str) -> anyhow::Result<Option<Sighting>> {
     // Events with details are objects with a single field.
     let fields = what.as_object();
     let name = what.as_str().or_else(|| Some(fields?.keys().next()?));
-    let look = match name.context("nothing happened")? {
+    let look = match name.context("the event has no name")? {
         "joined" | "returned" | "recovered" => Look::Up,
         "suspected" => Look::Suspect,
         "died" => Look::Down,

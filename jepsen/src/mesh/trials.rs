@@ -105,7 +105,7 @@ pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<Stri
             ending => field.end(&victims, ending, &mut found)?,
         }
         found.trials += victims.len();
-        tracing::info!(trials = found.trials, "so far");
+        tracing::info!(trials = found.trials, "trials completed");
     }
     Ok(found.figures(plan).to_string())
 }
@@ -213,7 +213,7 @@ impl Field {
         }
         let count = self.machines.len();
         let mut ids = Vec::new();
-        wait_for("everybody's name", || {
+        wait_for("all nodes to join", || {
             let members = self.machines[0].ask(&["members"]).unwrap_or_default();
             let named = members.as_array().into_iter().flatten();
             let of = |name: &str| {
@@ -301,7 +301,10 @@ impl Field {
         for observer in observers {
             found.wrong += self.wrong_verdicts(*observer, victims, begin)?;
         }
-        let ledger = self.ledger.as_ref().context("nobody keeps the ledger")?;
+        let ledger = self
+            .ledger
+            .as_ref()
+            .context("the event stream is not open")?;
         let is_victim = |end: &SessionEnd| victims.iter().any(|one| self.ids[*one] == end.node);
         let ends = ledger.ends()?;
         let wrongs = ends.iter().filter(|end| end.at >= begin && !is_victim(end));
@@ -343,7 +346,10 @@ impl Field {
 
     /// Waits for the end of the victim's session, which makes its jobs ready in the same entry.
     fn reclaim(&self, victim: usize, begin: u64, found: &mut Found) -> anyhow::Result<()> {
-        let ledger = self.ledger.as_ref().context("nobody keeps the ledger")?;
+        let ledger = self
+            .ledger
+            .as_ref()
+            .context("the event stream is not open")?;
         wait_for("the end of a session", || {
             let ends = ledger.ends()?;
             let mut ends = ends
@@ -407,7 +413,7 @@ fn wait_for(what: &str, mut done: impl FnMut() -> anyhow::Result<bool>) -> anyho
         }
     });
     let told = trouble.map_or(String::new(), |error| format!(": {error:#}"));
-    ensure!(is_done, "waited in vain for {what}{told}");
+    ensure!(is_done, "timed out waiting for {what}{told}");
     Ok(())
 }
 
@@ -464,7 +470,7 @@ impl Drop for Ledger {
     fn drop(&mut self) {
         let ended = self.teller.kill().and_then(|()| self.teller.wait());
         if let Err(error) = ended {
-            tracing::warn!(%error, "the teller could not be ended");
+            tracing::warn!(%error, "failed to kill `events tail`");
         } else if let Some(reader) = self.reader.take() {
             reader.join().ok();
         }

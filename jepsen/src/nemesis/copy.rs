@@ -54,7 +54,7 @@ impl CopiedVoter {
         let ended = Pace::default().wait_until(ENDS_MAX, || self.node.has_ended());
         match (ended, tally.cut) {
             (false, _) => FaultOutcome::Installed(format!("a copy was started{BOTH_STAYED}")),
-            (true, 0) => FaultOutcome::Indeterminate("no frame met the cut".to_owned()),
+            (true, 0) => FaultOutcome::Indeterminate("the partition dropped no frame".to_owned()),
             (true, _) => {
                 FaultOutcome::Installed(format!("the copy said: {}", self.node.last_words()))
             }

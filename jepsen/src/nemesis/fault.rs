@@ -175,7 +175,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::Halves,
         "halves",
         "network",
-        "the voters fall into two halves",
+        "the voters are partitioned into two halves",
     ),
     (
         Fault::IsolateLeader,
@@ -187,7 +187,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::Bridge,
         "bridge",
         "network",
-        "two halves that one voter sees both of",
+        "two halves, and one voter connected to both",
     ),
     (
         Fault::SingleLink,
@@ -199,19 +199,19 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::OneWay,
         "one-way",
         "network",
-        "the leader is not heard, or hears nothing",
+        "the leader's outgoing or incoming frames are dropped",
     ),
     (
         Fault::Ring,
         "ring",
         "network",
-        "every voter sees another majority; 5 voters or more",
+        "every voter reaches a different majority; 5 voters or more",
     ),
     (
         Fault::Flapping,
         "flapping",
         "network",
-        "a voter's link comes and goes",
+        "a voter's link goes down and up",
     ),
     (
         Fault::Loss,
@@ -223,19 +223,19 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::Delay,
         "delay",
         "frames",
-        "frames come 20 to 150 ms late, with jitter",
+        "frames are delayed by 20 to 150 ms, with jitter",
     ),
     (
         Fault::Duplicate,
         "duplicate",
         "frames",
-        "10 to 40 % of the frames come twice",
+        "10 to 40 % of the frames are duplicated",
     ),
     (
         Fault::Reorder,
         "reorder",
         "frames",
-        "10 to 40 % of the frames are overtaken",
+        "10 to 40 % of the frames are reordered",
     ),
     (
         Fault::Corrupt,
@@ -248,7 +248,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::Mtu,
         "mtu",
         "frames",
-        "packets longer than 1,240 to 1,400 bytes vanish, while there are some",
+        "packets longer than 1,240 to 1,400 bytes are dropped during large writes",
     ),
     (
         Fault::DiskFull,
@@ -260,7 +260,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::PowerCut,
         "power-cut",
         "power",
-        "a voter's power goes, and with it some of what was not synced; needs /dev/fuse",
+        "a voter loses power and some unsynced data; needs /dev/fuse",
     ),
     (
         Fault::PowerCutAll,
@@ -272,13 +272,13 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::HeldVotes,
         "held-votes",
         "power",
-        "the leader dies while the others' syncs wait, then their power goes",
+        "the leader dies while the others' syncs block, then they lose power",
     ),
     (
         Fault::LyingSync,
         "lying-sync",
         "decay",
-        "a voter's disk loses what it had said to be synced; needs /dev/fuse",
+        "a voter's disk loses data that it reported as synced; needs /dev/fuse",
     ),
     (
         Fault::BitFlip,
@@ -302,7 +302,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::ClockBase,
         "clock-base",
         "clock",
-        "a voter starts anew, its monotonic clock days ahead",
+        "a voter restarts with its monotonic clock days ahead",
     ),
     (
         Fault::ClockRate,
@@ -320,19 +320,19 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::ClockStrobe,
         "clock-strobe",
         "clock",
-        "a voter's wall clock jumps to and fro; needs libfaketime",
+        "a voter's wall clock jumps back and forth; needs libfaketime",
     ),
     (
         Fault::Expire,
         "expire",
         "trust",
-        "a voter's certificate has run out; needs libfaketime",
+        "a voter's certificate has expired; needs libfaketime",
     ),
     (
         Fault::Revoke,
         "revoke",
         "trust",
-        "a worker is trusted no more, and a new one takes its place",
+        "a worker's certificate is revoked, and a new node replaces it",
     ),
     (
         Fault::MixVersions,
@@ -362,13 +362,13 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::Wipe,
         "wipe",
         "replace",
-        "a voter starts again with an empty disk",
+        "a voter restarts with an empty disk",
     ),
     (
         Fault::Copy,
         "copy",
         "copies",
-        "a voter's directory is copied, both run, and the network parts them",
+        "a voter's directory is copied, both run, and a partition separates them",
     ),
     (
         Fault::StarveLeader,
@@ -428,7 +428,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::WipeLeader,
         "wipe-leader",
         "leader-disk",
-        "the leader starts again with an empty disk",
+        "the leader restarts with an empty disk",
     ),
 ];
 
@@ -450,9 +450,7 @@ impl Fault {
             let before = faults.len();
             faults.extend(FAULTS.iter().filter(of).map(|(fault, ..)| *fault));
             if faults.len() == before {
-                bail!(
-                    "`{name}` is no fault and no group of them; `riftmesh-jepsen list` shows both"
-                );
+                bail!("`{name}` is not a fault or group; `riftmesh-jepsen list` shows both");
             }
         }
         faults.sort_unstable();
@@ -540,6 +538,6 @@ mod tests {
         assert_eq!(Fault::parse_list("all").unwrap().len(), FAULTS.len());
         assert_eq!(Fault::parse_list("loss, frames").unwrap().len(), 7);
         let error = Fault::parse_list("kill-leader,quake").unwrap_err();
-        assert!(error.to_string().starts_with("`quake` is no fault"));
+        assert!(error.to_string().starts_with("`quake` is not a fault"));
     }
 }

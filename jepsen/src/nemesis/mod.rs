@@ -123,7 +123,7 @@ impl<'a> Nemesis<'a> {
             ("what", Edn::from(active.what.as_str())),
         ]);
         self.record(Kind::Info, &name, value, None)?;
-        tracing::info!(fault = name, nodes = ?active.nodes, active.what, "broken");
+        tracing::info!(fault = name, nodes = ?active.nodes, active.what, "fault injected");
         // These faults are meaningful only if they outlast a timeout (lease, path MTU detection, job silence), so they
         // run in full even if the phase ends.
         let whole = Pace::default();
@@ -137,7 +137,7 @@ impl<'a> Nemesis<'a> {
             FaultOutcome::Installed(detail) => ("installed", detail),
             FaultOutcome::Indeterminate(detail) => ("indeterminate", detail),
         };
-        tracing::info!(fault = name, outcome = word, detail, "healed");
+        tracing::info!(fault = name, outcome = word, detail, "fault healed");
         let value = Edn::map([
             ("fault", Edn::keyword(name)),
             ("outcome", Edn::keyword(word)),

@@ -72,10 +72,10 @@ pub fn links(
     let mut order: Vec<usize> = (0..voters).collect();
     order.shuffle(rng);
     let place = |node: usize| order.iter().position(|of| *of == node);
-    let needs_leader = || leader.ok_or_else(|| "nobody is known to lead".to_owned());
+    let needs_leader = || leader.ok_or_else(|| "no leader is known".to_owned());
     let needs_voters = |least: usize| match voters >= least {
         true => Ok(()),
-        false => Err(format!("it takes {least} voters")),
+        false => Err(format!("needs {least} voters")),
     };
     // Workers are assigned to a side by the parity of their number.
     let side =
@@ -115,7 +115,7 @@ pub fn links(
             Ok(Links::cutting(
                 nodes,
                 vec![on_bridge],
-                "the only one both halves see",
+                "the only voter connected to both halves",
                 |a, b| a != on_bridge && b != on_bridge && half(a) != half(b),
             ))
         }
@@ -128,15 +128,15 @@ pub fn links(
             Ok(Links::cutting(
                 nodes,
                 vec![leader],
-                "one voter is left to it, which hears the others too",
+                "reaches only one voter, which also reaches the others",
                 |a, b| single(a, b) || single(b, a) || [Some(a), Some(b)].contains(&away),
             ))
         }
         Fault::OneWay => {
             let leader = needs_leader()?;
             let (what, deaf) = match rng.random_bool(0.5) {
-                true => ("hears nothing", true),
-                false => ("is not heard", false),
+                true => ("incoming frames dropped", true),
+                false => ("outgoing frames dropped", false),
             };
             Ok(Links::cutting(nodes, vec![leader], what, |from, to| {
                 if deaf { to == leader } else { from == leader }
@@ -149,7 +149,7 @@ pub fn links(
             Ok(Links::cutting(
                 nodes,
                 order.clone(),
-                "each sees another majority",
+                "each reaches a different majority",
                 |a, b| match (place(a), place(b)) {
                     (Some(a), Some(b)) => {
                         let apart = a.abs_diff(b);
@@ -164,7 +164,7 @@ pub fn links(
             Ok(Links::cutting(
                 nodes,
                 vec![hit],
-                "its link comes and goes",
+                "its link goes down and up",
                 |a, b| a == hit || b == hit,
             ))
         }
@@ -217,7 +217,7 @@ fn frames(fault: Fault, rng: &mut StdRng) -> Result<Rule, String> {
             mtu: Some(rng.random_range(1_240..1_400)),
             ..whole
         },
-        other => return Err(format!("{other} is no fault of the wire")),
+        other => return Err(format!("{other} is not a network fault")),
     })
 }
 
@@ -283,7 +283,7 @@ mod tests {
         let dice = &mut StdRng::seed_from_u64(1);
         assert_eq!(
             links(Fault::Ring, 3, 3, None, dice),
-            Err("it takes 5 voters".to_owned())
+            Err("needs 5 voters".to_owned())
         );
         assert!(links(Fault::IsolateLeader, 3, 3, None, dice).is_err());
         assert!(links(Fault::KillAll, 3, 3, None, dice).is_err());

@@ -69,21 +69,21 @@ pub fn break_disk(
     }
     if fault == Fault::HeldVotes {
         if victims.len() < 2 {
-            return Ok(Err("it takes two voters".to_owned()));
+            return Ok(Err("needs two voters".to_owned()));
         }
         let term = hold_votes(cluster, scout, victims)?;
         return Ok(Ok(BrokenDisk::Held(victims.to_vec(), term)));
     }
     let [victim] = *victims else {
-        return Ok(Err("it takes one voter".to_owned()));
+        return Ok(Err("needs one voter".to_owned()));
     };
     if !may_lose_a_disk(cluster, scout) {
         return Ok(Err(format!(
-            "there are not {VOTERS_MIN} voters that all vote, hear the leader and have everything"
+            "needs {VOTERS_MIN} or more voters, all caught up"
         )));
     }
     let Some(id) = scout.own_id(&cluster.nodes()[victim]) else {
-        return Ok(Err("it does not say who it is".to_owned()));
+        return Ok(Err("the node did not report its id".to_owned()));
     };
     if fault == Fault::LyingSync {
         power(cluster, victim)?.lie();
@@ -99,8 +99,8 @@ impl BrokenDisk {
     pub fn what(&self) -> &'static str {
         match self {
             Self::Off(..) => "without power",
-            Self::Held(..) => "the first killed, syncs of the others held",
-            Self::Lying(..) => "its disk keeps nothing and says that it does",
+            Self::Held(..) => "leader killed, followers' syncs blocked",
+            Self::Lying(..) => "its syncs falsely report success",
             Self::Decayed(..) => "killed, and bits flipped in its largest file",
         }
     }
@@ -123,7 +123,7 @@ impl BrokenDisk {
                 cluster.start(number)?;
                 let said = match come_back(cluster, scout, number) {
                     Return::Ended(said) => format!("it refused to start: {said}"),
-                    Return::Back => "it started all the same".to_owned(),
+                    Return::Back => "it started despite the damage".to_owned(),
                     Return::Late => "it was not seen to start or to end".to_owned(),
                 };
                 // Replace the corrupted disk even if the voter noticed nothing.
@@ -135,14 +135,14 @@ impl BrokenDisk {
 
 /// Blocks the followers' fsyncs, then kills the leader (`victims[0]`). Returns the followers' highest term.
 fn hold_votes(cluster: &Cluster, scout: &Process<'_>, victims: &[usize]) -> anyhow::Result<i64> {
-    let (leader, others) = victims.split_first().context("nobody leads")?;
+    let (leader, others) = victims.split_first().context("no leader is known")?;
     for other in others {
         power(cluster, *other)?.hold_syncs(SYNC_MAX);
     }
     let parts = others.iter();
     let parts = parts.filter_map(|other| scout.part(&cluster.nodes()[*other]));
     let term = parts.map(|part| part.term).max();
-    let term = term.context("no voter says in which term it is")?;
+    let term = term.context("no voter reported its term")?;
     cluster.kill(*leader)?;
     Ok(term)
 }
@@ -166,7 +166,7 @@ fn release_votes(
     Ok(match elected {
         Some(elected) => {
             let name = &cluster.nodes()[*elected].name;
-            FaultOutcome::Installed(format!("{name} had no vote that lasts{ELECTED}"))
+            FaultOutcome::Installed(format!("{name} had no durable vote{ELECTED}"))
         }
         None => outcome,
     })
@@ -206,10 +206,10 @@ fn expose(
     dice: &mut StdRng,
 ) -> anyhow::Result<FaultOutcome> {
     let cut = cut_power_now(cluster, &[number], SectorLoss::All, dice)?;
-    let lost = format!("{} sectors lost behind {} false syncs", cut.lost, cut.lies);
+    let lost = format!("{} sectors lost after {} false syncs", cut.lost, cut.lies);
     let name = cluster.nodes()[number].name.as_str();
     if !scout.wait_until_whole(WHOLE_MAX, Some(name)) {
-        let said = format!("{lost}; the others were not whole");
+        let said = format!("{lost}; the other voters did not catch up");
         return give_new_disk(cluster, scout, number, id, &said);
     }
     cluster.start(number)?;
@@ -219,7 +219,7 @@ fn expose(
             return give_new_disk(cluster, scout, number, id, &said);
         }
         _ if cut.lies == 0 => FaultOutcome::Indeterminate("nothing was synced".to_owned()),
-        Return::Back => FaultOutcome::Installed(format!("{lost}; it went on with less")),
+        Return::Back => FaultOutcome::Installed(format!("{lost}; it rejoined despite the loss")),
         Return::Late => FaultOutcome::Installed(format!("{lost}; not back yet")),
     })
 }

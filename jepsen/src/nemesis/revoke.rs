@@ -41,7 +41,7 @@ pub fn readmit(
     cluster.wipe(number)?;
     cluster.start(number)?;
     Ok(match turned_away {
-        true => FaultOutcome::Installed("turned away; a new node in its place".to_owned()),
-        false => FaultOutcome::Indeterminate("it was answered all the same".to_owned()),
+        true => FaultOutcome::Installed("rejected, then replaced by a new node".to_owned()),
+        false => FaultOutcome::Indeterminate("voters still answered the revoked node".to_owned()),
     })
 }

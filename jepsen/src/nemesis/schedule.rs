@@ -36,7 +36,7 @@ impl FromStr for Planned {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let wrong = || format!("`{text}` is no QUIET:FAULT:HOLD:SEED with times in milliseconds");
+        let wrong = || format!("`{text}` is not QUIET:FAULT:HOLD:SEED with times in milliseconds");
         let fields: Vec<_> = text.split(':').collect();
         let [quiet, fault, hold, seed] = fields[..] else {
             bail!(wrong());

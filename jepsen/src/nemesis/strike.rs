@@ -204,7 +204,9 @@ impl<'a> Strike<'a> {
             }
             Undo::Mend(before) | Undo::Flap(before, _) => {
                 Ok(self.mend(&before, |tally| match tally.touched() {
-                    0 => FaultOutcome::Indeterminate(format!("no frame met the rule: {tally}")),
+                    0 => {
+                        FaultOutcome::Indeterminate(format!("the rule affected no frame: {tally}"))
+                    }
                     _ => FaultOutcome::Installed(tally.to_string()),
                 }))
             }
@@ -277,7 +279,7 @@ impl<'a> Strike<'a> {
             Fault::KillWorker => self.one_of(&self.running(false)),
             _ => {
                 let Some(leader) = self.leader() else {
-                    return Ok(Begun::Skipped("nobody is known to lead".to_owned()));
+                    return Ok(Begun::Skipped("no leader is known".to_owned()));
                 };
                 let leads = fault == Fault::KillLeader;
                 let fit: Vec<_> = voters
@@ -288,7 +290,7 @@ impl<'a> Strike<'a> {
             }
         };
         if victims.is_empty() {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         }
         for victim in &victims {
             self.cluster.kill(*victim)?;
@@ -303,7 +305,7 @@ impl<'a> Strike<'a> {
             _ => [self.running(true), self.running(false)].concat(),
         };
         let Some(victim) = self.one_of(&fit).first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         if fault.kind() == Fault::Starve {
             return Ok(self.active(&[victim], "starved", Undo::Strobe(victim)));
@@ -336,7 +338,7 @@ impl<'a> Strike<'a> {
     fn fill_disk(&mut self, fault: Fault) -> anyhow::Result<Begun> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let Some(disk) = &self.cluster.nodes()[victim].disk else {
             let why = "nodes have no disks of their own on loopback; use --net namespaces";
@@ -361,7 +363,7 @@ impl<'a> Strike<'a> {
             }
             // The fault may still have had an effect: the node may have freed space itself or by exiting.
             (false, _) => FaultOutcome::Indeterminate(format!(
-                "there was room in the end; process ended: {ended}"
+                "the disk had free space at the end; process ended: {ended}"
             )),
         })
     }
@@ -379,7 +381,7 @@ impl<'a> Strike<'a> {
             _ => self.voter(fault),
         };
         if victims.is_empty() {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         }
         let dice = &mut self.rng;
         Ok(
@@ -393,16 +395,15 @@ impl<'a> Strike<'a> {
     fn wipe(&mut self, fault: Fault) -> anyhow::Result<Begun> {
         if !may_lose_a_disk(self.cluster, self.scout) {
             return Ok(Begun::Skipped(format!(
-                "there are not {VOTERS_MIN} voters that all vote, hear the leader and have everything: with one disk less \
-                 what was acknowledged could be lost"
+                "needs {VOTERS_MIN} or more voters, all caught up: a wipe could lose acknowledged writes"
             )));
         }
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let Some(old) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(Begun::Skipped("it does not say who it is".to_owned()));
+            return Ok(Begun::Skipped("the node did not report its id".to_owned()));
         };
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
@@ -412,10 +413,10 @@ impl<'a> Strike<'a> {
     fn drain(&mut self) -> anyhow::Result<Begun> {
         let victims = self.one_of(&self.running(false));
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let Some(id) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(Begun::Skipped("it does not say who it is".to_owned()));
+            return Ok(Begun::Skipped("the node did not report its id".to_owned()));
         };
         let within = self.rng.random_range(0..2_000);
         let order = json!({"drain-node": {"node": id, "within": within}});
@@ -451,25 +452,25 @@ impl<'a> Strike<'a> {
             Some((*victim, process))
         });
         let Some((victim, process)) = process else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let limit = FileLimit::begin(process)?;
-        let what = "no more files for it";
+        let what = "open-file limit lowered";
         Ok(self.active(&victims, what, Undo::Unlimit(victim, limit)))
     }
 
     fn revoke(&mut self) -> anyhow::Result<Begun> {
         let victims = self.one_of(&self.running(false));
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let Some(id) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(Begun::Skipped("it does not say who it is".to_owned()));
+            return Ok(Begun::Skipped("the node did not report its id".to_owned()));
         };
         // An unacknowledged order may still have taken effect.
         let what = match revoke(self.scout, &id) {
-            true => "trusted no more",
-            false => "perhaps trusted no more",
+            true => "revoked",
+            false => "perhaps revoked",
         };
         Ok(self.active(&victims, what, Undo::Readmit(victim)))
     }
@@ -484,7 +485,7 @@ impl<'a> Strike<'a> {
         others.retain(|other| !victims.contains(other));
         let (Some(victim), Some(host)) = (victims.first(), self.one_of(&others).first().copied())
         else {
-            return Ok(Begun::Skipped("it takes two voters that run".to_owned()));
+            return Ok(Begun::Skipped("needs two running voters".to_owned()));
         };
         let copied = copy_voter(self.cluster, *victim, host)?;
         Ok(self.active(&victims, "copied", Undo::Join(Box::new(copied))))
@@ -493,7 +494,7 @@ impl<'a> Strike<'a> {
     fn tamper(&mut self, fault: Fault) -> anyhow::Result<Begun> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let Some(id) = self.cluster.process(victim) else {
             return Ok(Begun::Skipped("it has just ended".to_owned()));
@@ -526,7 +527,7 @@ impl<'a> Strike<'a> {
         };
         self.cluster.start(number)?;
         if met == 0 {
-            let why = "no sync was met".to_owned();
+            let why = "no sync was intercepted".to_owned();
             return Ok(FaultOutcome::Indeterminate(why));
         }
         let after = match (failed, lives) {
@@ -543,14 +544,14 @@ impl<'a> Strike<'a> {
     fn dress(&mut self, fault: Fault) -> anyhow::Result<Begun> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("nobody to do it to".to_owned()));
+            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
         };
         let file = self.cluster.beside(victim, "clock");
         let (dress, wall) = match (fault, self.cluster.other()) {
             (Fault::MixVersions, Some(other)) => (Dress::Program(other.to_owned()), None),
             _ => clock(fault, file, &mut self.rng)?,
         };
-        let what = format!("started again in {dress:?}");
+        let what = format!("restarted with {dress:?}");
         self.cluster.kill(victim)?;
         self.cluster.wear(victim, dress);
         self.cluster.start(victim)?;

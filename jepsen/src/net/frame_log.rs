@@ -170,7 +170,7 @@ impl FrameLog {
         if line.len() < self.room {
             self.room -= line.len() + 1;
             if let Err(error) = writeln!(self.file, "{line}") {
-                tracing::warn!(%error, "no more frames are taken down");
+                tracing::warn!(%error, "failed to write the frame log; disabling it");
                 self.room = 0;
             }
         }

@@ -85,7 +85,7 @@ impl Namespace {
         let handle = File::open(&path).with_context(|| format!("cannot open {path}"))?;
         let namespace = Self { handle };
         let end = namespace.within(|| tap::open(DEVICE))?.context(
-            "cannot make a TAP device; /dev/net/tun has to be there, and this to run as root",
+            "cannot create a TAP device; /dev/net/tun has to be there, and this to run as root",
         )?;
         let hardware = |number| {
             hardware_address(number)

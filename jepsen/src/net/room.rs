@@ -22,7 +22,7 @@ pub const INSIDE: &str = "--in-room";
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
-    reason = "the program inside has done all that there was to do: to the caller this is an `exec`"
+    reason = "the sandboxed process has done the work, so this acts like `exec`"
 )]
 pub fn enter() -> anyhow::Result<Infallible> {
     let program = std::env::current_exe()?;
@@ -51,7 +51,7 @@ pub fn enter() -> anyhow::Result<Infallible> {
     exit(
         status
             .code()
-            .with_context(|| format!("the room: {status}"))?,
+            .with_context(|| format!("the sandbox: {status}"))?,
     )
 }
 
@@ -63,6 +63,6 @@ pub fn furnish() -> anyhow::Result<()> {
     // `ip netns` stores names under /run. A private mount keeps them separate from the host's.
     let none: Option<&CStr> = None;
     mount("none", "/run", "tmpfs", MountFlags::empty(), none)
-        .context("cannot mount inside the room")?;
+        .context("cannot mount inside the sandbox")?;
     namespace::ip(["link", "set", "lo", "up"])
 }

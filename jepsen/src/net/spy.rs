@@ -68,14 +68,14 @@ impl Spy {
         let Some(datagram) = Datagram::of(frame) else {
             return (
                 "other",
-                Some(format!("a frame that is no UDP: {:02x?}", head(frame))),
+                Some(format!("a non-UDP frame: {:02x?}", head(frame))),
             );
         };
         let (from, to) = (datagram.source(), datagram.destination());
         let payload = datagram.payload();
         let complaint = |what: &str| Some(format!("{from:?} -> {to:?}: {what}"));
         if payload == KNOCK {
-            return ("asked whether a port is closed", None);
+            return ("closed-port probes", None);
         }
         if from.1 != self.port && to.1 != self.port {
             return ("other", complaint("UDP on another port"));

@@ -76,7 +76,9 @@ fn what_proves_nothing_is_unknown() {
     let finding = judged(text, Keys::None);
     assert_eq!(finding.validity.to_string(), "unknown");
     assert!(
-        finding.detail.starts_with("event 0: `\"x\"` is no value"),
+        finding
+            .detail
+            .starts_with("event 0: `\"x\"` is not a register value"),
         "{finding}"
     );
     assert_eq!(judged("", Keys::None).validity.to_string(), "unknown");

@@ -35,18 +35,22 @@ const RUNS_MAX: u32 = 100_000;
 /// # Errors
 /// Fails if the store is full or cannot be written.
 pub fn make_folder(store: &Path, title: &str) -> anyhow::Result<PathBuf> {
-    std::fs::create_dir_all(store).with_context(|| format!("cannot make {}", store.display()))?;
+    std::fs::create_dir_all(store).with_context(|| format!("cannot create {}", store.display()))?;
     let last = run_folders(store)?.last().and_then(|name| number_of(name));
     let number = last.map_or(1, |last| last + 1);
     ensure!(number < RUNS_MAX, "{} is full of runs", store.display());
     let name = format!("{number:05}-{title}");
     let folder = store.join(&name);
-    std::fs::create_dir(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let latest = store.join(LATEST);
     if latest.is_symlink() {
         std::fs::remove_file(&latest)?;
     }
-    ensure!(!latest.exists(), "{} is in the way", latest.display());
+    ensure!(
+        !latest.exists(),
+        "{} exists and is not a symlink",
+        latest.display()
+    );
     std::os::unix::fs::symlink(&name, &latest)?;
     Ok(folder)
 }

@@ -280,12 +280,12 @@ impl Process<'_> {
 
 /// Returns the error for a malformed response: the request was executed, but its result is unknown.
 fn unreadable(answer: &Value) -> Trouble {
-    Trouble::Unknown(format!("an answer of another shape: {answer}"))
+    Trouble::Unknown(format!("malformed response: {answer}"))
 }
 
 /// Returns the error for a malformed stream line. Reads have no effect, so this is a definite failure.
 fn unreadable_line(line: &str, error: &anyhow::Error) -> Trouble {
-    Trouble::Refused(format!("a line of another shape: {line}: {error:#}"))
+    Trouble::Refused(format!("malformed line: {line}: {error:#}"))
 }
 
 /// Returns the list in a response, or an error if the read was not linearizable.

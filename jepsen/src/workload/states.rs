@@ -27,7 +27,7 @@ impl Process<'_> {
             cluster.end(number)?;
         }
         if !self.wait_until_still() {
-            tracing::warn!("the log did not stand still");
+            tracing::warn!("the log did not become idle");
         }
         // Pause all voters first, so that the survivors cannot elect a new leader.
         for (number, _) in &voters {
