@@ -219,7 +219,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn outcomes_say_what_is_known() {
+    fn errors_are_classified_as_refused_or_unknown() {
         let get = |answer| Api::default().get(&node(server(answer)), "/");
         let json = "HTTP/1.1 200 OK\r\ncontent-length: 7\r\n\r\n{\"a\":1}";
         assert_eq!(get(json).unwrap()["a"], 1);

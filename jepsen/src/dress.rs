@@ -127,7 +127,7 @@ mod tests {
 
     /// Modes that this machine does not support are reported and skipped.
     #[test]
-    fn a_dressed_process_sees_another_clock() {
+    fn launch_modes_skew_the_process_clock() {
         let base = Dress::Base(Duration::from_secs(1_000_000));
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("clock");

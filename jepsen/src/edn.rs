@@ -346,14 +346,14 @@ mod tests {
     }
 
     #[test]
-    fn json_is_the_same_as_edn() {
+    fn json_converts_to_edn() {
         let json = serde_json::json!({"n": [1, null, true, 0.5, "valid"]});
         let edn = Edn::from_json(&json).to_string();
         assert_eq!(edn, r#"{:n [1 nil true "0.5" "valid"]}"#);
     }
 
     #[test]
-    fn errors_say_where() {
+    fn parse_errors_include_the_offset() {
         let error = Edn::parse("{:a [1 2}").unwrap_err();
         assert_eq!(error.to_string(), "expected a value at byte 8");
         assert_eq!(Edn::parse("(1 2)"), Edn::parse("[1 2]"));

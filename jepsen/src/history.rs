@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_line_is_named() {
+    fn parse_error_includes_the_line_number() {
         let error = History::parse("{:index 0}").unwrap_err();
         assert_eq!(error.to_string(), "line 1: not an event of a history");
     }

@@ -325,7 +325,7 @@ mod tests {
 
     /// Every mutant has a valid plan or a reason for having none.
     #[test]
-    fn hunts_can_be_run() {
+    fn mutant_plans_are_valid() {
         for hunt in HUNTS {
             assert!(!hunt.why.is_empty(), "{}", hunt.mutant);
             if !hunt.faults.is_empty() {
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_what_was_caught() {
+    fn table_rows_show_the_outcome() {
         let row = |catch| HuntRow {
             hunt: &HUNTS[0],
             runs: 2,

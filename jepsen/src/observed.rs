@@ -376,7 +376,7 @@ mod tests {
 
     /// Covers plain and structured states, textual ids, and segment and match outputs.
     #[test]
-    fn answers_are_read() {
+    fn job_lists_are_parsed() {
         let answer = serde_json::json!({
             "mode": "linearizable",
             "answer": [
@@ -418,7 +418,7 @@ mod tests {
 
     /// A malformed response must be an error that names the field, not an empty queue.
     #[test]
-    fn other_shapes_are_errors() {
+    fn malformed_response_is_an_error() {
         let job = serde_json::json!({"id": 7, "outputs": [], "last_token": null});
         let wrong = serde_json::json!({"mode": "stale", "answer": [job]});
         let error = ObservedQueue::from_json(&wrong).unwrap_err();

@@ -160,7 +160,7 @@ mod tests {
 
     /// If a failure needs two faults, exactly those two remain.
     #[test]
-    fn what_does_no_harm_is_left_out() {
+    fn irrelevant_faults_are_removed() {
         let whole = some(12);
         let (a, b) = (whole[2], whole[9]);
         let fails = |tried: &[Planned]| Ok(tried.contains(&a) && tried.contains(&b));

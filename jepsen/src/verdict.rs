@@ -100,7 +100,7 @@ mod tests {
 
     /// Invalid outranks unknown, which outranks valid. An empty list is unknown.
     #[test]
-    fn the_worst_wins() {
+    fn worst_verdict_wins() {
         let valid = Finding::valid("a", "");
         let unknown = Finding::unknown("b", "");
         let invalid = Finding::invalid("c", "");

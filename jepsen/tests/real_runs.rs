@@ -54,7 +54,7 @@ fn text(output: &Output) -> String {
 
 /// Three workloads stay valid while the leader is killed and isolated, and the run's folder is complete.
 #[test]
-fn clients_are_told_the_truth_on_loopback() {
+fn loopback_run_is_valid() {
     let Some(binary) = binary() else {
         return skip("the riftmesh binary is not built");
     };
@@ -95,7 +95,7 @@ fn clients_are_told_the_truth_on_loopback() {
 }
 
 #[test]
-fn clients_are_told_the_truth_while_the_leader_is_cut_off() {
+fn namespace_run_with_isolated_leader_is_valid() {
     let (Some(binary), true) = (binary(), permits_namespaces()) else {
         return skip("the riftmesh binary is not built, or namespaces are not permitted here");
     };
@@ -144,7 +144,7 @@ fn voters_survive_power_cuts() {
 
 /// `disk-full` is skipped on loopback, so the run must not pass.
 #[test]
-fn a_fault_that_cannot_be_done_voids_the_run() {
+fn skipped_fault_makes_the_verdict_unknown() {
     let Some(binary) = binary() else {
         return skip("the riftmesh binary is not built");
     };
@@ -227,7 +227,7 @@ fn a_killed_harness_leaves_no_processes() {
 
 /// Also tests SIGTERM, which the processes inside the sandbox never receive.
 #[test]
-fn a_killed_harness_leaves_no_room() {
+fn a_killed_harness_leaves_no_sandbox() {
     if !permits_namespaces() {
         return skip("namespaces are not permitted here");
     }

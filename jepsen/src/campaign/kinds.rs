@@ -150,7 +150,7 @@ mod tests {
 
     /// A round includes every fault except those that the machine cannot inject.
     #[test]
-    fn a_round_meets_every_fault() {
+    fn round_covers_every_fault() {
         let mut all = Fault::parse_list("all").unwrap();
         assert_eq!(met(&BTreeMap::new()), all);
         all.retain(|fault| *fault != Fault::Wipe);

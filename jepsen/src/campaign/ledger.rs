@@ -170,7 +170,7 @@ mod tests {
 
     /// A stopped campaign resumes, but only with the same build and parameters.
     #[test]
-    fn a_campaign_is_taken_up_again() {
+    fn stopped_campaign_resumes() {
         let store = tempfile::tempdir().unwrap();
         let mut campaign = Campaign {
             binaries: Binaries {

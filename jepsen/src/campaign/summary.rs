@@ -212,7 +212,7 @@ mod tests {
 
     /// Both the median and the longest outage must meet the target.
     #[test]
-    fn outages_are_held_against_their_bars() {
+    fn outages_are_compared_with_targets() {
         assert_eq!(judged("kill-leader", &[300, 700, 1_500]), "800 / 1500: met");
         assert_eq!(
             judged("kill-leader", &[300, 900, 1_500]),
@@ -226,7 +226,7 @@ mod tests {
 
     /// The summary totals the runs and lists violations, faults that never took effect, and each run's command.
     #[test]
-    fn a_campaign_is_summed_up() {
+    fn summary_totals_all_runs() {
         let run = |seed: u64, verdict: &str, wrong: Value| {
             json!({
                 "seed": seed, "verdict": verdict, "command": format!("riftmesh-jepsen run --seed {seed}"),

@@ -292,7 +292,7 @@ mod tests {
 
     /// A deposed leader acknowledges an order based on its stale membership.
     #[test]
-    fn an_acknowledgement_from_the_past_is_found() {
+    fn stale_acknowledgement_is_found() {
         assert_eq!(
             honest().remove("b", 12).add("b", 9).validity(),
             Validity::Invalid
@@ -301,7 +301,7 @@ mod tests {
 
     /// Only one of two changes that are conditional on the same membership may succeed.
     #[test]
-    fn two_that_are_gone_at_once_are_found() {
+    fn two_missing_voters_are_found() {
         let story = honest().remove("b", 12);
         let story = story.order("remove-voter", &[("c", false)], Kind::Info, 12);
         assert_eq!(story.shows(14, &["b", "c"]).validity(), Validity::Invalid);

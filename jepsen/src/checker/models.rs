@@ -216,7 +216,7 @@ mod tests {
 
     /// Covers a wrong predecessor, a model judged twice, and a rollback to a model that was never champion.
     #[test]
-    fn a_broken_line_is_found() {
+    fn inconsistent_champion_history_is_found() {
         let of = |told: &[&str]| {
             let story = Story::default().watched(0, told);
             champions_follow_each_other(&story.0).validity
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promotion_past_what_was_seen_is_found() {
+    fn promotion_with_stale_expected_champion_is_found() {
         let judged = |expected: &str| {
             let verdict = Edn::map([
                 ("model", Edn::from("b")),
@@ -259,7 +259,7 @@ mod tests {
 
     /// Covers too few games, a wrong opponent, and games that no job played.
     #[test]
-    fn a_promotion_that_was_not_earned_is_found() {
+    fn promotion_without_evidence_is_found() {
         let of = |wins: i64, opponent: Option<&str>, played: i64| {
             let model = ObservedModel {
                 configuration: "c".to_owned(),

@@ -82,7 +82,7 @@ mod tests {
 
     /// Covers a linearizable read older than another node's earlier read, and a node whose own state goes back.
     #[test]
-    fn an_answer_from_the_past_is_found() {
+    fn non_monotonic_read_is_found() {
         let of = |story: Story| never_go_back(&story.0).validity;
         let shown = || Story::default().looked("0a", true, 50);
         assert_eq!(of(shown().looked("0b", true, 50)), Validity::Valid);

@@ -96,20 +96,20 @@ fn validity_of(story: Story, property: &str) -> Validity {
 }
 
 #[test]
-fn an_honest_run_is_valid() {
+fn correct_history_is_valid() {
     let findings = judge(&honest().0, &[Fault::KillLeader], &[Workload::Queue]);
     assert_eq!(worst(&findings), Validity::Valid, "{findings:#?}");
 }
 
 #[test]
-fn silence_is_unknown() {
+fn empty_history_is_unknown() {
     for finding in judge(&History::default(), &[Fault::Pause], &ALL) {
         assert_eq!(finding.validity, Validity::Unknown, "{finding}");
     }
 }
 
 #[test]
-fn a_fault_that_did_not_fire_voids_the_run() {
+fn missing_fault_makes_the_verdict_unknown() {
     let findings = judge(
         &honest().0,
         &[Fault::KillLeader, Fault::Pause],
@@ -149,7 +149,7 @@ fn a_child_before_its_parent_is_found() {
 
 /// Each fault-specific checker recognises its failure marker in the detail of the heal event.
 #[test]
-fn what_a_fault_must_not_do_is_found() {
+fn violations_in_fault_outcomes_are_found() {
     let healed = |fault: Fault, about: &str, detail: &str| {
         let value = Edn::map([
             ("fault", Edn::keyword(fault.to_string())),
@@ -190,7 +190,7 @@ fn what_a_fault_must_not_do_is_found() {
 
 /// Without pre-vote, a partitioned voter raises the term far more than one election would.
 #[test]
-fn a_voter_that_does_not_ask_before_it_bids_is_found() {
+fn missing_pre_vote_is_found() {
     let told = |story: Story, term: i64| {
         let leader = Edn::map([("confirmed", Edn::Bool(true)), ("term", Edn::Int(term))]);
         story.ok("leader", leader)
@@ -385,7 +385,7 @@ fn a_lock_held_by_two_is_found() {
 }
 
 #[test]
-fn a_release_that_failed_is_none() {
+fn failed_release_does_not_free_the_lock() {
     let mut first = locked(10, 1, 1, Some(1)).to_vec();
     let asked = first[2].clone();
     first.push(Event {
@@ -426,7 +426,7 @@ fn counted(token: i64, bare: i64, fenced: Option<i64>) -> Edn {
 }
 
 #[test]
-fn a_lost_count_behind_the_fence_is_found() {
+fn lost_update_on_fenced_counter_is_found() {
     let honest = || {
         Story::default()
             .ok("count", counted(20, 1, Some(1)))

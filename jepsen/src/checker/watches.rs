@@ -123,7 +123,7 @@ mod tests {
 
     /// Events may be missing only where the stream reports a gap.
     #[test]
-    fn what_is_missing_or_told_twice_is_found() {
+    fn missing_or_duplicate_event_is_found() {
         let of =
             |second: &[Option<ObservedChange>]| tell_everything_once(&watched(second)).validity;
         assert_eq!(of(&[line(13, &[]), line(15, &[4, 5])]), Validity::Valid);

@@ -269,7 +269,7 @@ mod tests {
 
     /// A blocked fsync fails when the power is cut. Data whose fsync was faked is lost.
     #[test]
-    fn syncs_are_held_and_lied_about() {
+    fn syncs_can_be_blocked_or_faked() {
         let folder = tempfile::tempdir().unwrap();
         let Some(disk) = disk(folder.path()) else {
             return;
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_work() {
+    fn directory_operations_work() {
         let folder = tempfile::tempdir().unwrap();
         let Some(_disk) = disk(folder.path()) else {
             return;

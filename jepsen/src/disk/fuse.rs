@@ -332,7 +332,7 @@ mod tests {
 
     /// The kernel rejects responses of any other size.
     #[test]
-    fn answers_have_their_lengths() {
+    fn responses_have_protocol_sizes() {
         let volume = &mut Volume::new(1 << 20);
         let mut say = |verb, entry, body: &[u8]| {
             let message = message(verb, entry, body);

@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_comes_back() {
+    fn power_cut_reverts_unsynced_truncation() {
         let mut volume = Volume::new(1 << 20);
         let id = file(&mut volume, b"log");
         volume.write(id, 0, &[1; 3_000], 0).unwrap();
@@ -447,7 +447,7 @@ mod tests {
 
     /// Space is counted in bytes, and freed when the last reference to an unlinked file is dropped.
     #[test]
-    fn room_is_counted() {
+    fn free_space_is_tracked() {
         let mut volume = Volume::new(1_000);
         let id = file(&mut volume, b"a");
         volume.write(id, 0, &[1; 900], 0).unwrap();
@@ -462,7 +462,7 @@ mod tests {
 
     /// A rename replaces its target even if the target is still open.
     #[test]
-    fn renames_replace() {
+    fn rename_replaces_target() {
         let mut volume = Volume::new(1_000);
         let (old, new) = (file(&mut volume, b"a"), file(&mut volume, b"a.tmp"));
         volume.write(old, 0, b"old", 0).unwrap();

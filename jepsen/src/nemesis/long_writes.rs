@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outcomes_tell_what_came_through() {
+    fn outcome_reflects_dropped_packets_and_acked_writes() {
         let outcome = |too_long, acknowledged| {
             let tally = Tally {
                 too_long,

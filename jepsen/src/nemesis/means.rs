@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_means_are_named() {
+    fn missing_prerequisites_are_reported() {
         assert_eq!(missing(Fault::KillAll, false), None);
         assert_eq!(missing(Fault::MixVersions, true), None);
         let why = missing(Fault::MixVersions, false).unwrap();

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_what_they_are_called() {
+    fn partitions_have_the_expected_connectivity() {
         for seed in 0..200 {
             let mut halves = seen(&of(Fault::Halves, 5, 7, Some(0), seed), 5);
             halves.sort_unstable();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn inapplicable_faults_are_refused() {
         let dice = &mut StdRng::seed_from_u64(1);
         assert_eq!(
             links(Fault::Ring, 3, 3, None, dice),

@@ -156,7 +156,7 @@ mod tests {
 
     /// The same seed gives the same schedule, and every round contains every fault.
     #[test]
-    fn schedules_follow_from_their_seed() {
+    fn schedules_are_deterministic() {
         let faults: Vec<_> = FAULTS.iter().map(|(fault, ..)| *fault).collect();
         let first = |seed| Schedule::new(&faults, seed).take(60).collect::<Vec<_>>();
         assert_eq!(first(1), first(1));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn schedules_are_read_back() {
+    fn schedules_round_trip() {
         let faults = Fault::parse_list("all").unwrap();
         let some: Vec<_> = Schedule::new(&faults, 7).take(40).collect();
         let texts = some.iter().map(ToString::to_string);

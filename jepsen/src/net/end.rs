@@ -126,7 +126,7 @@ mod tests {
 
     /// Datagrams arrive from the sender's proxy port, and a cut drops them in one direction only.
     #[test]
-    fn nodes_on_loopback_see_faces() {
+    fn loopback_traffic_passes_through_proxy_ports() {
         let node = || {
             let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             let patience = Some(Duration::from_secs(20));

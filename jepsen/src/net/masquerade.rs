@@ -114,7 +114,7 @@ mod tests {
 
     /// Replies are admitted until the flow expires. Unsolicited packets are dropped, whatever their destination.
     #[test]
-    fn only_answers_come_in() {
+    fn nat_admits_only_replies() {
         let (mut router, now) = (Masquerade::new(INSIDE, OUTSIDE), Instant::now());
         let mut out = udp((INSIDE, 7_700), PEER, b"hello");
         assert!(router.leave(&mut out, now));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_link_passes_everything_at_once() {
+    fn default_rule_forwards_immediately() {
         let whole = Fate::Passes {
             after: Duration::ZERO,
             again: None,
@@ -135,7 +135,7 @@ mod tests {
 
     /// A packet of exactly the MTU passes.
     #[test]
-    fn long_packets_vanish() {
+    fn packets_above_the_mtu_are_dropped() {
         let rule = Rule {
             mtu: Some(1_300),
             ..Rule::default()
@@ -148,7 +148,7 @@ mod tests {
 
     /// Frames are affected at the configured rates, and the same seed gives the same decisions.
     #[test]
-    fn rules_do_what_they_say() {
+    fn fault_rates_match_the_rule() {
         let count = |rule: Rule, of: fn(&Fate) -> bool| {
             assert_eq!(fates(rule, 10_000), fates(rule, 10_000));
             fates(rule, 10_000).iter().filter(|fate| of(fate)).count()

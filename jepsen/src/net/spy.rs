@@ -140,7 +140,7 @@ mod tests {
 
     /// QUIC is accepted. Secrets, plaintext, other ports and other protocols are reported.
     #[test]
-    fn what_can_be_read_is_noticed() {
+    fn plaintext_is_detected() {
         let ends = |port| {
             (
                 (Ipv4Addr::new(10, 0, 0, 1), port),

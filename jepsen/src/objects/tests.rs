@@ -54,7 +54,7 @@ fn keyed_histories_are_split() {
 
 /// 24 unacknowledged writes have too many orderings to try, so the search must skip those that were never observed.
 #[test]
-fn what_nobody_saw_hardly_counts() {
+fn unobserved_writes_do_not_exhaust_the_budget() {
     let writes = (0..24).map(|number| {
         format!("{{:process {number}, :type :invoke, :f :write, :value {number}}}\n")
     });
@@ -71,7 +71,7 @@ fn what_nobody_saw_hardly_counts() {
 }
 
 #[test]
-fn what_proves_nothing_is_unknown() {
+fn malformed_or_empty_history_is_unknown() {
     let text = "{:process 0, :type :invoke, :f :write, :value \"x\"}";
     let finding = judged(text, Keys::None);
     assert_eq!(finding.validity.to_string(), "unknown");

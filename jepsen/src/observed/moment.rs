@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_read() {
+    fn positions_are_parsed() {
         let answer = serde_json::json!({
             "node": "0a", "mode": "stale", "applied_index": 7, "answer": {"now": 1_500},
         });

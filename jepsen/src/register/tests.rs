@@ -65,7 +65,7 @@ fn unknown_outcomes_stay_possible() {
 
 /// Running out of budget is neither a pass nor a failure.
 #[test]
-fn a_small_budget_is_admitted() {
+fn exhausted_budget_is_reported() {
     let history: Vec<_> = (0..12)
         .map(|i| timed(RegisterOp::Write(i), 0, 100))
         .collect();

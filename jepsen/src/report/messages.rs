@@ -123,7 +123,7 @@ mod tests {
 
     /// Also checks that events are labelled and that the time range ends at the last arrow drawn.
     #[test]
-    fn frames_are_arrows() {
+    fn frames_are_drawn_as_arrows() {
         let frame = |at| FrameRecord::new(Duration::from_micros(at), (0, 1), 60, &Fate::Cut);
         let mut frames = Frames {
             names: vec!["v1".to_owned(), "<v2>".to_owned()],

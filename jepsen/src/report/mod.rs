@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn violations_have_a_moment() {
+    fn violation_time_is_that_of_the_named_event() {
         let history = History::parse(
             "{:time 5, :process 0, :type :invoke, :f :read}\n{:time 7, :process 0, :type :ok, :f :read}",
         )

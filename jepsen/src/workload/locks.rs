@@ -162,7 +162,7 @@ mod tests {
 
     /// A holder that loses the lock between read and write is fenced, but causes a lost update on the unfenced counter.
     #[test]
-    fn the_fence_stops_whom_the_lock_left() {
+    fn fenced_counter_rejects_stale_token() {
         let counters = Counters::default();
         let old = counters.read("a", 10);
         let new = counters.read("a", 20);

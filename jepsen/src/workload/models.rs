@@ -287,7 +287,7 @@ mod tests {
 
     /// Self-play, training, a match, then training from the newest model, with one job of each kind at a time.
     #[test]
-    fn lessons_follow_on_each_other() {
+    fn jobs_follow_the_training_loop() {
         let mut school = School::default();
         let next = |school: &School| {
             school

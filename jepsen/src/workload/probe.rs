@@ -185,7 +185,7 @@ mod tests {
     /// A wiped node forwards queries to the voters. If the harness mistook it for a voter, the next wipe would destroy
     /// a majority of the disks.
     #[test]
-    fn who_passes_questions_on_is_not_who_answers_them() {
+    fn forwarding_node_is_not_mistaken_for_a_voter() {
         let folder = tempfile::tempdir().unwrap();
         let told = r#"{"node":"0a","mode":"linearizable","answer":{"name":"v1","confirmed":true,"term":3}}"#;
         let own = r#"{"node":"0b","mode":"linearizable","answer":{}}"#;
