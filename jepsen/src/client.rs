@@ -17,7 +17,7 @@ pub const NO_LEADER: &str = "no leader could be reached";
 
 /// The reason a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trouble {
+pub enum RequestFailure {
     /// The request definitely had no effect: the connection failed or the node rejected it.
     Refused(String),
     /// The request may have taken effect, or may do so later.
@@ -47,8 +47,8 @@ impl Api {
     /// Sends a GET request to `node`.
     ///
     /// # Errors
-    /// Returns [`Trouble`] unless the node responds with success and valid JSON.
-    pub fn get(&self, node: &NodePlan, path: &str) -> Result<Value, Trouble> {
+    /// Returns [`RequestFailure`] unless the node responds with success and valid JSON.
+    pub fn get(&self, node: &NodePlan, path: &str) -> Result<Value, RequestFailure> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.get(address).call()))
     }
@@ -56,8 +56,8 @@ impl Api {
     /// Sends a POST request to `node`.
     ///
     /// # Errors
-    /// Returns [`Trouble`] unless the node responds with success and valid JSON.
-    pub fn post(&self, node: &NodePlan, path: &str, body: &Value) -> Result<Value, Trouble> {
+    /// Returns [`RequestFailure`] unless the node responds with success and valid JSON.
+    pub fn post(&self, node: &NodePlan, path: &str, body: &Value) -> Result<Value, RequestFailure> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.post(address).send_json(body)))
     }
@@ -67,14 +67,14 @@ impl Api {
     /// Passes each line of a streamed response to `take`, until `time` elapses or the stream ends or breaks.
     ///
     /// # Errors
-    /// Returns [`Trouble`] only if the stream did not start.
+    /// Returns [`RequestFailure`] only if the stream did not start.
     pub fn lines(
         &self,
         node: &NodePlan,
         path: &str,
         time: Duration,
         mut take: impl FnMut(&str) + Send,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestFailure> {
         let address = format!("http://{}{path}", node.http);
         let request = self.agent.get(address);
         let request = request.config().timeout_global(Some(time)).build();
@@ -85,7 +85,7 @@ impl Api {
             let body = body.with_config().limit(BODY_BYTES_MAX);
             if !(200..300).contains(&status) {
                 let said = body.read_to_string().unwrap_or_default();
-                return Err(Trouble::Refused(format!("{status} {}", said.trim())));
+                return Err(RequestFailure::Refused(format!("{status} {}", said.trim())));
             }
             let mut lines = BufReader::new(body.reader());
             let mut line = String::new();
@@ -102,44 +102,50 @@ impl Api {
 /// Runs `act` in the node's network namespace, so that network faults never separate a node from its clients.
 fn within<T: Send>(
     node: &NodePlan,
-    act: impl FnOnce() -> Result<T, Trouble> + Send,
-) -> Result<T, Trouble> {
-    node.within(act)
-        .unwrap_or_else(|error| Err(Trouble::Refused(format!("entering {}: {error}", node.name))))
+    act: impl FnOnce() -> Result<T, RequestFailure> + Send,
+) -> Result<T, RequestFailure> {
+    node.within(act).unwrap_or_else(|error| {
+        Err(RequestFailure::Refused(format!(
+            "entering {}: {error}",
+            node.name
+        )))
+    })
 }
 
-fn read(outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value, Trouble> {
+fn read(
+    outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<Value, RequestFailure> {
     let mut response = outcome.map_err(|error| trouble(&error))?;
     let status = response.status().as_u16();
     let body = response.body_mut().with_config().limit(BODY_BYTES_MAX);
     if (200..300).contains(&status) {
         return body
             .read_json()
-            .map_err(|error| Trouble::Unknown(error.to_string()));
+            .map_err(|error| RequestFailure::Unknown(error.to_string()));
     }
     let said = body.read_to_string().unwrap_or_default();
     let text = format!("{status} {}", said.trim());
     // Invalid requests and requests that reached no leader had no effect. Any other request may have had one.
     Err(match status {
         // The cluster no longer remembers the outcome.
-        410 => Trouble::Unknown(text),
-        400..=499 => Trouble::Refused(text),
-        503 if said.starts_with(NO_LEADER) => Trouble::Refused(text),
-        _ => Trouble::Unknown(text),
+        410 => RequestFailure::Unknown(text),
+        400..=499 => RequestFailure::Refused(text),
+        503 if said.starts_with(NO_LEADER) => RequestFailure::Refused(text),
+        _ => RequestFailure::Unknown(text),
     })
 }
 
 /// Classifies a transport error. Only a failure before the request was sent is known to have had no effect.
-fn trouble(error: &ureq::Error) -> Trouble {
+fn trouble(error: &ureq::Error) -> RequestFailure {
     let text = error.to_string();
     match error {
         ureq::Error::Io(io) if io.kind() == std::io::ErrorKind::ConnectionRefused => {
-            Trouble::Refused(text)
+            RequestFailure::Refused(text)
         }
         ureq::Error::ConnectionFailed
         | ureq::Error::HostNotFound
-        | ureq::Error::Timeout(ureq::Timeout::Connect) => Trouble::Refused(text),
-        _ => Trouble::Unknown(text),
+        | ureq::Error::Timeout(ureq::Timeout::Connect) => RequestFailure::Refused(text),
+        _ => RequestFailure::Unknown(text),
     }
 }
 
@@ -205,17 +211,20 @@ pub(crate) mod tests {
     #[test]
     fn lines_are_read_as_they_come() {
         let lines = |answer| {
-            let mut told = Vec::new();
+            let mut observed = Vec::new();
             let time = Duration::from_secs(5);
             let began = Api::default().lines(&node(server(answer)), "/", time, |line| {
-                told.push(line.to_owned());
+                observed.push(line.to_owned());
             });
-            began.map(|()| told)
+            began.map(|()| observed)
         };
         let broken = "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\none\ntwo\nthr";
         assert_eq!(lines(broken).unwrap(), ["one", "two"]);
         let refused = "HTTP/1.1 503 No\r\ncontent-length: 4\r\n\r\nbusy";
-        assert_eq!(lines(refused), Err(Trouble::Refused("503 busy".to_owned())));
+        assert_eq!(
+            lines(refused),
+            Err(RequestFailure::Refused("503 busy".to_owned()))
+        );
     }
 
     #[test]
@@ -225,17 +234,17 @@ pub(crate) mod tests {
         assert_eq!(get(json).unwrap()["a"], 1);
         assert!(matches!(
             get("HTTP/1.1 400 Bad\r\ncontent-length: 0\r\n\r\n"),
-            Err(Trouble::Refused(_))
+            Err(RequestFailure::Refused(_))
         ));
         assert!(matches!(
             get("HTTP/1.1 503 No\r\ncontent-length: 0\r\n\r\n"),
-            Err(Trouble::Unknown(_))
+            Err(RequestFailure::Unknown(_))
         ));
         let nobody =
             "HTTP/1.1 503 No\r\ncontent-length: 32\r\n\r\nno leader could be reached: none";
-        assert!(matches!(get(nobody), Err(Trouble::Refused(_))));
+        assert!(matches!(get(nobody), Err(RequestFailure::Refused(_))));
         assert!(
-            matches!(get(""), Err(Trouble::Unknown(_))),
+            matches!(get(""), Err(RequestFailure::Unknown(_))),
             "the connection broke after the request"
         );
         let free = TcpListener::bind("127.0.0.1:0")
@@ -245,7 +254,7 @@ pub(crate) mod tests {
         assert!(
             matches!(
                 Api::default().get(&node(free), "/"),
-                Err(Trouble::Refused(_))
+                Err(RequestFailure::Refused(_))
             ),
             "nobody listens"
         );

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::disk::NodeDisk;
-use crate::dress::Dress;
+use crate::launch_mode::LaunchMode;
 use crate::net::namespace::Namespace;
 use crate::net::wire::Wire;
 use crate::reaper::{Reaper, kill_group};
@@ -82,7 +82,7 @@ pub struct Cluster {
     site: Site,
     children: Mutex<Vec<Option<Child>>>,
     /// The launch mode of each node.
-    dresses: Mutex<Vec<Dress>>,
+    launch_modes: Mutex<Vec<LaunchMode>>,
     /// Nodes whose disk was wiped. They must not bootstrap a cluster again.
     wiped: Mutex<BTreeSet<usize>>,
 }
@@ -117,14 +117,14 @@ impl Cluster {
             .with_context(|| format!("cannot start {}", binary.display()))?;
         ensure!(status.success(), "`cluster create` failed ({status})");
         let children = site.plans.iter().map(|_| None).collect();
-        let dresses = vec![Dress::Plain; site.plans.len()];
+        let launch_modes = vec![LaunchMode::Plain; site.plans.len()];
         Ok(Self {
             binaries,
             folder: folder.to_owned(),
             seed,
             site,
             children: Mutex::new(children),
-            dresses: Mutex::new(dresses),
+            launch_modes: Mutex::new(launch_modes),
             wiped: Mutex::default(),
         })
     }
@@ -167,8 +167,8 @@ impl Cluster {
             .append(true)
             .open(&log_path)
             .with_context(|| format!("cannot write {}", log_path.display()))?;
-        let dress = self.dress(number);
-        let mut command = dress.command(&self.binaries.tested);
+        let launch_mode = self.launch_mode(number);
+        let mut command = launch_mode.command(&self.binaries.tested);
         command
             .args(self.arguments(number))
             .stdin(Stdio::null())
@@ -268,12 +268,12 @@ impl Cluster {
     }
 
     /// Sets the launch mode for later starts of node `number`.
-    pub fn wear(&self, number: usize, dress: Dress) {
-        lock(&self.dresses)[number] = dress;
+    pub fn set_launch_mode(&self, number: usize, launch_mode: LaunchMode) {
+        lock(&self.launch_modes)[number] = launch_mode;
     }
 
-    fn dress(&self, number: usize) -> Dress {
-        lock(&self.dresses)[number].clone()
+    fn launch_mode(&self, number: usize) -> LaunchMode {
+        lock(&self.launch_modes)[number].clone()
     }
 
     /// Returns the process id of node `number`, if it has a process.
@@ -282,14 +282,14 @@ impl Cluster {
     }
 
     /// True if node `number` is running in its configured launch mode.
-    pub fn is_dressed(&self, number: usize) -> bool {
-        let dress = self.dress(number);
+    pub fn runs_in_launch_mode(&self, number: usize) -> bool {
+        let launch_mode = self.launch_mode(number);
         let id = self.process(number);
-        self.is_running(number) && id.is_some_and(|id| dress.is_worn(id))
+        self.is_running(number) && id.is_some_and(|id| launch_mode.is_active_in(id))
     }
 
     /// Returns the path of a harness file for node `number`, next to its data directory.
-    pub fn beside(&self, number: usize, name: &str) -> PathBuf {
+    pub fn harness_file(&self, number: usize, name: &str) -> PathBuf {
         self.folder
             .join(format!("{}.{name}", self.nodes()[number].name))
     }
@@ -314,8 +314,8 @@ impl Cluster {
     }
 
     /// Returns the last error or panic in the log of node `number`, or else its last line.
-    pub fn last_words(&self, number: usize) -> String {
-        last_words_in(&log_path(&self.folder, &self.nodes()[number]))
+    pub fn exit_message(&self, number: usize) -> String {
+        exit_message_in(&log_path(&self.folder, &self.nodes()[number]))
     }
 
     /// Returns the output of `riftmesh inspect state` for a stopped voter.
@@ -372,7 +372,7 @@ impl Cluster {
 }
 
 /// Returns the last error or panic in a log, or else its last line.
-fn last_words_in(log: &Path) -> String {
+fn exit_message_in(log: &Path) -> String {
     let log = std::fs::read(log).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let says_why = |line: &&str| line.starts_with("error:") || line.contains("panicked at");

@@ -25,7 +25,7 @@ pub trait Sequential {
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
     /// True if `op` never changes the state.
-    fn only_looks(&self, op: &Self::Op) -> bool;
+    fn is_read_only(&self, op: &Self::Op) -> bool;
 }
 
 /// An operation with its time interval. Only the ordering of times matters; equal times count as concurrent.
@@ -124,7 +124,7 @@ impl<'a, M: Sequential> Search<'a, M> {
     fn run(mut self, budget: Budget) -> Linearizability {
         let began = Instant::now();
         let mut deepest = (0, 0);
-        self.place_lookers();
+        self.place_reads();
         let mut at = self.nodes[HEAD].next;
         loop {
             // All acknowledged operations are placed. The remaining operations may never have taken effect.
@@ -142,7 +142,7 @@ impl<'a, M: Sequential> Search<'a, M> {
                 if self.seen.len() > budget.configurations || is_late {
                     return Linearizability::Exhausted;
                 }
-                self.place_lookers();
+                self.place_reads();
                 at = self.nodes[HEAD].next;
                 continue;
             }
@@ -150,7 +150,7 @@ impl<'a, M: Sequential> Search<'a, M> {
             if self.trail.len() >= deepest.0 {
                 deepest = (self.trail.len(), node.operation);
             }
-            match self.take_back() {
+            match self.backtrack() {
                 Some(call) => at = self.nodes[call].next,
                 None => return Linearizability::Violated(deepest.1),
             }
@@ -174,7 +174,7 @@ impl<'a, M: Sequential> Search<'a, M> {
     }
 
     /// Places every read-only operation that may come next and matches the current state.
-    fn place_lookers(&mut self) {
+    fn place_reads(&mut self) {
         let mut at = self.nodes[HEAD].next;
         while at != HEAD && self.nodes[at].is_call {
             let Node {
@@ -184,7 +184,7 @@ impl<'a, M: Sequential> Search<'a, M> {
                 ..
             } = self.nodes[at];
             let op = &self.operations[operation].op;
-            at = if self.model.only_looks(op) && self.model.step(&self.state, op).is_some() {
+            at = if self.model.is_read_only(op) && self.model.step(&self.state, op).is_some() {
                 flip(&mut self.placed, operation);
                 self.trail.push((at, None));
                 self.lift(at);
@@ -197,7 +197,7 @@ impl<'a, M: Sequential> Search<'a, M> {
     }
 
     /// Undoes the last choice and the reads placed after it. Returns the chosen call, or `None` if there is none.
-    fn take_back(&mut self) -> Option<usize> {
+    fn backtrack(&mut self) -> Option<usize> {
         loop {
             let (call, before) = self.trail.pop()?;
             flip(&mut self.placed, self.nodes[call].operation);

@@ -20,9 +20,9 @@ use riftmesh_jepsen::campaign::{self, Campaign};
 use riftmesh_jepsen::cluster::Binaries;
 use riftmesh_jepsen::linear::Budget;
 use riftmesh_jepsen::mesh::trials::{self, TrialPlan};
-use riftmesh_jepsen::mutants::{self, HUNTS, Hunt, HuntBudget};
+use riftmesh_jepsen::mutants::{self, MUTANT_TESTS, MutantBudget, MutantTest};
 use riftmesh_jepsen::nemesis::FAULTS;
-use riftmesh_jepsen::net::{Isolation, room};
+use riftmesh_jepsen::net::{Isolation, sandbox};
 use riftmesh_jepsen::objects::{Keys, registers_are_linearizable};
 use riftmesh_jepsen::plan::RunPlan;
 use riftmesh_jepsen::run::{binary, judge_again, run};
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
             tries,
             binaries,
         } => shorten(&folder, tries, binaries),
-        HarnessCommand::Mutants(args) => hunt(&args),
+        HarnessCommand::Mutants(args) => test_mutants(&args),
         HarnessCommand::Reap => reaper::reap(std::io::stdin().lock())
             .map(|()| Validity::Valid)
             .map_err(Into::into),
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
 
 fn start(args: RunPlanArgs) -> anyhow::Result<Validity> {
     let plan = args.plan()?;
-    go(&plan, &args.binaries.find()?, &args.store, args.in_room)
+    run_plan(&plan, &args.binaries.find()?, &args.store, args.in_room)
 }
 
 fn replay(folder: &Path, binaries: BinaryArgs, in_room: bool) -> anyhow::Result<Validity> {
@@ -91,11 +91,11 @@ fn replay(folder: &Path, binaries: BinaryArgs, in_room: bool) -> anyhow::Result<
     let mut binaries = binaries.find()?;
     plan.other = binaries.other.take().or(plan.other);
     binaries.other.clone_from(&plan.other);
-    go(&plan, &binaries, store, in_room)
+    run_plan(&plan, &binaries, store, in_room)
 }
 
 /// Runs a plan, inside a sandbox if it uses namespaces.
-fn go(
+fn run_plan(
     plan: &RunPlan,
     binaries: &Binaries,
     store: &Path,
@@ -104,21 +104,21 @@ fn go(
     plan.check()?;
     if plan.layout.net == Isolation::Namespaces {
         if !in_room {
-            match room::enter()? {}
+            match sandbox::enter()? {}
         }
-        room::furnish()?;
+        sandbox::set_up()?;
     }
     let store = std::path::absolute(store).context("--store")?;
     Ok(print(&run(plan, binaries, &store)?))
 }
 
 /// Enters the sandbox of a mesh test and creates the folder for its nodes.
-fn mesh_room(folder: &Path, in_room: bool) -> anyhow::Result<PathBuf> {
+fn enter_mesh_sandbox(folder: &Path, in_room: bool) -> anyhow::Result<PathBuf> {
     let folder = std::path::absolute(folder)?;
     if !in_room {
-        match room::enter()? {}
+        match sandbox::enter()? {}
     }
-    room::furnish()?;
+    sandbox::set_up()?;
     std::fs::create_dir(&folder).with_context(|| format!("--folder {}", folder.display()))?;
     Ok(folder)
 }
@@ -134,21 +134,23 @@ fn mesh_trials(args: MeshTrialsArgs) -> anyhow::Result<Validity> {
     };
     plan.check()?;
     let binary = binary(args.binary)?;
-    let folder = mesh_room(&args.folder, args.in_room)?;
-    talk(&trials::run(&binary, &folder, plan)?);
+    let folder = enter_mesh_sandbox(&args.folder, args.in_room)?;
+    print_line(&trials::run(&binary, &folder, plan)?);
     Ok(Validity::Valid)
 }
 
 fn mesh(folder: &Path, named: Option<PathBuf>, in_room: bool) -> anyhow::Result<Validity> {
     let binary = binary(named)?;
-    let folder = mesh_room(folder, in_room)?;
-    Ok(match riftmesh_jepsen::mesh::run(&binary, &folder, &talk) {
-        Ok(()) => Validity::Valid,
-        Err(error) => {
-            talk(&format!("{error:#}"));
-            Validity::Invalid
-        }
-    })
+    let folder = enter_mesh_sandbox(folder, in_room)?;
+    Ok(
+        match riftmesh_jepsen::mesh::run(&binary, &folder, &print_line) {
+            Ok(()) => Validity::Valid,
+            Err(error) => {
+                print_line(&format!("{error:#}"));
+                Validity::Invalid
+            }
+        },
+    )
 }
 
 fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
@@ -163,7 +165,7 @@ fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
     let mut all = Vec::new();
     for path in &args.histories {
         if args.histories.len() > 1 {
-            talk(&format!("{}:", path.display()));
+            print_line(&format!("{}:", path.display()));
         }
         let findings = match path.is_dir() {
             true => judge_again(path)?,
@@ -176,7 +178,7 @@ fn check(args: &CheckArgs) -> anyhow::Result<Validity> {
     }
     if all.len() > 1 {
         let count = |validity| all.iter().filter(|of| **of == validity).count();
-        talk(&format!(
+        print_line(&format!(
             "{} valid, {} invalid, {} unknown",
             count(Validity::Valid),
             count(Validity::Invalid),
@@ -218,22 +220,22 @@ fn shorten(folder: &Path, tries: usize, binaries: BinaryArgs) -> anyhow::Result<
     let folder = std::path::absolute(folder)?;
     let store = folder.join("shorter");
     let runner = Runner::new(&binaries.find()?, &store)?;
-    Ok(match shrink_run(&folder, &runner, tries, &talk)? {
+    Ok(match shrink_run(&folder, &runner, tries, &print_line)? {
         Some(plan) => {
-            talk(&plan.command());
+            print_line(&plan.command());
             Validity::Invalid
         }
         None => {
-            talk("It did not fail again.");
+            print_line("It did not fail again.");
             Validity::Unknown
         }
     })
 }
 
-fn hunt(args: &MutantsArgs) -> anyhow::Result<Validity> {
-    let known = |name: &String| HUNTS.iter().any(|hunt| hunt.mutant == name);
+fn test_mutants(args: &MutantsArgs) -> anyhow::Result<Validity> {
+    let known = |name: &String| MUTANT_TESTS.iter().any(|test| test.mutant == name);
     if let Some(name) = args.only.iter().find(|name| !known(name)) {
-        let all: Vec<_> = HUNTS.iter().map(|hunt| hunt.mutant).collect();
+        let all: Vec<_> = MUTANT_TESTS.iter().map(|test| test.mutant).collect();
         bail!(
             "--only {name}: unknown mutant; expected one of {}",
             all.join(", ")
@@ -244,18 +246,18 @@ fn hunt(args: &MutantsArgs) -> anyhow::Result<Validity> {
         other: None,
     };
     let mut runner = Runner::new(&binaries, &std::path::absolute(&args.store)?)?;
-    let budget = HuntBudget {
+    let budget = MutantBudget {
         time: Duration::from_secs(args.seconds),
         seed: args.seed,
     };
-    talk(mutants::HEAD);
+    print_line(mutants::HEAD);
     let mut missed = false;
     let wanted =
-        |hunt: &&Hunt| args.only.is_empty() || args.only.iter().any(|of| of == hunt.mutant);
-    for hunt in HUNTS.iter().filter(wanted) {
-        let row = hunt.run(&mut runner, budget)?;
+        |test: &&MutantTest| args.only.is_empty() || args.only.iter().any(|of| of == test.mutant);
+    for test in MUTANT_TESTS.iter().filter(wanted) {
+        let row = test.run(&mut runner, budget)?;
         missed |= row.is_missed();
-        talk(&row.to_string());
+        print_line(&row.to_string());
     }
     Ok(match missed {
         true => Validity::Invalid,
@@ -268,19 +270,19 @@ fn list() {
         let what = workload.to_possible_value();
         let help = what.as_ref().and_then(|value| value.get_help());
         let help = help.map(ToString::to_string).unwrap_or_default();
-        talk(&format!("workload {:14} {help}", workload.to_string()));
+        print_line(&format!("workload {:14} {help}", workload.to_string()));
     }
     for (_, name, group, what) in FAULTS {
-        talk(&format!("fault    {name:14} {group:8} {what}"));
+        print_line(&format!("fault    {name:14} {group:8} {what}"));
     }
 }
 
 fn print(findings: &[Finding]) -> Validity {
     for finding in findings {
-        talk(&finding.to_string());
+        print_line(&finding.to_string());
     }
     let validity = worst(findings);
-    talk(&validity.to_string());
+    print_line(&validity.to_string());
     validity
 }
 
@@ -288,6 +290,6 @@ fn print(findings: &[Finding]) -> Validity {
     clippy::print_stdout,
     reason = "verdicts and lists are this program's data"
 )]
-fn talk(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

@@ -19,11 +19,11 @@ use crate::workload::Workload;
 use Workload::{Lock, Members, Queue, Register, Repeat, Watch};
 
 /// The text that a node logs when a mutant is enabled. If it is missing, the run tested an unmodified build.
-const CONFESSION: &str = "breaks a rule on purpose";
+const MUTANT_LOG_MARKER: &str = "breaks a rule on purpose";
 
 /// A mutant and the kind of run that should detect it.
 #[derive(Debug)]
-pub struct Hunt {
+pub struct MutantTest {
     /// The mutant's name in `RIFTMESH_MUTANT`.
     pub mutant: &'static str,
     voters: u16,
@@ -37,8 +37,8 @@ pub struct Hunt {
 }
 
 /// The tests for all mutants. `docs/mutants.md` describes each mutant.
-pub const HUNTS: &[Hunt] = &[
-    Hunt {
+pub const MUTANT_TESTS: &[MutantTest] = &[
+    MutantTest {
         mutant: "local-read",
         voters: 3,
         workers: 0,
@@ -47,7 +47,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "isolate-leader,pause-leader",
         why: "a leader that was replaced answers reads from its old state",
     },
-    Hunt {
+    MutantTest {
         mutant: "ack-before-sync",
         voters: 3,
         workers: 0,
@@ -56,7 +56,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "power-cut-all",
         why: "all voters lose unsynced data, including acknowledged writes",
     },
-    Hunt {
+    MutantTest {
         mutant: "leader-restore",
         voters: 3,
         workers: 0,
@@ -65,7 +65,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "power-cut-all,power-cut",
         why: "a leader that lost its tail writes other entries in its place",
     },
-    Hunt {
+    MutantTest {
         mutant: "vote-not-durable",
         voters: 3,
         workers: 0,
@@ -74,7 +74,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "held-votes",
         why: "a leader is elected although no vote can be synced",
     },
-    Hunt {
+    MutantTest {
         mutant: "forget-purge-point",
         voters: 3,
         workers: 0,
@@ -83,7 +83,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "kill-follower,kill-leader",
         why: "a voter whose log was purged does not start again",
     },
-    Hunt {
+    MutantTest {
         mutant: "no-probe",
         voters: 5,
         workers: 0,
@@ -92,7 +92,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "single-link",
         why: "a leader without a quorum blocks the majority from electing another",
     },
-    Hunt {
+    MutantTest {
         mutant: "no-pre-vote",
         voters: 3,
         workers: 0,
@@ -101,7 +101,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "halves",
         why: "a voter that is cut off raises its term again and again",
     },
-    Hunt {
+    MutantTest {
         mutant: "copied-voter",
         voters: 3,
         workers: 0,
@@ -110,7 +110,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "copy",
         why: "two processes with one id vote for two leaders",
     },
-    Hunt {
+    MutantTest {
         mutant: "ack-before-sync",
         voters: 5,
         workers: 0,
@@ -119,7 +119,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "power-cut-all",
         why: "an acknowledged membership change is lost, and watched entries are replaced",
     },
-    Hunt {
+    MutantTest {
         mutant: "local-clock",
         voters: 3,
         workers: 1,
@@ -128,7 +128,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "kill-leader",
         why: "cluster time differs between the voters' states",
     },
-    Hunt {
+    MutantTest {
         mutant: "no-repeat-check",
         voters: 3,
         workers: 1,
@@ -137,7 +137,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "kill-leader",
         why: "an order repeated after its job is done creates a second job",
     },
-    Hunt {
+    MutantTest {
         mutant: "no-token-check",
         voters: 3,
         workers: 2,
@@ -146,7 +146,7 @@ pub const HUNTS: &[Hunt] = &[
         faults: "drain",
         why: "stale fencing tokens are accepted",
     },
-    Hunt {
+    MutantTest {
         mutant: "reused-id",
         voters: 3,
         workers: 0,
@@ -159,7 +159,7 @@ pub const HUNTS: &[Hunt] = &[
 
 /// The outcome of testing one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Catch {
+pub enum MutantOutcome {
     /// A run detected the mutant.
     Caught {
         /// The time from the start of the first run to the verdict, including cluster setup and checking.
@@ -170,27 +170,27 @@ pub enum Catch {
     /// No run within the budget detected the mutant.
     Missed,
     /// Clients cannot observe the bug, for the given reason.
-    Unseen(&'static str),
+    Unobservable(&'static str),
 }
 
 /// A row of the result table.
 #[derive(Debug)]
-pub struct HuntRow {
-    hunt: &'static Hunt,
+pub struct MutantRow {
+    test: &'static MutantTest,
     runs: usize,
-    catch: Catch,
+    catch: MutantOutcome,
 }
 
 /// The time limit and seed for testing one mutant.
 #[derive(Debug, Clone, Copy)]
-pub struct HuntBudget {
+pub struct MutantBudget {
     /// The time limit. The last run is allowed to finish.
     pub time: Duration,
     /// The seed of the first run, incremented for each run.
     pub seed: u64,
 }
 
-impl Hunt {
+impl MutantTest {
     /// Plans a run long enough for three rounds of the faults and for each workload's minimum time.
     fn plan(&self, seed: u64) -> anyhow::Result<RunPlan> {
         let faults = Fault::parse_list(self.faults)?;
@@ -220,15 +220,19 @@ impl Hunt {
     ///
     /// # Errors
     /// Fails if the binary does not enable the mutant, or the harness fails three times in a row.
-    pub fn run(&'static self, runner: &mut Runner, budget: HuntBudget) -> anyhow::Result<HuntRow> {
+    pub fn run(
+        &'static self,
+        runner: &mut Runner,
+        budget: MutantBudget,
+    ) -> anyhow::Result<MutantRow> {
         let (began, mut runs, mut failures) = (Instant::now(), 0, 0);
-        let row = |runs, catch| HuntRow {
-            hunt: self,
+        let row = |runs, catch| MutantRow {
+            test: self,
             runs,
             catch,
         };
         if self.faults.is_empty() {
-            return Ok(row(0, Catch::Unseen(self.why)));
+            return Ok(row(0, MutantOutcome::Unobservable(self.why)));
         }
         runner.plant(self.mutant);
         while began.elapsed() < budget.time {
@@ -245,21 +249,21 @@ impl Hunt {
                 Some(_) => 0,
             };
             ensure!(failures < 3, "the harness failed three times in a row");
-            confessed(runner.store(), &attempt)?;
+            ensure_mutant_enabled(runner.store(), &attempt)?;
             if attempt.validity == Some(Validity::Invalid) {
                 let properties = broken(runner.store(), &attempt)?;
                 let after = began.elapsed();
-                return Ok(row(runs, Catch::Caught { after, properties }));
+                return Ok(row(runs, MutantOutcome::Caught { after, properties }));
             }
         }
-        Ok(row(runs, Catch::Missed))
+        Ok(row(runs, MutantOutcome::Missed))
     }
 }
 
-impl HuntRow {
+impl MutantRow {
     /// True if an observable mutant went undetected.
     pub fn is_missed(&self) -> bool {
-        self.catch == Catch::Missed
+        self.catch == MutantOutcome::Missed
     }
 }
 
@@ -267,21 +271,21 @@ impl HuntRow {
 pub const HEAD: &str =
     "| Mutant | Workload | Faults | Noticed by | Runs | Seconds |\n|---|---|---|---|---|---|";
 
-impl fmt::Display for HuntRow {
+impl fmt::Display for MutantRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Hunt {
+        let MutantTest {
             mutant,
             workloads,
             faults,
             ..
-        } = self.hunt;
+        } = self.test;
         let workloads: Vec<_> = workloads.iter().map(ToString::to_string).collect();
         let (noticed, seconds) = match &self.catch {
-            Catch::Caught { after, properties } => {
+            MutantOutcome::Caught { after, properties } => {
                 (properties.join(", "), after.as_secs().to_string())
             }
-            Catch::Missed => ("nothing".to_owned(), "not in time".to_owned()),
-            Catch::Unseen(why) => {
+            MutantOutcome::Missed => ("nothing".to_owned(), "not in time".to_owned()),
+            MutantOutcome::Unobservable(why) => {
                 return write!(f, "| `{mutant}` | - | - | cannot be seen: {why} | 0 | - |");
             }
         };
@@ -295,14 +299,14 @@ impl fmt::Display for HuntRow {
 }
 
 /// Fails unless the first voter's log shows that the mutant was enabled.
-fn confessed(store: &Path, attempt: &Attempt) -> anyhow::Result<()> {
+fn ensure_mutant_enabled(store: &Path, attempt: &Attempt) -> anyhow::Result<()> {
     let (Some(folder), Some(_)) = (&attempt.folder, attempt.validity) else {
         return Ok(());
     };
     let path = store.join(folder).join("v1.log");
     let log = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
-        String::from_utf8_lossy(&log).contains(CONFESSION),
+        String::from_utf8_lossy(&log).contains(MUTANT_LOG_MARKER),
         "the binary has no mutants: build it with `cargo build --release -p riftmesh --features mutants`"
     );
     Ok(())
@@ -326,30 +330,30 @@ mod tests {
     /// Every mutant has a valid plan or a reason for having none.
     #[test]
     fn mutant_plans_are_valid() {
-        for hunt in HUNTS {
-            assert!(!hunt.why.is_empty(), "{}", hunt.mutant);
-            if !hunt.faults.is_empty() {
-                hunt.plan(1).unwrap().check().unwrap();
+        for test in MUTANT_TESTS {
+            assert!(!test.why.is_empty(), "{}", test.mutant);
+            if !test.faults.is_empty() {
+                test.plan(1).unwrap().check().unwrap();
             }
         }
     }
 
     #[test]
     fn table_rows_show_the_outcome() {
-        let row = |catch| HuntRow {
-            hunt: &HUNTS[0],
+        let row = |catch| MutantRow {
+            test: &MUTANT_TESTS[0],
             runs: 2,
             catch,
         };
-        let caught = Catch::Caught {
+        let caught = MutantOutcome::Caught {
             after: Duration::from_secs(99),
             properties: vec!["heals".to_owned()],
         };
         let text = row(caught).to_string();
         assert!(text.starts_with("| `local-read` | `register` | `isolate-leader,"));
         assert!(text.ends_with("| heals | 2 | 99 |"));
-        assert!(row(Catch::Missed).is_missed());
-        let unseen = row(Catch::Unseen("so")).to_string();
+        assert!(row(MutantOutcome::Missed).is_missed());
+        let unseen = row(MutantOutcome::Unobservable("so")).to_string();
         assert!(unseen.contains("cannot be seen: so"));
         assert_eq!(
             unseen.matches('|').count(),

@@ -2,16 +2,16 @@
 
 mod change;
 mod model;
-mod moment;
+mod position;
 
 use anyhow::{Context, bail};
 use serde_json::Value;
 
 use crate::edn::Edn;
 
-pub use change::{ObservedChange, ObservedStep};
+pub use change::{ObservedChange, ObservedEffect};
 pub use model::ObservedModel;
-pub use moment::ObservedMoment;
+pub use position::ObservedPosition;
 
 /// A job in an API response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,13 +68,13 @@ pub struct ObservedLeader {
 
 /// A node's own Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObservedPart {
+pub struct ObservedRaftStatus {
     /// The node's id.
     pub node: String,
     /// True if the node considers itself a voter and is not in joint consensus.
     pub votes: bool,
     /// True if the node is in contact with a leader, or is the leader and has a quorum.
-    pub is_led: bool,
+    pub has_leader: bool,
     /// True if the node is the leader.
     pub leads: bool,
     /// The node's current term.
@@ -85,10 +85,10 @@ pub struct ObservedPart {
     pub applied: i64,
 }
 
-impl ObservedPart {
+impl ObservedRaftStatus {
     /// True if the node is a voter, has a leader and has applied entry `least`.
-    pub fn is_whole(&self, least: i64) -> bool {
-        self.votes && self.is_led && self.applied >= least
+    pub fn is_caught_up(&self, least: i64) -> bool {
+        self.votes && self.has_leader && self.applied >= least
     }
 
     /// Parses a response of `/v1/raft`.
@@ -109,7 +109,7 @@ impl ObservedPart {
         Ok(Self {
             node: node.to_owned(),
             votes: members.iter().any(|member| is_own(&member)) && !truth("joint")?,
-            is_led: truth("has_quorum")?,
+            has_leader: truth("has_quorum")?,
             leads: status["role"] == "leader",
             term: status["term"].as_i64().context("`term` is missing")?,
             committed: status["committed"].as_i64().unwrap_or(0),
@@ -120,7 +120,7 @@ impl ObservedPart {
 
 /// The Raft membership as reported by one voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObservedGroup {
+pub struct ObservedMembership {
     /// The index of the membership entry.
     pub index: i64,
     /// True if the membership is committed and not joint.
@@ -131,7 +131,7 @@ pub struct ObservedGroup {
     pub learners: Vec<String>,
 }
 
-impl ObservedGroup {
+impl ObservedMembership {
     /// Parses a response of `/v1/raft`.
     ///
     /// # Errors
@@ -269,14 +269,14 @@ impl ObservedJob {
             .context("`outputs` is not a list")?;
         let token = match &job["last_token"] {
             Value::Null => None,
-            token => Some(number_behind(token, 't').context("`last_token`")?),
+            token => Some(parse_id(token, 't').context("`last_token`")?),
         };
         let number = |name: &str, of: &Value| {
             let value = of[name].as_i64();
             value.with_context(|| format!("`{name}` is missing"))
         };
         Ok(Self {
-            id: number_behind(&job["id"], 'j').context("`id`")?,
+            id: parse_id(&job["id"], 'j').context("`id`")?,
             key: job["spec"]["unique_key"].as_str().map(str::to_owned),
             kind: job["spec"]["kind"]
                 .as_str()
@@ -350,7 +350,7 @@ fn state_name(state: &Value) -> anyhow::Result<String> {
 }
 
 /// Parses the number in an id such as `j42`.
-fn number_behind(id: &Value, letter: char) -> anyhow::Result<i64> {
+fn parse_id(id: &Value, letter: char) -> anyhow::Result<i64> {
     let text = id
         .as_str()
         .with_context(|| format!("{id} is not a string"))?;

@@ -43,7 +43,7 @@ impl Sequential for Register {
         }
     }
 
-    fn only_looks(&self, op: &RegisterOp) -> bool {
+    fn is_read_only(&self, op: &RegisterOp) -> bool {
         matches!(op, RegisterOp::Read(_) | RegisterOp::Mismatch(_))
     }
 }

@@ -12,7 +12,7 @@ use crate::cluster::{self, Binaries, Cluster};
 use crate::history::Recorder;
 use crate::nemesis::Nemesis;
 use crate::net::frame_log::FrameLog;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 use crate::plan::RunPlan;
 use crate::report;
 use crate::site;
@@ -59,14 +59,14 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
         Arc::clone(&recorder),
         plan.configuration.clone(),
     );
-    let scout = clients.process(plan.seed);
-    if !Pace::default().wait_until(FORM_MAX, || scout.leader().is_some()) {
+    let admin = clients.process(plan.seed);
+    if !RunPhase::default().wait_until(FORM_MAX, || admin.leader().is_some()) {
         bail!(
             "no leader within {FORM_MAX:?}; see the logs in {}",
             folder.display()
         );
     }
-    tracing::info!(leader = scout.leader(), folder = %folder.display(), "the cluster has formed");
+    tracing::info!(leader = admin.leader(), folder = %folder.display(), "the cluster has formed");
     chaos(plan, &cluster, &recorder, &clients)?;
 
     tracing::info!("healing");
@@ -78,9 +78,9 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     {
         tracing::warn!("failed to restore all voters");
     }
-    let mut settled = vec![led_everywhere(&scout)];
+    let mut settled = vec![check_recovery(&admin)];
     if plan.workloads.contains(&Workload::Queue) {
-        settled.push(settle(&scout));
+        settled.push(settle(&admin));
     }
     let mut last = clients.process(plan.seed);
     last.read_finally(&plan.workloads)?;
@@ -122,10 +122,10 @@ fn title(plan: &RunPlan) -> String {
 }
 
 /// Checks that every voter has its vote, has a leader and catches up.
-fn led_everywhere(scout: &Process<'_>) -> Finding {
+fn check_recovery(admin: &Process<'_>) -> Finding {
     const PROPERTY: &str = "heals";
     let began = Instant::now();
-    match scout.wait_until_whole(HEAL_MAX, None) {
+    match admin.wait_until_caught_up(HEAL_MAX, None) {
         true => {
             let detail = format!(
                 "every voter has caught up after {:.1} s",
@@ -162,12 +162,12 @@ fn nobody_panicked(folder: &Path, cluster: &Cluster) -> anyhow::Result<Finding> 
 }
 
 /// Waits until all jobs submitted by the harness have finished.
-fn settle(scout: &Process<'_>) -> Finding {
+fn settle(admin: &Process<'_>) -> Finding {
     const PROPERTY: &str = "finishes its jobs";
-    let (pace, began) = (Pace::default(), Instant::now());
+    let (phase, began) = (RunPhase::default(), Instant::now());
     let (mut fewest, mut progressed) = (usize::MAX, began);
     while began.elapsed() < SETTLE_MAX {
-        let left = scout.unfinished();
+        let left = admin.unfinished();
         if left == Some(0) {
             let seconds = began.elapsed().as_secs();
             return Finding::valid(PROPERTY, format!("all matches over after {seconds} s"));
@@ -181,7 +181,7 @@ fn settle(scout: &Process<'_>) -> Finding {
                 format!("no job finished for {STUCK_AFTER:?}; unfinished: {left:?}"),
             );
         }
-        pace.wait(Duration::from_millis(500));
+        phase.wait(Duration::from_millis(500));
     }
     Finding::unknown(
         PROPERTY,
@@ -196,7 +196,7 @@ fn chaos(
     recorder: &Arc<Recorder>,
     clients: &Clients,
 ) -> anyhow::Result<()> {
-    let (faults_end, work_end) = (&Pace::default(), &Pace::default());
+    let (faults_end, work_end) = (&RunPhase::default(), &RunPhase::default());
     std::thread::scope(|scope| {
         let mut workers = Vec::new();
         for work in clients.work(&plan.workloads, plan.clients) {
@@ -207,26 +207,26 @@ fn chaos(
             let mut process = clients.process(plan.seed);
             workers.push(scope.spawn(move || process.probe_writes_until(voter, work_end)));
         }
-        let scout = clients.process(plan.seed);
+        let admin = clients.process(plan.seed);
         let breaker = clients.process(plan.seed);
         let schedule = plan.schedule();
         let mut nemesis =
             Nemesis::new(Arc::clone(cluster), Arc::clone(recorder), breaker, schedule);
         let breaking = scope.spawn(move || nemesis.run_until(faults_end));
         // This sleep is never cancelled.
-        Pace::default().wait(plan.time);
+        RunPhase::default().wait(plan.time);
         faults_end.end();
         let broken = join(breaking);
         // Keep the clients running, so that the history shows the recovery from the last fault.
-        let pace = Pace::default();
+        let phase = RunPhase::default();
         let (began, mut back, mut started) = (Instant::now(), false, Ok(()));
         while !back && started.is_ok() && began.elapsed() < HEAL_MAX {
             // Also restart nodes that exit after their fault was healed.
             started = (0..cluster.nodes().len()).try_for_each(|number| cluster.start(number));
-            back = scout.wait_until_whole(SUPERVISED_EVERY, None);
+            back = admin.wait_until_caught_up(SUPERVISED_EVERY, None);
         }
         tracing::info!(back, "fault injection finished");
-        pace.wait(AFTER_HEALING);
+        phase.wait(AFTER_HEALING);
         work_end.end();
         let ended = workers.into_iter().map(join);
         ended.chain([broken, started]).collect()

@@ -13,7 +13,7 @@ use crate::attempt::Runner;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{FAULTS, Planned, length};
 use crate::plan::{RunPlan, faults_of};
-use crate::report::{self, RESULTS_FILE, moment};
+use crate::report::{self, RESULTS_FILE, violation_time};
 use crate::verdict::Validity;
 
 /// The maximum number of runs per shortened schedule.
@@ -102,7 +102,7 @@ fn schedule_of(plan: &RunPlan, history: &History, until_ns: Option<i64>) -> Vec<
     plan.schedule().take(begun.count()).collect()
 }
 
-/// Shrinks the invalid run in `folder`, reporting progress to `talk`. Returns the shortest failing plan.
+/// Shrinks the invalid run in `folder`, reporting progress to `print_line`. Returns the shortest failing plan.
 ///
 /// # Errors
 /// Fails if the folder does not hold an invalid run, or the harness fails.
@@ -110,7 +110,7 @@ pub fn shrink_run(
     folder: &Path,
     runner: &Runner,
     tries: usize,
-    talk: &dyn Fn(&str),
+    print_line: &dyn Fn(&str),
 ) -> anyhow::Result<Option<RunPlan>> {
     let plan = RunPlan::read(folder)?;
     let history = report::read_history(folder)?;
@@ -123,7 +123,7 @@ pub fn shrink_run(
         "{} is not invalid: there is nothing to shorten",
         folder.display()
     );
-    let schedule = schedule_of(&plan, &history, moment(&results, &history));
+    let schedule = schedule_of(&plan, &history, violation_time(&results, &history));
     ensure!(!schedule.is_empty(), "no fault came before the violation");
     let with = |schedule: &[Planned]| RunPlan {
         time: length(schedule),
@@ -135,16 +135,16 @@ pub fn shrink_run(
         let attempt = runner.attempt(&with(candidate))?;
         let failed = attempt.validity == Some(Validity::Invalid);
         let faults = candidate.len();
-        talk(&format!(
+        print_line(&format!(
             "{faults} faults: {}",
             if failed { "failed" } else { "did not fail" }
         ));
         Ok(failed)
     })?;
     for one in &tried {
-        talk(&one.to_string());
+        print_line(&one.to_string());
     }
-    talk("A schedule that did not fail may do so another time: real processes race.");
+    print_line("A schedule that did not fail may do so another time: real processes race.");
     Ok(shortest.map(|schedule| with(&schedule)))
 }
 

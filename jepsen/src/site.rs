@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use crate::cluster::{NodePlan, Site};
 use crate::disk::NodeDisk;
 use crate::net::Isolation;
-use crate::net::end::{Face, WireEnd};
+use crate::net::end::{ProxyPort, WireEnd};
 use crate::net::namespace::{self, Namespace};
 use crate::net::wire::Wire;
 use crate::reaper::Reaper;
@@ -46,12 +46,12 @@ pub fn build(
     let workers = (1..=layout.workers).map(|n| (format!("w{n}"), false));
     let names: Vec<_> = voters.chain(workers).collect();
     match layout.net {
-        Isolation::Namespaces => apart(&names, folder, seed, forgetful),
+        Isolation::Namespaces => in_namespaces(&names, folder, seed, forgetful),
         Isolation::Loopback => on_loopback(&names, layout.port, seed),
     }
 }
 
-fn apart(
+fn in_namespaces(
     names: &[(String, bool)],
     folder: &Path,
     seed: u64,
@@ -75,7 +75,7 @@ fn apart(
     }
     Ok(Site {
         plans,
-        wire: Wire::lay(ends, seed),
+        wire: Wire::start(ends, seed),
         reaper: None,
     })
 }
@@ -89,13 +89,13 @@ fn on_loopback(names: &[(String, bool)], port: u16, seed: u64) -> anyhow::Result
         Ok(address)
     });
     let addresses = addresses.collect::<anyhow::Result<Vec<_>>>()?;
-    let faces = Face::make(addresses.clone())?;
+    let proxies = ProxyPort::make(addresses.clone())?;
     let mut plans = Vec::new();
-    for ((address, face), (name, voter)) in addresses.iter().zip(&faces).zip(names) {
+    for ((address, proxy), (name, voter)) in addresses.iter().zip(&proxies).zip(names) {
         plans.push(NodePlan {
             name: name.clone(),
             voter: *voter,
-            mesh: face.address()?,
+            mesh: proxy.address()?,
             // With a wildcard listen address, the node announces only its advertised address, which is the proxy port.
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())),
             http: *address,
@@ -103,10 +103,10 @@ fn on_loopback(names: &[(String, bool)], port: u16, seed: u64) -> anyhow::Result
             disk: None,
         });
     }
-    let ends = faces.into_iter().map(WireEnd::Face).collect();
+    let ends = proxies.into_iter().map(WireEnd::ProxyPort).collect();
     Ok(Site {
         plans,
-        wire: Wire::lay(ends, seed),
+        wire: Wire::start(ends, seed),
         reaper: Some(Reaper::start(&std::env::current_exe()?)?),
     })
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use riftmesh_jepsen::pace::Pace;
+use riftmesh_jepsen::phase::RunPhase;
 use rustix::process::{Pid, Signal, kill_process};
 
 const HARNESS: &str = env!("CARGO_BIN_EXE_riftmesh-jepsen");
@@ -197,16 +197,16 @@ fn end_mid_run(command: &[&str], signal: Signal) {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let pace = Pace::default();
+    let phase = RunPhase::default();
     let limit = Duration::from_secs(90);
     assert!(
-        pace.wait_until(limit, || processes_of(store.path(), "node") >= 3),
+        phase.wait_until(limit, || processes_of(store.path(), "node") >= 3),
         "three nodes run"
     );
     kill_process(Pid::from_child(&child), signal).unwrap();
     child.wait().unwrap();
     assert!(
-        pace.wait_until(limit, || processes_of(
+        phase.wait_until(limit, || processes_of(
             store.path(),
             binary.to_str().unwrap()
         ) == 0),

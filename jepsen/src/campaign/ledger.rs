@@ -115,18 +115,18 @@ pub fn row(store: &Path, plan: &RunPlan, attempt: &Attempt) -> Value {
         "command": plan.command(),
         "verdict": word.unwrap_or_else(|| HARNESS_ERROR.to_owned()),
     });
-    let told = attempt.folder.as_ref().and_then(|name| {
+    let details = attempt.folder.as_ref().and_then(|name| {
         row["folder"] = json!(name);
-        told(&store.join(name), plan).ok()
+        details(&store.join(name), plan).ok()
     });
-    if let (Some(row), Some(Value::Object(told))) = (row.as_object_mut(), told) {
-        row.extend(told);
+    if let (Some(row), Some(Value::Object(details))) = (row.as_object_mut(), details) {
+        row.extend(details);
     }
     row
 }
 
 /// Reads a run's non-valid findings, fault counts, operation counts and write outages from its folder.
-fn told(folder: &Path, plan: &RunPlan) -> anyhow::Result<Value> {
+fn details(folder: &Path, plan: &RunPlan) -> anyhow::Result<Value> {
     let history = report::read_history(folder)?;
     let results = std::fs::read_to_string(folder.join(RESULTS_FILE))?;
     let results: Value = serde_json::from_str(&results)?;

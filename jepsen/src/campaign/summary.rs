@@ -10,33 +10,33 @@ use crate::nemesis::{FAULTS, Fault};
 
 /// The target for write outages caused by a fault, in milliseconds on an otherwise idle machine. The p99 target is
 /// compared with the longest outage.
-struct Bar {
+struct OutageTarget {
     fault: Fault,
-    middle: Option<i64>,
+    median: Option<i64>,
     longest: i64,
 }
 
-const BARS: &[Bar] = &[
-    Bar {
+const OUTAGE_TARGETS: &[OutageTarget] = &[
+    OutageTarget {
         fault: Fault::KillLeader,
-        middle: Some(800),
+        median: Some(800),
         longest: 1_500,
     },
-    Bar {
+    OutageTarget {
         fault: Fault::Bridge,
-        middle: None,
+        median: None,
         longest: 2_500,
     },
-    Bar {
+    OutageTarget {
         fault: Fault::SingleLink,
-        middle: None,
+        median: None,
         longest: 2_500,
     },
 ];
 
 /// A campaign's statistics for one fault.
 #[derive(Default)]
-struct Tried {
+struct FaultStats {
     /// Installed, indeterminate, skipped.
     counts: [u64; 3],
     outages: Vec<i64>,
@@ -121,7 +121,7 @@ fn faults(
     runs: &[Value],
     impossible: &BTreeMap<String, String>,
 ) -> std::fmt::Result {
-    let mut tried: BTreeMap<&str, Tried> = BTreeMap::new();
+    let mut tried: BTreeMap<&str, FaultStats> = BTreeMap::new();
     for run in runs {
         for (fault, counts) in run["faults"].as_object().into_iter().flatten() {
             let sums = &mut tried.entry(fault).or_default().counts;
@@ -154,10 +154,10 @@ fn faults(
     for (fault, mut tried) in tried {
         let [installed, indeterminate, skipped] = tried.counts;
         let (outage, back) = (spread(&mut tried.outages), spread(&mut tried.recoveries));
-        let bar = judged(fault, &tried.outages);
+        let target = judged(fault, &tried.outages);
         writeln!(
             text,
-            "| {fault} | {installed} | {indeterminate} | {skipped} | {outage} | {bar} | {back} |"
+            "| {fault} | {installed} | {indeterminate} | {skipped} | {outage} | {target} | {back} |"
         )?;
     }
     match never.as_slice() {
@@ -186,21 +186,24 @@ fn operations(text: &mut String, runs: &[Value]) -> std::fmt::Result {
 
 /// Formats a fault's outage target and whether the sorted `outages` meet it.
 fn judged(fault: &str, outages: &[i64]) -> String {
-    let named = |bar: &&Bar| bar.fault.to_string() == fault;
-    let (Some(bar), Some(longest)) = (BARS.iter().find(named), outages.last()) else {
+    let named = |target: &&OutageTarget| target.fault.to_string() == fault;
+    let (Some(target), Some(longest)) = (OUTAGE_TARGETS.iter().find(named), outages.last()) else {
         return "-".to_owned();
     };
-    let middle = outages.get(outages.len() / 2);
-    let below = bar.middle.is_none_or(|most| middle <= Some(&most)) && *longest <= bar.longest;
+    let median = outages.get(outages.len() / 2);
+    let below =
+        target.median.is_none_or(|most| median <= Some(&most)) && *longest <= target.longest;
     let word = if below { "met" } else { "missed" };
-    let most = bar.middle.map_or("-".to_owned(), |most| most.to_string());
-    format!("{most} / {}: {word}", bar.longest)
+    let most = target
+        .median
+        .map_or("-".to_owned(), |most| most.to_string());
+    format!("{most} / {}: {word}", target.longest)
 }
 
 fn spread(values: &mut [i64]) -> String {
     values.sort_unstable();
     match (values.get(values.len() / 2), values.last()) {
-        (Some(middle), Some(most)) => format!("{middle} / {most}"),
+        (Some(median), Some(most)) => format!("{median} / {most}"),
         _ => "-".to_owned(),
     }
 }

@@ -56,17 +56,18 @@ impl FastClocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::Story;
+    use crate::checker::builder::HistoryBuilder;
 
     #[test]
     fn only_a_fast_clock_makes_time_pass_faster() {
         let rate = Fault::ClockRate;
-        let story = Story::default().event(Actor::Nemesis, Kind::Invoke, "clock-rate", Edn::Nil);
-        let clocks = FastClocks::of(&story.seconds(10).fault(rate).0);
+        let builder =
+            HistoryBuilder::default().event(Actor::Nemesis, Kind::Invoke, "clock-rate", Edn::Nil);
+        let clocks = FastClocks::of(&builder.seconds(10).fault(rate).0);
         let second = 1_000_000_000;
         assert_eq!(clocks.passed_max(0, 10 * second), 13 * second);
         assert_eq!(clocks.passed_max(20 * second, 30 * second), 10 * second);
-        let none = FastClocks::of(&Story::default().fault(Fault::Pause).0);
+        let none = FastClocks::of(&HistoryBuilder::default().fault(Fault::Pause).0);
         assert_eq!(none.passed_max(0, second), second);
     }
 }

@@ -10,7 +10,7 @@ use crate::workload::Workload;
 
 /// The outcomes of all attempts to inject one fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fired {
+pub struct FaultCounts {
     /// The number of attempts whose effect was observed.
     pub installed: usize,
     /// The number of attempts whose effect is unknown.
@@ -22,8 +22,8 @@ pub struct Fired {
 }
 
 /// Counts the outcomes of `fault` in the history.
-pub fn fired(history: &History, fault: Fault) -> Fired {
-    let (name, mut fired) = (fault.to_string(), Fired::default());
+pub fn fired(history: &History, fault: Fault) -> FaultCounts {
+    let (name, mut fired) = (fault.to_string(), FaultCounts::default());
     let events = history.events.iter();
     for event in events.filter(|event| event.actor == Actor::Nemesis) {
         let says = |field: &str| event.value.get(field).and_then(Edn::text);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::reads;
 use crate::edn::Edn;
 use crate::history::History;
-use crate::observed::ObservedMoment;
+use crate::observed::ObservedPosition;
 use crate::verdict::Finding;
 
 /// Checks that no job is granted before its `not-before` cluster time. Uses both the job's own grant time and the time
@@ -22,16 +22,21 @@ pub fn nothing_begins_early(history: &History) -> Finding {
     // Cluster time is monotonic, so the first read after an event gives an upper bound for the event's time.
     let looks = operations.iter().filter(|one| one.invoke.f == "look");
     let looks: BTreeMap<usize, i64> = looks
-        .filter_map(|one| Some((one.invoke.index, ObservedMoment::from_edn(one.ok_value()?)?)))
-        .filter(|(_, moment)| moment.linearizable)
-        .map(|(at, moment)| (at, moment.now))
+        .filter_map(|one| {
+            Some((
+                one.invoke.index,
+                ObservedPosition::from_edn(one.ok_value()?)?,
+            ))
+        })
+        .filter(|(_, position)| position.linearizable)
+        .map(|(at, position)| (at, position.now))
         .collect();
     let mut all = reads(&operations, "jobs");
     all.extend(reads(&operations, "final-jobs"));
     let (mut waited, mut begun) = (BTreeSet::new(), BTreeSet::new());
     for (operation, queue) in &all {
-        let told = operation.outcome.map_or(usize::MAX, |event| event.index);
-        let after = looks.range(told..).next().map(|(_, now)| *now);
+        let returned = operation.outcome.map_or(usize::MAX, |event| event.index);
+        let after = looks.range(returned..).next().map(|(_, now)| *now);
         for job in &queue.jobs {
             let Some(time) = times.get(&job.id) else {
                 continue;
@@ -44,7 +49,7 @@ pub fn nothing_begins_early(history: &History) -> Finding {
             let early = job.since.into_iter().chain(after).find(|now| now < time);
             if let Some(now) = early {
                 let detail = format!(
-                    "event {told}: j{} was granted at {now} ms of cluster time at the latest, and was to wait until {time}",
+                    "event {returned}: j{} was granted at {now} ms of cluster time at the latest, and was to wait until {time}",
                     job.id
                 );
                 return Finding::invalid(PROPERTY, detail);
@@ -60,7 +65,7 @@ pub fn nothing_begins_early(history: &History) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::{Story, job};
+    use crate::checker::builder::{HistoryBuilder, job};
     use crate::observed::ObservedJob;
     use crate::verdict::Validity;
 
@@ -74,12 +79,12 @@ mod tests {
         let entered = || {
             let jobs = Edn::Vector(vec![Edn::Int(1)]);
             let delay = Edn::map([("jobs", jobs), ("not-before", Edn::Int(500))]);
-            let story = Story::default().ok("delay", delay);
-            story.read("jobs", "v1", std::slice::from_ref(&waits))
+            let builder = HistoryBuilder::default().ok("delay", delay);
+            builder.read("jobs", "v1", std::slice::from_ref(&waits))
         };
         let seen = |job: ObservedJob, now| {
-            let story = entered().read("jobs", "v1", &[job]).looked("0a", true, now);
-            nothing_begins_early(&story.0).validity
+            let builder = entered().read("jobs", "v1", &[job]).looked("0a", true, now);
+            nothing_begins_early(&builder.0).validity
         };
         assert_eq!(seen(job(1, "leased", 7), 500), Validity::Valid);
         assert_eq!(seen(job(1, "leased", 7), 499), Validity::Invalid);

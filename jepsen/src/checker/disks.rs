@@ -28,13 +28,13 @@ pub fn power_cuts_are_survived(history: &History) -> Finding {
 }
 
 /// Checks that one of two processes started from copies of a data directory exits with an explanation.
-pub fn copies_end(history: &History) -> Finding {
+pub fn duplicate_voter_exits(history: &History) -> Finding {
     never(history, &[Fault::Copy], BOTH_STAYED, "copies end")
 }
 
 /// Checks that no leader is elected while votes cannot be synced. A voter that forgets its vote could vote twice in one
 /// term.
-pub fn votes_last(history: &History) -> Finding {
+pub fn votes_are_durable(history: &History) -> Finding {
     never(history, &[Fault::HeldVotes], ELECTED, "votes last")
 }
 

@@ -60,9 +60,9 @@ pub fn terms_are_not_wasted(history: &History) -> Finding {
             .and_then(Edn::int)
             .filter(|_| confirmed)
     };
-    let told = history.events.iter();
-    let told = told.filter(|event| event.f == "leader" && event.kind == Kind::Ok);
-    let terms: Vec<_> = told
+    let observed = history.events.iter();
+    let observed = observed.filter(|event| event.f == "leader" && event.kind == Kind::Ok);
+    let terms: Vec<_> = observed
         .filter_map(|event| Some((event.time_ns, term(event)?)))
         .collect();
     let (all, name) = (outages(history), Fault::Halves.to_string());
@@ -72,7 +72,7 @@ pub fn terms_are_not_wasted(history: &History) -> Finding {
         let before = terms.iter().rfind(|(time, _)| *time < halves.began_ns);
         let after = terms
             .iter()
-            .filter(|(time, _)| (halves.mended_ns..until).contains(time))
+            .filter(|(time, _)| (halves.healed_ns..until).contains(time))
             .map(|(_, term)| *term)
             .max();
         if let (Some((_, before)), Some(after)) = (before, after) {

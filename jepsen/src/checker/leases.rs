@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::reads;
-use super::told::ToldLog;
+use super::watched_log::WatchedLog;
 use crate::history::History;
-use crate::observed::{ObservedJob, ObservedStep};
+use crate::observed::{ObservedEffect, ObservedJob};
 use crate::verdict::Finding;
 
 /// The grants of one job.
@@ -23,7 +23,7 @@ struct Grants {
 
 /// All grants seen by watches, by job name.
 #[derive(Debug, Default)]
-struct Book {
+struct LeaseHistory {
     jobs: BTreeMap<String, Grants>,
     /// The node of each session.
     nodes: BTreeMap<String, String>,
@@ -31,22 +31,23 @@ struct Book {
     extent: String,
 }
 
-impl Book {
+impl LeaseHistory {
     /// Replays the watched log. Fails at the first entry that grants a held job or ends a lease with the wrong token.
     fn of(history: &History) -> Result<Self, String> {
-        let log = ToldLog::of(history);
-        let mut book = Self {
+        let log = WatchedLog::of(history);
+        let mut leases = Self {
             extent: log.extent(),
             ..Self::default()
         };
         for (index, step) in log.steps() {
-            book.take(step)
+            leases
+                .take(step)
                 .map_err(|why| format!("entry {index}: {why}"))?;
         }
-        Ok(book)
+        Ok(leases)
     }
 
-    fn take(&mut self, step: &ObservedStep) -> Result<(), String> {
+    fn take(&mut self, step: &ObservedEffect) -> Result<(), String> {
         let text = |field: &str| step.text(field).unwrap_or_default().to_owned();
         let (job, token, session) = (text("job"), text("token"), text("session"));
         if step.what == "session-opened" {
@@ -96,13 +97,13 @@ impl Book {
 }
 
 /// Checks that a leased or finished job is never granted, and that only the current token ends a lease.
-pub fn are_held_by_one(history: &History) -> Finding {
+pub fn are_exclusive(history: &History) -> Finding {
     const PROPERTY: &str = "one lease per job";
-    match Book::of(history) {
+    match LeaseHistory::of(history) {
         Err(why) => Finding::invalid(PROPERTY, why),
-        Ok(book) if book.grants == 0 => Finding::unknown(PROPERTY, "no grant was observed"),
-        Ok(book) => {
-            let detail = format!("{} grants, {}", book.grants, book.extent);
+        Ok(leases) if leases.grants == 0 => Finding::unknown(PROPERTY, "no grant was observed"),
+        Ok(leases) => {
+            let detail = format!("{} grants, {}", leases.grants, leases.extent);
             Finding::valid(PROPERTY, detail)
         }
     }
@@ -112,7 +113,7 @@ pub fn are_held_by_one(history: &History) -> Finding {
 /// holder produced its output.
 pub fn attempts_add_up(history: &History) -> Finding {
     const PROPERTY: &str = "attempts add up";
-    let Ok(book) = Book::of(history) else {
+    let Ok(leases) = LeaseHistory::of(history) else {
         return Finding::unknown(PROPERTY, "the grants are inconsistent");
     };
     let operations = history.operations();
@@ -120,14 +121,14 @@ pub fn attempts_add_up(history: &History) -> Finding {
     let shown = finals.iter().flat_map(|(_, queue)| &queue.jobs);
     let mut done: BTreeMap<i64, (&ObservedJob, &Grants)> = BTreeMap::new();
     for job in shown.filter(|job| job.state == "done") {
-        let grants = book.jobs.get(&format!("j{}", job.id));
+        let grants = leases.jobs.get(&format!("j{}", job.id));
         if let Some(grants) = grants.filter(|grants| grants.over) {
             done.insert(job.id, (job, grants));
         }
     }
     let (mut lost, mut failed) = (0, 0);
     for (job, grants) in done.values() {
-        if let Err(why) = adds_up(job, grants, &book) {
+        if let Err(why) = adds_up(job, grants, &leases) {
             return Finding::invalid(PROPERTY, format!("j{}: {why}", job.id));
         }
         (lost, failed) = (lost + grants.lost, failed + grants.failed);
@@ -141,7 +142,7 @@ pub fn attempts_add_up(history: &History) -> Finding {
     }
 }
 
-fn adds_up(job: &ObservedJob, grants: &Grants, book: &Book) -> Result<(), String> {
+fn adds_up(job: &ObservedJob, grants: &Grants, leases: &LeaseHistory) -> Result<(), String> {
     if (job.losses, job.failures) != (grants.lost, grants.failed) {
         return Err(format!(
             "it counts {} losses and {} failures, but the events show {} and {}",
@@ -157,7 +158,7 @@ fn adds_up(job: &ObservedJob, grants: &Grants, book: &Book) -> Result<(), String
             "its last token is {shown:?}, and {token} was granted last"
         ));
     }
-    match (job.holder(), book.nodes.get(session)) {
+    match (job.holder(), leases.nodes.get(session)) {
         (Some(maker), Some(node)) if maker != *node => Err(format!(
             "{maker} produced the output, but {node} held the job under {token}"
         )),
@@ -168,7 +169,7 @@ fn adds_up(job: &ObservedJob, grants: &Grants, book: &Book) -> Result<(), String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::{Story, job};
+    use crate::checker::builder::{HistoryBuilder, job};
     use crate::verdict::Validity;
 
     const OPENED: &str = "session-opened session=s1 node=0a";
@@ -180,7 +181,9 @@ mod tests {
     /// Covers overlapping leases, ending a lease that is not held, and granting a finished job.
     #[test]
     fn a_job_with_two_holders_is_found() {
-        let of = |told: &[&str]| are_held_by_one(&Story::default().watched(0, told).0).validity;
+        let of = |observed: &[&str]| {
+            are_exclusive(&HistoryBuilder::default().watched(0, observed).0).validity
+        };
         assert_eq!(of(&[GRANTED, LOST, AGAIN, DONE]), Validity::Valid);
         assert_eq!(of(&[GRANTED, AGAIN, DONE]), Validity::Invalid);
         assert_eq!(of(&[GRANTED, LOST, LOST]), Validity::Invalid);
@@ -204,9 +207,10 @@ mod tests {
             ..job(1, "done", 9)
         };
         let of = |job: &ObservedJob| {
-            let story = Story::default().watched(0, &[OPENED, GRANTED, LOST, AGAIN, DONE]);
-            let story = story.read("final-jobs", "v1", std::slice::from_ref(job));
-            attempts_add_up(&story.0).validity
+            let builder =
+                HistoryBuilder::default().watched(0, &[OPENED, GRANTED, LOST, AGAIN, DONE]);
+            let builder = builder.read("final-jobs", "v1", std::slice::from_ref(job));
+            attempts_add_up(&builder.0).validity
         };
         assert_eq!(of(&whole), Validity::Valid);
         let uncounted = ObservedJob {

@@ -13,18 +13,18 @@ use crate::verdict::Finding;
 struct Holding {
     token: i64,
     /// The times of the request and its response, in nanoseconds since the run started.
-    asked: i64,
-    told: i64,
+    requested: i64,
+    granted: i64,
     ttl_ns: i64,
     /// The start of the first release that may have succeeded.
-    given_back: Option<i64>,
+    released: Option<i64>,
 }
 
 /// Checks that a lock is granted only after it expired or was released, and that each new token is higher.
 ///
 /// The TTL starts some time after the request, and cluster time never runs ahead of the leader's clock. A lock
 /// requested at 3 s for 2 s is therefore held until at least 5 s, or 4.54 s if a voter's clock may be 30 % fast.
-pub fn are_held_by_one(history: &History) -> Finding {
+pub fn are_exclusive(history: &History) -> Finding {
     const PROPERTY: &str = "locks are held by one";
     let clocks = FastClocks::of(history);
     let mut all = 0;
@@ -39,21 +39,21 @@ pub fn are_held_by_one(history: &History) -> Finding {
                     format!("{lock}: t{} was given twice", old.token),
                 );
             }
-            if new.told < old.asked {
+            if new.granted < old.requested {
                 let detail = format!(
                     "{lock}: t{} was given before t{} was asked for",
                     new.token, old.token
                 );
                 return Finding::invalid(PROPERTY, detail);
             }
-            let was_free = old.given_back.is_some_and(|at| at <= new.told);
-            if !was_free && clocks.passed_max(old.asked, new.told) < old.ttl_ns {
+            let was_free = old.released.is_some_and(|at| at <= new.granted);
+            if !was_free && clocks.passed_max(old.requested, new.granted) < old.ttl_ns {
                 let detail = format!(
                     "{lock}: t{} was given at {:.3} s, while t{} was held, asked for at {:.3} s for {:.3} s",
                     new.token,
-                    new.told as f64 / 1e9,
+                    new.granted as f64 / 1e9,
                     old.token,
-                    old.asked as f64 / 1e9,
+                    old.requested as f64 / 1e9,
                     old.ttl_ns as f64 / 1e9
                 );
                 return Finding::invalid(PROPERTY, detail);
@@ -88,10 +88,10 @@ fn holdings(history: &History) -> BTreeMap<String, Vec<Holding>> {
         let token = value.get("token")?.int()?;
         let holding = Holding {
             token,
-            asked: operation.invoke.time_ns,
-            told: operation.outcome?.time_ns,
+            requested: operation.invoke.time_ns,
+            granted: operation.outcome?.time_ns,
             ttl_ns: value.get("ttl")?.int()?.checked_mul(1_000_000)?,
-            given_back: releases.get(&token).copied(),
+            released: releases.get(&token).copied(),
         };
         Some((value.get("lock")?.text()?.to_owned(), holding))
     };

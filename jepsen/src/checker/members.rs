@@ -12,7 +12,7 @@ const CHANGES: [&str; 3] = ["remove-voter", "add-voter", "replace-voter"];
 /// A requested membership change.
 struct Change<'a> {
     operation: Operation<'a>,
-    wishes: Vec<(&'a str, bool)>,
+    targets: Vec<(&'a str, bool)>,
 }
 
 impl<'a> Change<'a> {
@@ -20,14 +20,14 @@ impl<'a> Change<'a> {
         if !CHANGES.contains(&operation.invoke.f.as_str()) {
             return None;
         }
-        let wish = |wish: &'a Edn| match wish.items()? {
+        let target = |target: &'a Edn| match target.items()? {
             [node, Edn::Bool(votes)] => Some((node.text()?, *votes)),
             _ => None,
         };
-        let wishes = operation.invoke.value.get("wishes")?.items()?;
+        let targets = operation.invoke.value.get("wishes")?.items()?;
         Some(Self {
             operation,
-            wishes: wishes.iter().filter_map(wish).collect(),
+            targets: targets.iter().filter_map(target).collect(),
         })
     }
 
@@ -50,7 +50,7 @@ impl<'a> Change<'a> {
     /// True if this change may have reversed the effect of `other` on `node` before event `until`.
     fn may_undo(&self, other: &Self, node: &str, votes: bool, until: usize) -> bool {
         self.operation.kind() != Kind::Fail
-            && self.wishes.contains(&(node, !votes))
+            && self.targets.contains(&(node, !votes))
             && self.began() < until
             && self.ended() > other.began()
     }
@@ -140,7 +140,7 @@ fn forgotten(changes: &[Change<'_>], shown: &[Shown<'_>]) -> Option<String> {
         let Some(done_at) = change.done_at() else {
             continue;
         };
-        for (node, votes) in &change.wishes {
+        for (node, votes) in &change.targets {
             let later = shown.iter().filter(|shown| shown.index >= done_at);
             let mut wrong = later.filter(|shown| shown.voters.contains(node) != *votes);
             let excused = |shown: &&Shown<'_>| {
@@ -194,9 +194,9 @@ mod tests {
     const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
 
     #[derive(Default)]
-    struct Story(History);
+    struct HistoryBuilder(History);
 
-    impl Story {
+    impl HistoryBuilder {
         fn event(mut self, kind: Kind, f: &str, value: Edn) -> Self {
             let index = self.0.events.len();
             self.0.events.push(Event {
@@ -212,12 +212,12 @@ mod tests {
         }
 
         /// Appends an order that ends with `outcome` and names membership entry `index`.
-        fn order(self, f: &str, wishes: &[(&str, bool)], outcome: Kind, index: i64) -> Self {
-            let wish = |(node, votes): &(&str, bool)| {
+        fn order(self, f: &str, targets: &[(&str, bool)], outcome: Kind, index: i64) -> Self {
+            let target = |(node, votes): &(&str, bool)| {
                 Edn::Vector(vec![Edn::from(*node), Edn::Bool(*votes)])
             };
-            let wishes = Edn::Vector(wishes.iter().map(wish).collect());
-            let value = Edn::map([("wishes", wishes), ("index", Edn::Int(index))]);
+            let targets = Edn::Vector(targets.iter().map(target).collect());
+            let value = Edn::map([("wishes", targets), ("index", Edn::Int(index))]);
             self.event(Kind::Invoke, f, value.clone())
                 .event(outcome, f, value)
         }
@@ -244,8 +244,8 @@ mod tests {
         }
     }
 
-    fn honest() -> Story {
-        let begun = Story::default()
+    fn valid_history() -> HistoryBuilder {
+        let begun = HistoryBuilder::default()
             .shows(1, &[])
             .remove("a", 5)
             .shows(5, &["a"]);
@@ -254,30 +254,33 @@ mod tests {
 
     #[test]
     fn orders_that_are_followed_are_valid() {
-        let replaced = honest().remove("b", 12).order(
+        let replaced = valid_history().remove("b", 12).order(
             "replace-voter",
             &[("c", false), ("b", true)],
             Kind::Ok,
             15,
         );
         assert_eq!(replaced.shows(15, &["c"]).validity(), Validity::Valid);
-        assert_eq!(Story::default().shows(1, &[]).validity(), Validity::Unknown);
+        assert_eq!(
+            HistoryBuilder::default().shows(1, &[]).validity(),
+            Validity::Unknown
+        );
     }
 
     #[test]
     fn an_order_that_was_acknowledged_and_not_carried_out_is_found() {
         assert_eq!(
-            honest().remove("b", 12).shows(12, &[]).validity(),
+            valid_history().remove("b", 12).shows(12, &[]).validity(),
             Validity::Invalid
         );
         assert_eq!(
-            honest().remove("b", 12).shows(14, &[]).validity(),
+            valid_history().remove("b", 12).shows(14, &[]).validity(),
             Validity::Invalid
         );
         // A refused order changes nothing. An order with an unknown outcome may take effect at any time.
         let contrary = |outcome| {
-            let story = honest().remove("b", 12);
-            story
+            let builder = valid_history().remove("b", 12);
+            builder
                 .order("add-voter", &[("b", true)], outcome, 12)
                 .shows(14, &[])
         };
@@ -287,14 +290,17 @@ mod tests {
 
     #[test]
     fn voters_that_show_different_members_are_found() {
-        assert_eq!(honest().shows(9, &["a"]).validity(), Validity::Invalid);
+        assert_eq!(
+            valid_history().shows(9, &["a"]).validity(),
+            Validity::Invalid
+        );
     }
 
     /// A deposed leader acknowledges an order based on its stale membership.
     #[test]
     fn stale_acknowledgement_is_found() {
         assert_eq!(
-            honest().remove("b", 12).add("b", 9).validity(),
+            valid_history().remove("b", 12).add("b", 9).validity(),
             Validity::Invalid
         );
     }
@@ -302,8 +308,8 @@ mod tests {
     /// Only one of two changes that are conditional on the same membership may succeed.
     #[test]
     fn two_missing_voters_are_found() {
-        let story = honest().remove("b", 12);
-        let story = story.order("remove-voter", &[("c", false)], Kind::Info, 12);
-        assert_eq!(story.shows(14, &["b", "c"]).validity(), Validity::Invalid);
+        let builder = valid_history().remove("b", 12);
+        let builder = builder.order("remove-voter", &[("c", false)], Kind::Info, 12);
+        assert_eq!(builder.shows(14, &["b", "c"]).validity(), Validity::Invalid);
     }
 }

@@ -11,14 +11,14 @@ mod leases;
 mod locks;
 mod members;
 mod models;
+mod monotonic_reads;
 mod outages;
 mod packets;
-mod promises;
 mod repeats;
 mod replicas;
-mod sessions;
+mod submissions;
 mod tokens;
-mod told;
+mod watched_log;
 mod watches;
 
 use crate::edn::Edn;
@@ -41,7 +41,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
         leaders::leaderless_gaps(history),
         replicas::agree_on_settings(history),
         replicas::have_the_same_state(history),
-        sessions::never_go_back(history),
+        monotonic_reads::never_go_back(history),
     ];
     if faults.contains(&Fault::Halves) {
         findings.push(leaders::terms_are_not_wasted(history));
@@ -56,13 +56,13 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
         findings.push(disks::power_cuts_are_survived(history));
     }
     if faults.contains(&Fault::HeldVotes) {
-        findings.push(disks::votes_last(history));
+        findings.push(disks::votes_are_durable(history));
     }
     if faults.contains(&Fault::HangJob) {
         findings.push(disks::hung_jobs_are_ended(history));
     }
     if faults.contains(&Fault::Copy) {
-        findings.push(disks::copies_end(history));
+        findings.push(disks::duplicate_voter_exits(history));
     }
     if faults.contains(&Fault::Mtu) {
         findings.push(packets::long_writes_come_through(history));
@@ -70,11 +70,11 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
     for workload in workloads {
         match workload {
             Workload::Queue => findings.extend([
-                promises::acknowledged_jobs_exist(history),
-                promises::no_job_is_invented(history),
-                promises::jobs_finish_once(history),
+                submissions::acknowledged_jobs_exist(history),
+                submissions::no_job_is_invented(history),
+                submissions::jobs_finish_once(history),
                 tokens::tokens_rise(history),
-                leases::are_held_by_one(history),
+                leases::are_exclusive(history),
                 leases::attempts_add_up(history),
                 games::counted_once(history),
                 chains::parents_come_first(history),
@@ -87,7 +87,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
                 Budget::default(),
             )),
             Workload::Lock => findings.extend([
-                locks::are_held_by_one(history),
+                locks::are_exclusive(history),
                 locks::fenced_counts_hold(history),
                 locks::guarded_settings_follow_tokens(history),
             ]),
@@ -96,7 +96,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
                 repeats::take_effect_once(history),
             ]),
             Workload::Members => findings.push(members::follow_orders(history)),
-            Workload::Watch => findings.push(watches::tell_everything_once(history)),
+            Workload::Watch => findings.push(watches::deliver_each_event_once(history)),
             Workload::Model => findings.extend([
                 models::champions_follow_each_other(history),
                 models::promotions_have_evidence(history),
@@ -144,6 +144,6 @@ fn reads<'a>(operations: &[Operation<'a>], f: &str) -> Vec<(Operation<'a>, Obser
 }
 
 #[cfg(test)]
-mod story;
+mod builder;
 #[cfg(test)]
 mod tests;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::reads;
-use super::told::ToldLog;
+use super::watched_log::WatchedLog;
 use crate::edn::Edn;
 use crate::history::{History, Operation};
-use crate::observed::{ObservedModel, ObservedStep};
+use crate::observed::{ObservedEffect, ObservedModel};
 use crate::verdict::Finding;
 use crate::workload::JOBS_LISTED;
 
@@ -24,7 +24,7 @@ struct Succession {
 }
 
 impl Succession {
-    fn take(&mut self, step: &ObservedStep) -> Result<(), String> {
+    fn take(&mut self, step: &ObservedEffect) -> Result<(), String> {
         let text = |field: &str| step.text(field).map(str::to_owned);
         let Some(configuration) = text("configuration") else {
             return Ok(());
@@ -66,7 +66,7 @@ impl Succession {
     }
 
     fn of(history: &History) -> Result<(Self, String), String> {
-        let (log, mut all) = (ToldLog::of(history), Self::default());
+        let (log, mut all) = (WatchedLog::of(history), Self::default());
         for (index, step) in log.steps() {
             all.take(step)
                 .map_err(|why| format!("entry {index}: {why}"))?;
@@ -87,8 +87,8 @@ pub fn champions_follow_each_other(history: &History) -> Finding {
     let judged = operations.iter().filter(|one| one.invoke.f == "judge");
     for value in judged.filter_map(Operation::ok_value) {
         let text = |field: &str| value.get(field).and_then(Edn::text);
-        let told = text("model").filter(|_| text("verdict") == Some("promoted"));
-        let Some(previous) = told.and_then(|model| all.promoted.get(model)) else {
+        let observed = text("model").filter(|_| text("verdict") == Some("promoted"));
+        let Some(previous) = observed.and_then(|model| all.promoted.get(model)) else {
             continue;
         };
         if previous.as_deref() != text("expected") {
@@ -206,7 +206,7 @@ fn suffices(wins: i64, losses: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::{Story, job};
+    use crate::checker::builder::{HistoryBuilder, job};
     use crate::observed::ObservedJob;
     use crate::verdict::Validity;
 
@@ -217,9 +217,9 @@ mod tests {
     /// Covers a wrong predecessor, a model judged twice, and a rollback to a model that was never champion.
     #[test]
     fn inconsistent_champion_history_is_found() {
-        let of = |told: &[&str]| {
-            let story = Story::default().watched(0, told);
-            champions_follow_each_other(&story.0).validity
+        let of = |observed: &[&str]| {
+            let builder = HistoryBuilder::default().watched(0, observed);
+            champions_follow_each_other(&builder.0).validity
         };
         assert_eq!(of(&[A, B, BACK]), Validity::Valid);
         assert_eq!(
@@ -250,8 +250,10 @@ mod tests {
                 ("expected", Edn::from(expected)),
                 ("verdict", Edn::keyword("promoted")),
             ]);
-            let story = Story::default().watched(0, &[A, B]).ok("judge", verdict);
-            champions_follow_each_other(&story.0).validity
+            let builder = HistoryBuilder::default()
+                .watched(0, &[A, B])
+                .ok("judge", verdict);
+            champions_follow_each_other(&builder.0).validity
         };
         assert_eq!(judged("a"), Validity::Valid);
         assert_eq!(judged("x"), Validity::Invalid);
@@ -279,9 +281,11 @@ mod tests {
                 ..job(1, "done", 7)
             };
             let list = Edn::map([("models", Edn::Vector(vec![model.to_edn()]))]);
-            let story = Story::default().watched(0, &[A]).ok("models", list);
-            let story = story.read("final-jobs", "v1", &[played]);
-            promotions_have_evidence(&story.0).validity
+            let builder = HistoryBuilder::default()
+                .watched(0, &[A])
+                .ok("models", list);
+            let builder = builder.read("final-jobs", "v1", &[played]);
+            promotions_have_evidence(&builder.0).validity
         };
         assert_eq!(of(42, None, 42), Validity::Valid);
         assert_eq!(of(40, None, 42), Validity::Invalid, "too few");

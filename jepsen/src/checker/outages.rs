@@ -21,7 +21,7 @@ pub struct Outage {
     /// The start of the fault, in nanoseconds since the run started.
     pub began_ns: i64,
     /// The time at which the fault was healed.
-    pub mended_ns: i64,
+    pub healed_ns: i64,
     /// True if a majority stayed alive and connected.
     pub had_majority: bool,
     /// The longest gap between acknowledged writes that began during the fault.
@@ -49,13 +49,13 @@ pub fn outages(history: &History) -> Vec<Outage> {
     let votes_move = history.events.iter().any(|event| event.f == "remove-voter");
     let end = history.events.last().map_or(0, |event| event.time_ns);
     let next_fault = |at: usize| windows.get(at + 1).map_or(end, |(_, began, _)| *began);
-    let measure = |(at, (fault, began, mended)): (usize, &(Fault, i64, i64))| {
+    let measure = |(at, (fault, began, healed)): (usize, &(Fault, i64, i64))| {
         let until = next_fault(at);
         let after = |node: Option<&str>| {
             let mut late = writes
                 .iter()
-                .filter(|(time, by)| *time >= *mended && node.is_none_or(|node| node == *by));
-            late.next().map(|(time, _)| time - mended).filter(|_| true)
+                .filter(|(time, by)| *time >= *healed && node.is_none_or(|node| node == *by));
+            late.next().map(|(time, _)| time - healed).filter(|_| true)
         };
         let all = voters.iter().map(|voter| after(Some(voter)));
         let all = all
@@ -64,11 +64,11 @@ pub fn outages(history: &History) -> Vec<Outage> {
         Outage {
             fault: fault.to_string(),
             began_ns: *began,
-            mended_ns: *mended,
+            healed_ns: *healed,
             had_majority: fault.leaves_majority() && !(votes_move && fault.splits()),
-            longest_ns: longest_gap(&writes, *began, *mended, until),
+            longest_ns: longest_gap(&writes, *began, *healed, until),
             recovery_ns: after(None),
-            all_voters_ns: all.filter(|time| mended + time <= until),
+            all_voters_ns: all.filter(|time| healed + time <= until),
         }
     };
     windows.iter().enumerate().map(measure).collect()
@@ -126,16 +126,16 @@ fn longest_refusal(history: &History) -> Option<(&str, i64)> {
             since.entry(voter).or_insert(event.time_ns);
         }
     }
-    let peace = |from: i64, to: i64| {
+    let fault_free_time = |from: i64, to: i64| {
         let shared =
-            |(_, began, mended): &(Fault, i64, i64)| (to.min(*mended) - from.max(*began)).max(0);
+            |(_, began, healed): &(Fault, i64, i64)| (to.min(*healed) - from.max(*began)).max(0);
         to - from - windows.iter().map(shared).sum::<i64>()
     };
     let refusal = |voter: &str, first: i64| {
         let own = acknowledged.iter().filter(|(_, by)| *by == voter);
         let (mut from, mut longest) = (first, 0);
         for to in own.map(|(time, _)| *time).chain([last]) {
-            longest = longest.max(peace(from, to));
+            longest = longest.max(fault_free_time(from, to));
             from = to;
         }
         longest
@@ -183,7 +183,7 @@ fn windows(history: &History) -> Vec<(Fault, i64, i64)> {
 }
 
 /// Returns the longest gap between writes that began during the fault. The gap may outlast the fault, up to `until`.
-fn longest_gap(writes: &[(i64, &str)], began: i64, mended: i64, until: i64) -> i64 {
+fn longest_gap(writes: &[(i64, &str)], began: i64, healed: i64, until: i64) -> i64 {
     let within = writes
         .iter()
         .map(|(time, _)| *time)
@@ -191,7 +191,7 @@ fn longest_gap(writes: &[(i64, &str)], began: i64, mended: i64, until: i64) -> i
     let mut longest = 0;
     let mut from = began;
     for time in within.chain([until]) {
-        if from > mended {
+        if from > healed {
             break;
         }
         longest = longest.max(time - from);

@@ -108,15 +108,15 @@ pub fn have_the_same_state(history: &History) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::Story;
+    use crate::checker::builder::HistoryBuilder;
     use crate::verdict::Validity;
 
     /// States must be equal at the same entry. States at different entries cannot be compared.
     #[test]
     fn states_that_differ_are_found() {
         let of = |index, hash| {
-            let story = Story::default().examined("v1", 70, "a");
-            have_the_same_state(&story.examined("v2", index, hash).0).validity
+            let builder = HistoryBuilder::default().examined("v1", 70, "a");
+            have_the_same_state(&builder.examined("v2", index, hash).0).validity
         };
         assert_eq!(of(70, "a"), Validity::Valid);
         assert_eq!(of(70, "b"), Validity::Invalid);
@@ -126,7 +126,7 @@ mod tests {
             ("hash", Edn::from("a")),
             ("violations", Edn::Vector(vec![Edn::from("two leases")])),
         ]);
-        let story = Story::default().ok("final-state", broken);
-        assert_eq!(have_the_same_state(&story.0).validity, Validity::Invalid);
+        let builder = HistoryBuilder::default().ok("final-state", broken);
+        assert_eq!(have_the_same_state(&builder.0).validity, Validity::Invalid);
     }
 }

@@ -1,6 +1,6 @@
 //! Each checker accepts a correct history, detects its violation, and returns *unknown* without evidence.
 
-use super::story::{Story, job};
+use super::builder::{HistoryBuilder, job};
 use super::*;
 use crate::edn::Edn;
 use crate::history::{Actor, Event, Kind};
@@ -39,7 +39,7 @@ fn later(state: &str) -> ObservedJob {
 }
 
 /// The job events of a correct run, one per entry.
-const TOLD: [&str; 8] = [
+const JOB_EVENTS: [&str; 8] = [
     "job-granted job=j1 token=t100 session=s1",
     "job-gave-way job=j1 token=t100",
     "job-granted job=j1 token=t200 session=s1",
@@ -51,29 +51,29 @@ const TOLD: [&str; 8] = [
 ];
 
 /// Returns a short, correct history.
-fn honest() -> Story {
-    let delayed = |f: &str, story: Story| {
+fn valid_history() -> HistoryBuilder {
+    let delayed = |f: &str, builder: HistoryBuilder| {
         let value = Edn::map([
             ("key", Edn::from("jepsen-later")),
             ("not-before", Edn::Int(5)),
             ("jobs", Edn::Vector(vec![Edn::Int(4)])),
         ]);
-        story
+        builder
             .event(Actor::Client(0), Kind::Invoke, f, value.clone())
             .event(Actor::Client(0), Kind::Ok, f, value)
     };
     let begun = [later("delayed"), child("waiting"), job(1, "leased", 100)];
     let ended = [later("done"), child("done"), job(1, "done", 200)];
-    let story = Story::default()
+    let builder = HistoryBuilder::default()
         .led()
         .probed("v1")
         .fault(Fault::KillLeader)
         .probed("v1")
         .submitted("a", 1)
         .chained(1, 3);
-    delayed("again", delayed("delay", story))
+    delayed("again", delayed("delay", builder))
         .read("jobs", "v1", &begun)
-        .watched(0, &TOLD)
+        .watched(0, &JOB_EVENTS)
         .led()
         .fault(Fault::KillLeader)
         .read("final-jobs", "v1", &ended)
@@ -87,8 +87,8 @@ fn honest() -> Story {
         .examined("v2", 70, "abc")
 }
 
-fn validity_of(story: Story, property: &str) -> Validity {
-    let findings = judge(&story.0, &[Fault::KillLeader], &ALL);
+fn validity_of(builder: HistoryBuilder, property: &str) -> Validity {
+    let findings = judge(&builder.0, &[Fault::KillLeader], &ALL);
     let finding = findings.iter().find(|finding| finding.property == property);
     finding
         .unwrap_or_else(|| panic!("no finding is about {property}"))
@@ -97,7 +97,7 @@ fn validity_of(story: Story, property: &str) -> Validity {
 
 #[test]
 fn correct_history_is_valid() {
-    let findings = judge(&honest().0, &[Fault::KillLeader], &[Workload::Queue]);
+    let findings = judge(&valid_history().0, &[Fault::KillLeader], &[Workload::Queue]);
     assert_eq!(worst(&findings), Validity::Valid, "{findings:#?}");
 }
 
@@ -111,7 +111,7 @@ fn empty_history_is_unknown() {
 #[test]
 fn missing_fault_makes_the_verdict_unknown() {
     let findings = judge(
-        &honest().0,
+        &valid_history().0,
         &[Fault::KillLeader, Fault::Pause],
         &[Workload::Queue],
     );
@@ -120,17 +120,17 @@ fn missing_fault_makes_the_verdict_unknown() {
 
 #[test]
 fn a_lost_job_is_found() {
-    let lost = honest()
+    let lost = valid_history()
         .submitted("b", 2)
         .read("final-jobs", "v1", &[job(1, "done", 200)]);
     assert_eq!(validity_of(lost, "no acked job lost"), Validity::Invalid);
-    let dead = honest().submitted("b", 2).read(
+    let dead = valid_history().submitted("b", 2).read(
         "final-jobs",
         "v1",
         &[job(2, "dead", 300), job(1, "done", 200)],
     );
     assert_eq!(validity_of(dead, "no acked job lost"), Validity::Invalid);
-    let shared = honest().submitted("b", 1);
+    let shared = valid_history().submitted("b", 1);
     assert_eq!(validity_of(shared, "no acked job lost"), Validity::Invalid);
 }
 
@@ -138,11 +138,11 @@ fn a_lost_job_is_found() {
 #[test]
 fn a_child_before_its_parent_is_found() {
     for (above, below) in [("leased", "leased"), ("ready", "done"), ("dead", "ready")] {
-        let early = honest().read("jobs", "v1", &[child(below), job(1, above, 200)]);
+        let early = valid_history().read("jobs", "v1", &[child(below), job(1, above, 200)]);
         let found = validity_of(early, "parents before children");
         assert_eq!(found, Validity::Invalid, "{above} {below}");
     }
-    let waits = honest().read("jobs", "v1", &[child("waiting"), job(1, "leased", 200)]);
+    let waits = valid_history().read("jobs", "v1", &[child("waiting"), job(1, "leased", 200)]);
     let found = validity_of(waits, "parents before children");
     assert_eq!(found, Validity::Valid);
 }
@@ -156,8 +156,8 @@ fn violations_in_fault_outcomes_are_found() {
             ("outcome", Edn::keyword("installed")),
             ("detail", Edn::from(detail)),
         ]);
-        let story = honest().event(Actor::Nemesis, Kind::Info, HEAL, value);
-        let findings = judge(&story.0, &[fault], &[]);
+        let builder = valid_history().event(Actor::Nemesis, Kind::Info, HEAL, value);
+        let findings = judge(&builder.0, &[fault], &[]);
         let finding = findings
             .into_iter()
             .find(|finding| finding.property == about);
@@ -191,13 +191,13 @@ fn violations_in_fault_outcomes_are_found() {
 /// Without pre-vote, a partitioned voter raises the term far more than one election would.
 #[test]
 fn missing_pre_vote_is_found() {
-    let told = |story: Story, term: i64| {
+    let acked = |builder: HistoryBuilder, term: i64| {
         let leader = Edn::map([("confirmed", Edn::Bool(true)), ("term", Edn::Int(term))]);
-        story.ok("leader", leader)
+        builder.ok("leader", leader)
     };
     let after = |term| {
-        let story = told(told(honest(), 3).fault(Fault::Halves), term);
-        let findings = judge(&story.0, &[Fault::Halves], &[]);
+        let builder = acked(acked(valid_history(), 3).fault(Fault::Halves), term);
+        let findings = judge(&builder.0, &[Fault::Halves], &[]);
         let about = |finding: &&Finding| finding.property == "terms are not wasted";
         findings.iter().find(about).unwrap().validity
     };
@@ -213,12 +213,12 @@ fn a_second_completion_is_found() {
     };
     assert_eq!(
         validity_of(
-            honest().read("final-jobs", "v1", &[twice]),
+            valid_history().read("final-jobs", "v1", &[twice]),
             "jobs complete once"
         ),
         Validity::Invalid
     );
-    let back = honest().read("final-jobs", "v1", &[job(1, "ready", 200)]);
+    let back = valid_history().read("final-jobs", "v1", &[job(1, "ready", 200)]);
     assert_eq!(validity_of(back, "jobs complete once"), Validity::Invalid);
     let other = ObservedJob {
         made: "something else".to_owned(),
@@ -226,7 +226,7 @@ fn a_second_completion_is_found() {
     };
     assert_eq!(
         validity_of(
-            honest().read("final-jobs", "v1", &[other]),
+            valid_history().read("final-jobs", "v1", &[other]),
             "jobs complete once"
         ),
         Validity::Invalid
@@ -235,9 +235,9 @@ fn a_second_completion_is_found() {
 
 #[test]
 fn a_falling_or_shared_token_is_found() {
-    let falls = honest().read("final-jobs", "v1", &[job(1, "done", 150)]);
+    let falls = valid_history().read("final-jobs", "v1", &[job(1, "done", 150)]);
     assert_eq!(validity_of(falls, "tokens rise"), Validity::Invalid);
-    let shared = honest().read(
+    let shared = valid_history().read(
         "final-jobs",
         "v1",
         &[job(1, "done", 200), job(2, "leased", 200)],
@@ -247,7 +247,7 @@ fn a_falling_or_shared_token_is_found() {
 
 #[test]
 fn a_game_counted_twice_is_found() {
-    let twice = honest()
+    let twice = valid_history()
         .games(16)
         .read("final-jobs", "v1", &[job(1, "done", 200)]);
     assert_eq!(validity_of(twice, "games counted once"), Validity::Invalid);
@@ -255,7 +255,7 @@ fn a_game_counted_twice_is_found() {
         configuration: "square8_2p".to_owned(),
         ..job(9, "done", 300)
     };
-    let elsewhere = honest().read("final-jobs", "v1", &[other, job(1, "done", 200)]);
+    let elsewhere = valid_history().read("final-jobs", "v1", &[other, job(1, "done", 200)]);
     let counted = elsewhere
         .games(8)
         .read("final-jobs", "v1", &[job(1, "done", 200)]);
@@ -270,7 +270,7 @@ fn a_diverged_replica_is_found() {
     };
     assert_eq!(
         validity_of(
-            honest().read("final-jobs", "v3", &[other]),
+            valid_history().read("final-jobs", "v3", &[other]),
             "replicas agree"
         ),
         Validity::Invalid
@@ -279,11 +279,11 @@ fn a_diverged_replica_is_found() {
 
 #[test]
 fn an_indeterminate_fault_does_not_count() {
-    let story = honest()
+    let builder = valid_history()
         .fault_that(Fault::Pause, "indeterminate")
         .probed("v1");
     let findings = judge(
-        &story.0,
+        &builder.0,
         &[Fault::KillLeader, Fault::Pause],
         &[Workload::Queue],
     );
@@ -294,12 +294,13 @@ fn an_indeterminate_fault_does_not_count() {
 #[test]
 fn a_long_outage_is_found() {
     let outage = |fault: Fault, before, after| {
-        let story = honest().event(Actor::Nemesis, Kind::Info, &format!("{fault}"), Edn::Nil);
+        let builder =
+            valid_history().event(Actor::Nemesis, Kind::Info, &format!("{fault}"), Edn::Nil);
         let healed = Edn::map([("fault", Edn::keyword(fault.to_string()))]);
-        let story = story
+        let builder = builder
             .seconds(before)
             .event(Actor::Nemesis, Kind::Info, HEAL, healed);
-        validity_of(story.seconds(after).probed("v1"), "writes go on")
+        validity_of(builder.seconds(after).probed("v1"), "writes go on")
     };
     assert_eq!(outage(Fault::KillLeader, 21, 1), Validity::Invalid);
     assert_eq!(outage(Fault::KillLeader, 10, 1), Validity::Valid);
@@ -312,11 +313,11 @@ fn a_long_outage_is_found() {
 fn a_voter_that_does_not_come_back_is_found() {
     let after = |seconds| {
         let v2 = Edn::map([("node", Edn::from("v2"))]);
-        let mut story = honest().event(Actor::Client(5), Kind::Invoke, "probe", v2);
+        let mut builder = valid_history().event(Actor::Client(5), Kind::Invoke, "probe", v2);
         for _ in 0..seconds {
-            story = story.seconds(1).probed("v1");
+            builder = builder.seconds(1).probed("v1");
         }
-        validity_of(story, "writes go on")
+        validity_of(builder, "writes go on")
     };
     assert_eq!(after(45), Validity::Valid);
     assert_eq!(after(61), Validity::Invalid);
@@ -324,14 +325,14 @@ fn a_voter_that_does_not_come_back_is_found() {
 
 #[test]
 fn diverged_settings_are_found() {
-    let story = honest().settings("v3", "b");
+    let builder = valid_history().settings("v3", "b");
     assert_eq!(
-        validity_of(story, "replicas agree on settings"),
+        validity_of(builder, "replicas agree on settings"),
         Validity::Invalid
     );
 }
 
-fn locked(token: i64, asked: usize, told: usize, released: Option<usize>) -> [Event; 3] {
+fn locked(token: i64, requested: usize, acked: usize, released: Option<usize>) -> [Event; 3] {
     let value = Edn::map([
         ("lock", Edn::from("a")),
         ("ttl", Edn::Int(2_000)),
@@ -348,9 +349,9 @@ fn locked(token: i64, asked: usize, told: usize, released: Option<usize>) -> [Ev
     };
     let release = released.map(|at| event(at, Kind::Invoke, "release"));
     [
-        event(asked, Kind::Invoke, "acquire"),
-        event(told, Kind::Ok, "acquire"),
-        release.unwrap_or_else(|| event(told, Kind::Info, "leader")),
+        event(requested, Kind::Invoke, "acquire"),
+        event(acked, Kind::Ok, "acquire"),
+        release.unwrap_or_else(|| event(acked, Kind::Info, "leader")),
     ]
 }
 
@@ -360,7 +361,7 @@ fn a_lock_held_by_two_is_found() {
     let judged = |first: [Event; 3], second: [Event; 3]| {
         let mut events = [first, second].concat();
         events.sort_by_key(|event| event.time_ns);
-        validity_of(Story(History { events }), "locks are held by one")
+        validity_of(HistoryBuilder(History { events }), "locks are held by one")
     };
     assert_eq!(
         judged(locked(10, 1, 1, None), locked(20, 2, 4, None)),
@@ -387,13 +388,13 @@ fn a_lock_held_by_two_is_found() {
 #[test]
 fn failed_release_does_not_free_the_lock() {
     let mut first = locked(10, 1, 1, Some(1)).to_vec();
-    let asked = first[2].clone();
+    let requested = first[2].clone();
     first.push(Event {
         kind: Kind::Fail,
-        ..asked
+        ..requested
     });
     let events = [first, locked(20, 2, 2, None).to_vec()].concat();
-    let found = validity_of(Story(History { events }), "locks are held by one");
+    let found = validity_of(HistoryBuilder(History { events }), "locks are held by one");
     assert_eq!(found, Validity::Invalid);
 }
 
@@ -401,15 +402,19 @@ fn failed_release_does_not_free_the_lock() {
 #[test]
 fn a_fast_clock_ends_a_lock_early() {
     let after = |ms: i64, fault: Fault| {
-        let mut story =
-            Story::default().event(Actor::Nemesis, Kind::Invoke, &fault.to_string(), Edn::Nil);
+        let mut builder = HistoryBuilder::default().event(
+            Actor::Nemesis,
+            Kind::Invoke,
+            &fault.to_string(),
+            Edn::Nil,
+        );
         for mut event in [locked(10, 1, 1, None), locked(20, 1, 2, None)].concat() {
             if event.kind == Kind::Ok && event.actor == Actor::Client(20) {
                 event.time_ns = 1_000_000_000 + ms * 1_000_000;
             }
-            story.0.events.push(event);
+            builder.0.events.push(event);
         }
-        validity_of(story, "locks are held by one")
+        validity_of(builder, "locks are held by one")
     };
     assert_eq!(after(1_550, Fault::ClockRate), Validity::Valid);
     assert_eq!(after(1_500, Fault::ClockRate), Validity::Invalid);
@@ -427,15 +432,18 @@ fn counted(token: i64, bare: i64, fenced: Option<i64>) -> Edn {
 
 #[test]
 fn lost_update_on_fenced_counter_is_found() {
-    let honest = || {
-        Story::default()
+    let valid_history = || {
+        HistoryBuilder::default()
             .ok("count", counted(20, 1, Some(1)))
             .ok("count", counted(10, 1, None))
     };
-    assert_eq!(validity_of(honest(), "fenced counts hold"), Validity::Valid);
-    let lost = honest().ok("count", counted(30, 2, Some(1)));
+    assert_eq!(
+        validity_of(valid_history(), "fenced counts hold"),
+        Validity::Valid
+    );
+    let lost = valid_history().ok("count", counted(30, 2, Some(1)));
     assert_eq!(validity_of(lost, "fenced counts hold"), Validity::Invalid);
-    let easy = Story::default().ok("count", counted(20, 1, Some(1)));
+    let easy = HistoryBuilder::default().ok("count", counted(20, 1, Some(1)));
     assert_eq!(validity_of(easy, "fenced counts hold"), Validity::Unknown);
 }
 
@@ -456,17 +464,17 @@ fn a_setting_written_by_a_former_holder_is_found() {
     let lists = |last| {
         let first = changed(&[(5, "guarded-a", "10"), (6, "once-1", "77")]);
         let fenced = Some("400 fenced: lock `a` is not held under this token".to_owned());
-        let mut story = Story::default()
+        let mut builder = HistoryBuilder::default()
             .ok("changes", first)
             .ok(
                 "changes",
                 changed(&[(6, "once-1", "77"), (9, "guarded-a", last)]),
             )
             .event(Actor::Client(3), Kind::Fail, "guarded", Edn::Nil);
-        if let Some(event) = story.0.events.last_mut() {
+        if let Some(event) = builder.0.events.last_mut() {
             event.error = fenced;
         }
-        story
+        builder
     };
     assert_eq!(
         validity_of(lists("20"), "guarded settings"),
@@ -482,7 +490,7 @@ fn a_setting_written_by_a_former_holder_is_found() {
 fn a_repeat_with_two_effects_or_replies_is_found() {
     let replies = |second: &str| {
         let replies = vec![Edn::from("a"), Edn::from(second)];
-        Story::default().ok("repeat", Edn::map([("replies", Edn::Vector(replies))]))
+        HistoryBuilder::default().ok("repeat", Edn::map([("replies", Edn::Vector(replies))]))
     };
     assert_eq!(
         validity_of(replies("a"), "same reply to a repeat"),
@@ -494,7 +502,7 @@ fn a_repeat_with_two_effects_or_replies_is_found() {
     );
     let effects = |order| {
         let list = changed(&[(5, "once-1", "77"), (6, "once-1", order)]);
-        Story::default().ok("changes", list)
+        HistoryBuilder::default().ok("changes", list)
     };
     assert_eq!(
         validity_of(effects("78"), "each effect once"),

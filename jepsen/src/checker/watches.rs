@@ -11,15 +11,15 @@ use crate::verdict::Finding;
 /// - entries arrive once and in log order, even when a watch resumes on another voter;
 /// - all voters report the same events for an entry;
 /// - setting revisions are consecutive, unless the stream reports a gap.
-pub fn tell_everything_once(history: &History) -> Finding {
+pub fn deliver_each_event_once(history: &History) -> Finding {
     const PROPERTY: &str = "watches tell everything";
     let mut digests: BTreeMap<i64, (String, usize)> = BTreeMap::new();
     let (mut lines, mut gaps, mut resumed) = (0, 0, 0);
     for operation in history.operations() {
-        let told = operation
+        let observed = operation
             .ok_value()
             .filter(|_| operation.invoke.f == "watch");
-        let Some(value) = told else { continue };
+        let Some(value) = observed else { continue };
         let at = operation.outcome.map_or(0, |event| event.index);
         let number = |field: &str| value.get(field).and_then(Edn::int);
         let (mut last, mut revision) = (number("after"), number("revision"));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     /// Appends a watch on `node` that resumes after the entry and revision `after`, received from another voter.
-    fn tell(
+    fn append_watch(
         history: &mut History,
         node: &str,
         after: Option<(i64, i64)>,
@@ -116,8 +116,8 @@ mod tests {
     fn watched(second: &[Option<ObservedChange>]) -> History {
         let mut history = History::default();
         let first = [line(10, &[1, 2]), line(12, &[3])];
-        tell(&mut history, "v1", None, &first);
-        tell(&mut history, "v2", Some((12, 3)), second);
+        append_watch(&mut history, "v1", None, &first);
+        append_watch(&mut history, "v2", Some((12, 3)), second);
         history
     }
 
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn missing_or_duplicate_event_is_found() {
         let of =
-            |second: &[Option<ObservedChange>]| tell_everything_once(&watched(second)).validity;
+            |second: &[Option<ObservedChange>]| deliver_each_event_once(&watched(second)).validity;
         assert_eq!(of(&[line(13, &[]), line(15, &[4, 5])]), Validity::Valid);
         assert_eq!(of(&[line(15, &[5])]), Validity::Invalid, "lost");
         assert_eq!(of(&[line(12, &[3])]), Validity::Invalid, "twice");
@@ -137,20 +137,20 @@ mod tests {
 
     #[test]
     fn voters_that_disagree_are_found() {
-        let told = |revisions| {
+        let observed = |revisions| {
             let mut history = watched(&[line(13, &[4])]);
-            tell(&mut history, "v3", None, &[line(13, revisions)]);
-            tell_everything_once(&history).validity
+            append_watch(&mut history, "v3", None, &[line(13, revisions)]);
+            deliver_each_event_once(&history).validity
         };
-        assert_eq!(told(&[4]), Validity::Valid);
-        assert_eq!(told(&[5]), Validity::Invalid);
+        assert_eq!(observed(&[4]), Validity::Valid);
+        assert_eq!(observed(&[5]), Validity::Invalid);
     }
 
     /// The verdict is unknown unless a watch was resumed on another voter.
     #[test]
     fn a_watch_at_one_voter_is_not_enough() {
         let of =
-            |second: &[Option<ObservedChange>]| tell_everything_once(&watched(second)).validity;
+            |second: &[Option<ObservedChange>]| deliver_each_event_once(&watched(second)).validity;
         assert_eq!(of(&[]), Validity::Unknown);
         assert_eq!(of(&[None]), Validity::Unknown);
     }

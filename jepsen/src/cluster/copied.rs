@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 
-use super::{Cluster, last_words_in};
+use super::{Cluster, exit_message_in};
 use crate::net::namespace::Namespace;
 use crate::reaper::kill_group;
 
@@ -35,7 +35,7 @@ impl Cluster {
         let namespace = namespace.context("the nodes are on one machine")?;
         let (from, to) = (
             self.folder.join(&self.nodes()[number].name),
-            self.beside(number, "copy"),
+            self.harness_file(number, "copy"),
         );
         if to.exists() {
             fs::remove_dir_all(&to)?;
@@ -59,7 +59,7 @@ impl Cluster {
         Ok(CopiedNode {
             namespace,
             command,
-            log: self.beside(number, "copy.log"),
+            log: self.harness_file(number, "copy.log"),
             child: None,
         })
     }
@@ -89,8 +89,8 @@ impl CopiedNode {
     }
 
     /// Returns the last error or panic in the copy's log, or else its last line.
-    pub fn last_words(&self) -> String {
-        last_words_in(&self.log)
+    pub fn exit_message(&self) -> String {
+        exit_message_in(&self.log)
     }
 }
 

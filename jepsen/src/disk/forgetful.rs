@@ -144,14 +144,14 @@ impl ForgetfulDisk {
 
     /// Cuts the power; I/O fails until it is restored. Pause the disk's process before this call and kill it
     /// afterwards.
-    pub fn cut_power(&self, loss: SectorLoss, dice: &mut StdRng) -> PowerCut {
+    pub fn cut_power(&self, loss: SectorLoss, rng: &mut StdRng) -> PowerCut {
         let shared = &self.0.0;
         let mut state = shared.lock();
         let unsynced = state.volume.unsynced();
-        let lost = state.volume.lose_power(loss, dice);
+        let lost = state.volume.lose_power(loss, rng);
         state.mode = Mode::Off;
         for number in std::mem::take(&mut state.held) {
-            shared.say(number, Err(Errno::IO));
+            shared.respond(number, Err(Errno::IO));
         }
         PowerCut {
             unsynced,
@@ -213,15 +213,15 @@ impl Shared {
             }
             (Verb::Write | Verb::Sync | Verb::Create | Verb::Read, Mode::Off)
             | (Verb::Rename | Verb::Unlink | Verb::SetAttributes, Mode::Off) => Err(Errno::IO),
-            _ => request.carry_out(&mut state.volume, time),
+            _ => request.execute(&mut state.volume, time),
         };
         drop(state);
         if !request.verb.is_silent() {
-            self.say(request.number, outcome);
+            self.respond(request.number, outcome);
         }
     }
 
-    fn say(&self, number: u64, outcome: Result<Vec<u8>, Errno>) {
+    fn respond(&self, number: u64, outcome: Result<Vec<u8>, Errno>) {
         // The write fails if the requesting process has been killed.
         if let Err(error) = (&self.connection).write(&answer(number, outcome)) {
             tracing::debug!(%error, "failed to send a FUSE response");
@@ -252,13 +252,13 @@ mod tests {
         let Some(disk) = disk(folder.path()) else {
             return;
         };
-        let (dice, path) = (&mut StdRng::seed_from_u64(1), folder.path().join("log"));
+        let (rng, path) = (&mut StdRng::seed_from_u64(1), folder.path().join("log"));
         let file = File::create(&path).unwrap();
         file.write_all_at(&[1; 100_000], 0).unwrap();
         file.sync_data().unwrap();
         file.write_all_at(&[2; 100_000], 50_000).unwrap();
         assert_eq!(std::fs::read(&path).unwrap()[99_999], 2);
-        let cut = disk.cut_power(SectorLoss::All, dice);
+        let cut = disk.cut_power(SectorLoss::All, rng);
         assert_eq!((cut.lost, cut.lies), (cut.unsynced, 0));
         assert!(cut.lost >= 100_000 / 512);
         assert!(file.write_all_at(b"x", 0).is_err() && file.sync_data().is_err());
@@ -274,7 +274,7 @@ mod tests {
         let Some(disk) = disk(folder.path()) else {
             return;
         };
-        let (dice, path) = (&mut StdRng::seed_from_u64(1), folder.path().join("log"));
+        let (rng, path) = (&mut StdRng::seed_from_u64(1), folder.path().join("log"));
         let file = File::create(&path).unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -286,13 +286,13 @@ mod tests {
                 }
             });
             assert!(disk.hold_syncs(Duration::from_secs(60)));
-            assert_eq!(disk.cut_power(SectorLoss::All, dice).lost, 1);
+            assert_eq!(disk.cut_power(SectorLoss::All, rng).lost, 1);
         });
         disk.restore_power();
         disk.lie();
         file.write_all_at(b"lied", 0).unwrap();
         file.sync_data().unwrap();
-        let cut = disk.cut_power(SectorLoss::All, dice);
+        let cut = disk.cut_power(SectorLoss::All, rng);
         assert_eq!((cut.lost, cut.lies), (1, 1));
     }
 

@@ -136,7 +136,7 @@ impl<'a> DiskRequest<'a> {
     ///
     /// # Errors
     /// Returns the errno to report to the calling process.
-    pub fn carry_out(&self, volume: &mut Volume, time: u64) -> Result<Vec<u8>, Errno> {
+    pub fn execute(&self, volume: &mut Volume, time: u64) -> Result<Vec<u8>, Errno> {
         let Self { entry, body, .. } = *self;
         let empty = Ok(Vec::new());
         match self.verb {
@@ -338,7 +338,7 @@ mod tests {
             let message = message(verb, entry, body);
             let request = DiskRequest::read(&message).unwrap();
             assert_eq!(request.number, 7);
-            request.carry_out(volume, 5).map(|answer| answer.len())
+            request.execute(volume, 5).map(|answer| answer.len())
         };
         let init = fields(&[7, 40, 1 << 17, 0]);
         assert_eq!(say(26, 0, &init), Ok(64));
@@ -358,7 +358,7 @@ mod tests {
         fn messages_never_panic(verb in 0_u32..50, entry in 0_u64..4, body in prop::collection::vec(any::<u8>(), 0..100)) {
             let volume = &mut Volume::new(1 << 20);
             let message = message(verb, entry, &body);
-            let outcome = DiskRequest::read(&message).unwrap().carry_out(volume, 5);
+            let outcome = DiskRequest::read(&message).unwrap().execute(volume, 5);
             prop_assert!(answer(7, outcome).len() >= 16);
         }
     }

@@ -367,18 +367,18 @@ impl Volume {
     }
 
     /// Simulates a power cut and returns the number of sectors that lost data.
-    pub fn lose_power(&mut self, loss: SectorLoss, dice: &mut StdRng) -> usize {
+    pub fn lose_power(&mut self, loss: SectorLoss, rng: &mut StdRng) -> usize {
         let survivors = match loss {
             SectorLoss::All => 0,
-            SectorLoss::Some => [100, 500, 900][dice.random_range(0..3)],
+            SectorLoss::Some => [100, 500, 900][rng.random_range(0..3)],
         };
-        let victim = dice.random_range(0..self.unsynced().max(1));
+        let victim = rng.random_range(0..self.unsynced().max(1));
         let (mut at, mut lost) = (0, 0);
         for entry in self.entries.values_mut() {
             if let Content::File(data) = &mut entry.content {
                 lost += data.lose(|_| {
                     at += 1;
-                    at - 1 != victim && dice.random_range(0..1_000) < survivors
+                    at - 1 != victim && rng.random_range(0..1_000) < survivors
                 });
             }
         }
@@ -405,7 +405,7 @@ mod tests {
     fn a_power_cut_takes_only_what_was_not_synced() {
         let sectors = 20;
         for seed in 0..200 {
-            let mut dice = StdRng::seed_from_u64(seed);
+            let mut rng = StdRng::seed_from_u64(seed);
             let mut volume = Volume::new(1 << 20);
             let id = file(&mut volume, b"log");
             volume.write(id, 0, &[1; 10 * SECTOR_BYTES], 0).unwrap();
@@ -415,7 +415,7 @@ mod tests {
                 .unwrap();
             assert_eq!(volume.unsynced(), 15);
             let loss = [SectorLoss::All, SectorLoss::Some][(seed % 2) as usize];
-            let lost = volume.lose_power(loss, &mut dice);
+            let lost = volume.lose_power(loss, &mut rng);
             let left = volume.read(id, 0, usize::MAX).unwrap().to_vec();
             assert!(left.len() >= 10 * SECTOR_BYTES);
             assert_eq!(left[..5 * SECTOR_BYTES], [1; 5 * SECTOR_BYTES]);
@@ -436,12 +436,12 @@ mod tests {
         volume.sync(id).unwrap();
         volume.set_length(id, 10, 0).unwrap();
         assert_eq!(volume.attributes(id).unwrap().bytes, 10);
-        let dice = &mut StdRng::seed_from_u64(1);
-        volume.lose_power(SectorLoss::All, dice);
+        let rng = &mut StdRng::seed_from_u64(1);
+        volume.lose_power(SectorLoss::All, rng);
         assert_eq!(volume.read(id, 0, usize::MAX).unwrap(), [1; 3_000]);
         volume.set_length(id, 10, 0).unwrap();
         volume.sync(id).unwrap();
-        assert_eq!(volume.lose_power(SectorLoss::All, dice), 0);
+        assert_eq!(volume.lose_power(SectorLoss::All, rng), 0);
         assert_eq!(volume.read(id, 0, usize::MAX).unwrap(), [1; 10]);
     }
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The interval between scans for jobs to suspend.
-const GLANCE: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Background threads that run until this value is dropped.
 pub struct Load {
-    pace: Arc<Pace>,
+    phase: Arc<RunPhase>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -22,32 +22,32 @@ impl Load {
     /// Starts `busy` spinning threads. If `jobs_rest` is set, also suspends every job of `binary`, so that jobs stay
     /// leased but use no CPU.
     pub fn start(busy: usize, jobs_rest: bool, binary: &Path) -> Self {
-        let pace = Arc::new(Pace::default());
+        let phase = Arc::new(RunPhase::default());
         let mut threads = Vec::new();
         for _ in 0..busy {
-            let pace = Arc::clone(&pace);
+            let phase = Arc::clone(&phase);
             threads.push(std::thread::spawn(move || {
-                while pace.wait(Duration::ZERO) {
+                while phase.wait(Duration::ZERO) {
                     // Spin between checks, because the threads would otherwise block on the mutex in `wait`.
                     (0..1 << 16).for_each(|_| std::hint::spin_loop());
                 }
             }));
         }
         if jobs_rest {
-            let (pace, binary) = (Arc::clone(&pace), binary.to_owned());
+            let (phase, binary) = (Arc::clone(&phase), binary.to_owned());
             threads.push(std::thread::spawn(move || {
-                while pace.wait(GLANCE) {
+                while phase.wait(SCAN_INTERVAL) {
                     jobs_of(&binary).for_each(stop);
                 }
             }));
         }
-        Self { pace, threads }
+        Self { phase, threads }
     }
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.pace.end();
+        self.phase.end();
         for thread in self.threads.drain(..) {
             thread.join().ok();
         }

@@ -26,7 +26,7 @@ pub struct Machine {
     /// The address on which the node listens.
     pub address: Ipv4Addr,
     /// An unreachable address that the node advertises before its real address.
-    pub astray: Option<Ipv4Addr>,
+    pub unreachable_address: Option<Ipv4Addr>,
     namespace: Arc<Namespace>,
     folder: PathBuf,
     binary: PathBuf,
@@ -51,7 +51,7 @@ impl Machine {
         Ok(Self {
             name: name.to_owned(),
             address: namespace::address(number),
-            astray: None,
+            unreachable_address: None,
             namespace: Arc::new(namespace),
             folder,
             binary: binary.to_owned(),
@@ -68,9 +68,9 @@ impl Machine {
         let log = OpenOptions::new().create(true).append(true).open(&path);
         let log = log.with_context(|| format!("cannot write {}", path.display()))?;
         let at = |address: Ipv4Addr| format!("{address}:{PORT}");
-        let (listen, advertise) = match self.astray {
-            Some(astray) => {
-                let both = format!("{},{}", at(astray), at(self.address));
+        let (listen, advertise) = match self.unreachable_address {
+            Some(unreachable_address) => {
+                let both = format!("{},{}", at(unreachable_address), at(self.address));
                 (
                     at(Ipv4Addr::UNSPECIFIED),
                     vec!["--advertise".to_owned(), both],
@@ -144,7 +144,7 @@ impl Machine {
 
     /// True if the node advertises `address`.
     pub fn is_at(&self, address: &str) -> bool {
-        let said = [Some(self.address), self.astray];
+        let said = [Some(self.address), self.unreachable_address];
         let mut said = said.into_iter().flatten();
         said.any(|own| format!("{own}:{PORT}") == address)
     }
@@ -169,7 +169,7 @@ impl Machine {
     ///
     /// # Errors
     /// Fails if the command fails or times out.
-    pub fn say(&self, arguments: &[&str]) -> anyhow::Result<String> {
+    pub fn cli(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = self.run(arguments)?;
         ensure!(
             output.status.success(),
@@ -187,7 +187,7 @@ impl Machine {
     ///
     /// # Errors
     /// Fails if the output contains no answer.
-    pub fn ask(&self, arguments: &[&str]) -> anyhow::Result<Value> {
+    pub fn cli_json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut with_json = arguments.to_vec();
         with_json.push("--json");
         let output = self.run(&with_json)?;

@@ -19,9 +19,9 @@ use self::machine::{Machine, PORT};
 use crate::net::masquerade::Masquerade;
 use crate::net::namespace::{self, Namespace};
 use crate::net::rule::Rule;
-use crate::net::spy::Spy;
+use crate::net::sniffer::Sniffer;
 use crate::net::wire::Wire;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The machines' names, voters first; the last is behind NAT. The names are long because short names would appear in
 /// ciphertext by chance.
@@ -36,52 +36,52 @@ const NAMES: [&str; 8] = [
     "hazelwoods",
 ];
 const VOTERS: usize = 3;
-const HIDDEN: usize = 7;
+const BEHIND_NAT: usize = 7;
 /// Indices of the other machines with a role in the scenario.
-const DEAF_TO_ONE: usize = 4;
+const ONE_WAY_TARGET: usize = 4;
 const FLAPPING: usize = 5;
-const ASTRAY: usize = 3;
+const MULTI_ADDRESS: usize = 3;
 const MOVING: usize = 6;
 /// The NAT's public address.
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 208);
 /// The unroutable address that one node advertises first.
-const NOWHERE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
+const UNROUTABLE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
 /// The new address of the machine that moves.
-const NEW_PLACE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 107);
+const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 107);
 /// The duration of the network faults, which exceeds the time after which a silent member is declared down.
-const WEATHER: Duration = Duration::from_secs(24);
+const NETWORK_FAULT_TIME: Duration = Duration::from_secs(24);
 /// The interval at which the flapping link toggles.
 const FLAP: Duration = Duration::from_millis(1_500);
 /// The frame loss during the network faults, in thousandths.
 const LOSS: u32 = 50;
 /// The timeout of each step. Steps take seconds on an idle machine, but load must not fail the test; benchmarks measure
 /// speed.
-const PATIENCE: Duration = Duration::from_secs(90);
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Runs the scenario and passes progress lines to `tell`. Must be called inside a sandbox.
+/// Runs the scenario and passes progress lines to `report`. Must be called inside a sandbox.
 ///
 /// # Errors
 /// Fails if a check fails or the machine does not permit the setup.
-pub fn run(binary: &Path, folder: &Path, tell: &dyn Fn(&str)) -> anyhow::Result<()> {
-    let mut eight = Eight::build(binary, folder, tell)?;
-    let outcome = eight.story();
+pub fn run(binary: &Path, folder: &Path, report: &dyn Fn(&str)) -> anyhow::Result<()> {
+    let mut scenario = Scenario::build(binary, folder, report)?;
+    let outcome = scenario.run();
     if outcome.is_err() {
-        tell(&format!("the nodes' logs are in {}", folder.display()));
+        report(&format!("the nodes' logs are in {}", folder.display()));
     }
     outcome
 }
 
-struct Eight<'a> {
+struct Scenario<'a> {
     machines: Vec<Machine>,
     wire: Wire,
-    spy: Arc<Mutex<Spy>>,
+    sniffer: Arc<Mutex<Sniffer>>,
     seeds: String,
     credential: String,
-    tell: &'a dyn Fn(&str),
+    report: &'a dyn Fn(&str),
 }
 
-impl<'a> Eight<'a> {
-    fn build(binary: &Path, folder: &Path, tell: &'a dyn Fn(&str)) -> anyhow::Result<Self> {
+impl<'a> Scenario<'a> {
+    fn build(binary: &Path, folder: &Path, report: &'a dyn Fn(&str)) -> anyhow::Result<Self> {
         let (mut machines, mut ends) = (Vec::new(), Vec::new());
         let count = u8::try_from(NAMES.len())?;
         for (number, name) in (0..count).zip(NAMES) {
@@ -89,48 +89,48 @@ impl<'a> Eight<'a> {
             machines.push(Machine::new(name, number, namespace, folder, binary)?);
             ends.push(end);
         }
-        machines[ASTRAY].astray = Some(NOWHERE);
-        let wire = Wire::lay(ends, 1);
-        let inside = machines[HIDDEN].address;
-        wire.masquerade(HIDDEN, Masquerade::new(inside, OUTSIDE));
+        machines[MULTI_ADDRESS].unreachable_address = Some(UNROUTABLE);
+        let wire = Wire::start(ends, 1);
+        let inside = machines[BEHIND_NAT].address;
+        wire.masquerade(BEHIND_NAT, Masquerade::new(inside, OUTSIDE));
         for machine in &machines {
-            namespace::know(&machine.name, OUTSIDE, u8::try_from(HIDDEN)?)?;
-            namespace::know(&machine.name, NEW_PLACE, u8::try_from(MOVING)?)?;
+            namespace::add_arp_entry(&machine.name, OUTSIDE, u8::try_from(BEHIND_NAT)?)?;
+            namespace::add_arp_entry(&machine.name, NEW_ADDRESS, u8::try_from(MOVING)?)?;
         }
         let seeds = machines[..VOTERS].iter();
         let seeds: Vec<_> = seeds.map(|m| format!("{}:{PORT}", m.address)).collect();
         // Node names must never appear in plaintext.
         let words = NAMES.map(|name| (format!("the name {name}"), name.as_bytes().to_vec()));
-        let spy = Arc::new(Mutex::new(Spy::new(PORT, words)));
-        let watched = Arc::clone(&spy);
+        let sniffer = Arc::new(Mutex::new(Sniffer::new(PORT, words)));
+        let watched = Arc::clone(&sniffer);
         wire.watch(move |frame| {
-            let mut spy = watched.lock().unwrap_or_else(PoisonError::into_inner);
-            spy.look(frame);
+            let mut sniffer = watched.lock().unwrap_or_else(PoisonError::into_inner);
+            sniffer.look(frame);
         });
         Ok(Self {
             machines,
             wire,
-            spy,
+            sniffer,
             seeds: seeds.join(","),
             credential: folder.join("cluster.credential").display().to_string(),
-            tell,
+            report,
         })
     }
 
-    fn story(&mut self) -> anyhow::Result<()> {
+    fn run(&mut self) -> anyhow::Result<()> {
         self.form()?;
         self.work_behind_the_router()?;
-        self.weather()?;
+        self.network_faults()?;
         self.another_address()?;
         self.the_relay_dies()?;
-        self.the_hidden_one_dies()?;
+        self.nat_node_dies()?;
         self.nothing_was_readable()
     }
 
     /// Bootstraps three voters, then joins five workers with a join token.
     fn form(&mut self) -> anyhow::Result<()> {
         let credential = self.credential.clone();
-        self.machines[0].say(&["cluster", "create", "--out", &credential])?;
+        self.machines[0].cli(&["cluster", "create", "--out", &credential])?;
         let seeds = self.seeds.clone();
         for voter in &mut self.machines[..VOTERS] {
             voter.start(&[
@@ -145,45 +145,50 @@ impl<'a> Eight<'a> {
             ])?;
         }
         let mut token = None;
-        self.wait_for("the voters make a token", |eight| {
-            let made = eight.machines[0].say(&["token", "create", "--uses", "5"]);
+        self.wait_for("the voters make a token", |scenario| {
+            let made = scenario.machines[0].cli(&["token", "create", "--uses", "5"]);
             token = made.ok();
             token.is_some()
         })?;
         let token = token.context("no token")?.trim().to_owned();
-        self.spy().seek("the join token", token.as_bytes());
+        self.sniffer().seek("the join token", token.as_bytes());
         for (number, worker) in self.machines.iter_mut().enumerate().skip(VOTERS) {
             let mut options = vec!["--join", &token, "--seeds", &seeds, "--slots", "1"];
-            if number == HIDDEN {
+            if number == BEHIND_NAT {
                 options.push("--dial-out");
             }
             worker.start(&options)?;
         }
-        self.wait_for("all eight are up everywhere", |eight| {
-            eight.everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
+        self.wait_for("all eight are up everywhere", |scenario| {
+            scenario
+                .everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
         })?;
         self.wait_for(
             "a node with an unreachable first address is reached at its second",
-            |eight| {
-                let ping = ["mesh", "ping", NAMES[ASTRAY], "--count", "1"];
-                let mut voters = eight.machines[..VOTERS].iter();
-                voters.all(|voter| voter.say(&ping).is_ok())
+            |scenario| {
+                let ping = ["mesh", "ping", NAMES[MULTI_ADDRESS], "--count", "1"];
+                let mut voters = scenario.machines[..VOTERS].iter();
+                voters.all(|voter| voter.cli(&ping).is_ok())
             },
         )?;
-        self.wait_for("all nodes know the relay of the node behind NAT", |eight| {
-            let relay = eight.relay_of_hidden();
-            relay.is_some() && eight.everybody(|members| relay_of(members) == relay)
-        })
+        self.wait_for(
+            "all nodes know the relay of the node behind NAT",
+            |scenario| {
+                let relay = scenario.relay_of_nat_node();
+                relay.is_some() && scenario.everybody(|members| relay_of(members) == relay)
+            },
+        )
     }
 
     /// Checks that the node behind NAT claims and completes a job.
     fn work_behind_the_router(&mut self) -> anyhow::Result<()> {
-        let id = self.id_of(HIDDEN)?;
+        let id = self.id_of(BEHIND_NAT)?;
         let mut claimed: Vec<(String, String)> = Vec::new();
         self.wait_for(
             "the node behind NAT completes a job that it claimed",
-            |eight| {
-                let Ok(jobs) = eight.machines[1].ask(&["job", "list", "--limit", "200"]) else {
+            |scenario| {
+                let Ok(jobs) = scenario.machines[1].cli_json(&["job", "list", "--limit", "200"])
+                else {
                     return false;
                 };
                 for job in jobs.as_array().into_iter().flatten() {
@@ -206,22 +211,22 @@ impl<'a> Eight<'a> {
     }
 
     /// Checks that no member is declared down under a simultaneous one-way partition, flapping link and packet loss.
-    fn weather(&mut self) -> anyhow::Result<()> {
+    fn network_faults(&mut self) -> anyhow::Result<()> {
         let begin = Instant::now();
         let (mut looks, mut unanswered, mut is_up) = (0, 0, true);
         let before = self.wire.tally();
-        while begin.elapsed() < WEATHER {
+        while begin.elapsed() < NETWORK_FAULT_TIME {
             is_up = !is_up;
             self.wire.set(|from, to| Rule {
                 loss: LOSS,
-                cut: (from, to) == (VOTERS, DEAF_TO_ONE)
+                cut: (from, to) == (VOTERS, ONE_WAY_TARGET)
                     || (!is_up && (from == FLAPPING || to == FLAPPING)),
                 ..Rule::default()
             });
-            Pace::default().wait(FLAP);
+            RunPhase::default().wait(FLAP);
             for machine in &self.machines {
                 // Workers forward this query, so it shows only the voters' views.
-                let Ok(members) = machine.ask(&["members"]) else {
+                let Ok(members) = machine.cli_json(&["members"]) else {
                     unanswered += 1;
                     continue;
                 };
@@ -237,19 +242,20 @@ impl<'a> Eight<'a> {
             }
         }
         let tally = self.wire.tally().since(&before);
-        self.wire.mend();
+        self.wire.heal();
         ensure!(
             tally.cut > 0 && tally.lost > 0 && looks > unanswered,
             "FAILED  the faults had no effect, or most queries failed: {tally}, {looks} answered, {unanswered} failed"
         );
-        (self.tell)(&format!(
+        (self.report)(&format!(
             "ok      no member was declared down in {looks} queries over {:?} of a one-way cut, a flapping link and {} % loss \
              ({tally})",
             begin.elapsed(),
             LOSS / 10
         ));
-        self.wait_for("all are up again everywhere", |eight| {
-            eight.everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
+        self.wait_for("all are up again everywhere", |scenario| {
+            scenario
+                .everybody(|members| NAMES.iter().all(|name| state(members, name) == Some("up")))
         })
     }
 
@@ -259,11 +265,11 @@ impl<'a> Eight<'a> {
         let seeds = self.seeds.clone();
         let machine = &mut self.machines[MOVING];
         machine.kill()?;
-        machine.move_to(NEW_PLACE)?;
+        machine.move_to(NEW_ADDRESS)?;
         machine.start(&["--seeds", &seeds, "--slots", "1"])?;
-        let address = format!("{NEW_PLACE}:{PORT}");
-        self.wait_for("a moved node keeps its id at its new address", |eight| {
-            eight.everybody(|members| {
+        let address = format!("{NEW_ADDRESS}:{PORT}");
+        self.wait_for("a moved node keeps its id at its new address", |scenario| {
+            scenario.everybody(|members| {
                 member(members, NAMES[MOVING]).is_some_and(|member| {
                     (
                         member["address"].as_str(),
@@ -276,28 +282,28 @@ impl<'a> Eight<'a> {
     }
 
     fn the_relay_dies(&mut self) -> anyhow::Result<()> {
-        let relay = self.relay_of_hidden().context("no relay")?;
+        let relay = self.relay_of_nat_node().context("no relay")?;
         let number = self
             .machines
             .iter()
             .position(|machine| machine.is_at(&relay))
             .with_context(|| format!("{relay} is none of the eight"))?;
         self.machines[number].kill()?;
-        let living = |eight: &Self, number: usize| {
-            let machines = eight.machines.iter().enumerate();
+        let living = |scenario: &Self, number: usize| {
+            let machines = scenario.machines.iter().enumerate();
             let asked = machines.filter(|(other, _)| *other != number);
             let answers: Vec<_> = asked
-                .map(|(_, machine)| machine.ask(&["members"]).unwrap_or_default())
+                .map(|(_, machine)| machine.cli_json(&["members"]).unwrap_or_default())
                 .collect();
             answers
         };
         self.wait_for(
             "the node behind NAT has another relay, and all remaining nodes see it as up",
-            |eight| {
-                living(eight, number).iter().all(|members| {
+            |scenario| {
+                living(scenario, number).iter().all(|members| {
                     let now = relay_of(members);
                     now.is_some_and(|now| now != relay)
-                        && state(members, NAMES[HIDDEN]) == Some("up")
+                        && state(members, NAMES[BEHIND_NAT]) == Some("up")
                 })
             },
         )?;
@@ -316,21 +322,21 @@ impl<'a> Eight<'a> {
             ])?,
             false => machine.start(&["--seeds", &seeds, "--slots", "1"])?,
         }
-        self.wait_for("the relay that died is back", |eight| {
-            eight.everybody(|members| state(members, NAMES[number]) == Some("up"))
+        self.wait_for("the relay that died is back", |scenario| {
+            scenario.everybody(|members| state(members, NAMES[number]) == Some("up"))
         })
     }
 
     /// A crash behind NAT causes no port-unreachable error, so the node is declared down, and its session ends, only
     /// after the full suspicion timeout.
-    fn the_hidden_one_dies(&mut self) -> anyhow::Result<()> {
-        self.machines[HIDDEN].kill()?;
+    fn nat_node_dies(&mut self) -> anyhow::Result<()> {
+        self.machines[BEHIND_NAT].kill()?;
         self.wait_for(
             "the node behind NAT is down everywhere, and has no session and no job",
-            |eight| {
-                eight.machines[..HIDDEN].iter().all(|machine| {
-                    let members = machine.ask(&["members"]).unwrap_or_default();
-                    member(&members, NAMES[HIDDEN]).is_some_and(|member| {
+            |scenario| {
+                scenario.machines[..BEHIND_NAT].iter().all(|machine| {
+                    let members = machine.cli_json(&["members"]).unwrap_or_default();
+                    member(&members, NAMES[BEHIND_NAT]).is_some_and(|member| {
                         member["state"] == "down"
                             && member["session"].is_null()
                             && member["jobs"] == 0
@@ -341,43 +347,43 @@ impl<'a> Eight<'a> {
     }
 
     fn nothing_was_readable(&mut self) -> anyhow::Result<()> {
-        let spy = self.spy();
+        let sniffer = self.sniffer();
         ensure!(
-            spy.found().is_empty(),
+            sniffer.found().is_empty(),
             "FAILED  seen on the wire:\n{}",
-            spy.found().join("\n")
+            sniffer.found().join("\n")
         );
         ensure!(
-            spy.quic() > 1_000,
+            sniffer.quic() > 1_000,
             "FAILED  only {} packets were seen",
-            spy.quic()
+            sniffer.quic()
         );
-        (self.tell)(&format!(
-            "ok      on the wire there was nothing but QUIC, and nothing readable: {spy}"
+        (self.report)(&format!(
+            "ok      on the wire there was nothing but QUIC, and nothing readable: {sniffer}"
         ));
         Ok(())
     }
 
-    fn spy(&self) -> std::sync::MutexGuard<'_, Spy> {
-        self.spy.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sniffer(&self) -> std::sync::MutexGuard<'_, Sniffer> {
+        self.sniffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until `done` returns true, and reports the elapsed time.
     fn wait_for(&mut self, what: &str, mut done: impl FnMut(&Self) -> bool) -> anyhow::Result<()> {
         let begin = Instant::now();
-        if !Pace::default().wait_until(PATIENCE, || done(self)) {
+        if !RunPhase::default().wait_until(STEP_TIMEOUT, || done(self)) {
             for machine in &mut self.machines {
-                let life = if machine.is_running() {
+                let status = if machine.is_running() {
                     "runs"
                 } else {
                     "ended"
                 };
-                let members = machine.ask(&["members"]).unwrap_or_default();
-                (self.tell)(&format!("{} {life}, and sees {members}", machine.name));
+                let members = machine.cli_json(&["members"]).unwrap_or_default();
+                (self.report)(&format!("{} {status}, and sees {members}", machine.name));
             }
-            bail!("FAILED  {what}: not within {PATIENCE:?}");
+            bail!("FAILED  {what}: not within {STEP_TIMEOUT:?}");
         }
-        (self.tell)(&format!(
+        (self.report)(&format!(
             "ok      {what}: {:.1} s",
             begin.elapsed().as_secs_f64()
         ));
@@ -388,19 +394,19 @@ impl<'a> Eight<'a> {
         let mut machines = self.machines.iter();
         machines.all(|machine| {
             machine
-                .ask(&["members"])
+                .cli_json(&["members"])
                 .is_ok_and(|members| sees(&members))
         })
     }
 
     fn id_of(&self, number: usize) -> anyhow::Result<String> {
-        let members = self.machines[0].ask(&["members"])?;
+        let members = self.machines[0].cli_json(&["members"])?;
         let id = member(&members, NAMES[number]).and_then(|member| member["node"].as_str());
         id.map(str::to_owned).context("the node is not a member")
     }
 
-    fn relay_of_hidden(&self) -> Option<String> {
-        relay_of(&self.machines[VOTERS].ask(&["members"]).ok()?)
+    fn relay_of_nat_node(&self) -> Option<String> {
+        relay_of(&self.machines[VOTERS].cli_json(&["members"]).ok()?)
     }
 }
 
@@ -416,7 +422,7 @@ fn state<'a>(members: &'a Value, name: &str) -> Option<&'a str> {
 }
 
 fn relay_of(members: &Value) -> Option<String> {
-    let relay = member(members, NAMES[HIDDEN])?["relay"].as_str();
+    let relay = member(members, NAMES[BEHIND_NAT])?["relay"].as_str();
     relay.map(str::to_owned)
 }
 

@@ -10,7 +10,7 @@ use super::machine::Machine;
 
 /// A member's state as seen by another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
+pub enum SeenState {
     /// The member joined, returned or refuted a suspicion.
     Up,
     /// The member failed a probe.
@@ -29,7 +29,7 @@ pub struct Sighting {
     /// The member's node id.
     pub node: String,
     /// The member's new state.
-    pub look: Look,
+    pub state: SeenState,
 }
 
 /// Returns the current time on the clock of [`Sighting::at`].
@@ -47,16 +47,16 @@ pub fn now_ms() -> u64 {
 /// # Errors
 /// Fails if the node does not respond or reports an unknown event.
 pub fn of(machine: &Machine) -> anyhow::Result<Vec<Sighting>> {
-    let text = machine.say(&["mesh", "events", "--json"])?;
+    let text = machine.cli(&["mesh", "events", "--json"])?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     let sightings = lines.map(|line| read(line).with_context(|| format!("in `{line}`")));
     sightings.filter_map(Result::transpose).collect()
 }
 
 /// Returns the latest state of `node`, or `None` if it was never seen.
-pub fn look(sightings: &[Sighting], node: &str) -> Option<Look> {
+pub fn state(sightings: &[Sighting], node: &str) -> Option<SeenState> {
     let last = sightings.iter().rfind(|sighting| sighting.node == node);
-    last.map(|sighting| sighting.look)
+    last.map(|sighting| sighting.state)
 }
 
 /// Parses one line. Returns `None` if it changes no member's state.
@@ -69,18 +69,18 @@ fn read(line: &str) -> anyhow::Result<Option<Sighting>> {
     // Events with details are objects with a single field.
     let fields = what.as_object();
     let name = what.as_str().or_else(|| Some(fields?.keys().next()?));
-    let look = match name.context("the event has no name")? {
-        "joined" | "returned" | "recovered" => Look::Up,
-        "suspected" => Look::Suspect,
-        "died" => Look::Down,
-        "left" | "forgotten" => Look::Gone,
+    let state = match name.context("the event has no name")? {
+        "joined" | "returned" | "recovered" => SeenState::Up,
+        "suspected" => SeenState::Suspect,
+        "died" => SeenState::Down,
+        "left" | "forgotten" => SeenState::Gone,
         "moved" => return Ok(None),
         other => bail!("`{other}` is unknown"),
     };
     Ok(Some(Sighting {
         at: seen["at"].as_u64().context("no time")?,
         node: seen["node"].as_str().context("no node")?.to_owned(),
-        look,
+        state,
     }))
 }
 
@@ -96,7 +96,7 @@ mod tests {
                 r#"{{"seen":{{"at":{at},"node":"0a","name":"a","generation":5,"what":{what}}}}}"#
             )
         };
-        let story = [
+        let lines = [
             line(1, r#"{"joined":{"address":"10.0.0.1:7700"}}"#),
             line(2, r#""suspected""#),
             line(3, r#""died""#),
@@ -106,14 +106,14 @@ mod tests {
                 r#"{"moved":{"from":"10.0.0.1:7700","to":"10.0.0.2:7700"}}"#,
             ),
         ];
-        let sightings: Vec<_> = story
+        let sightings: Vec<_> = lines
             .iter()
             .filter_map(|line| read(line).unwrap())
             .collect();
         assert_eq!(sightings.len(), 3);
-        assert_eq!((sightings[2].at, sightings[2].look), (3, Look::Down));
-        assert_eq!(look(&sightings, "0a"), Some(Look::Down));
-        assert_eq!(look(&sightings, "0b"), None);
+        assert_eq!((sightings[2].at, sightings[2].state), (3, SeenState::Down));
+        assert_eq!(state(&sightings, "0a"), Some(SeenState::Down));
+        assert_eq!(state(&sightings, "0b"), None);
         assert!(read(&line(5, r#""danced""#)).is_err());
     }
 }

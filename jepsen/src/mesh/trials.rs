@@ -16,15 +16,15 @@ use serde_json::{Value, json};
 
 use super::load::Load;
 use super::machine::{Machine, PORT};
-use super::sightings::{self, Look};
+use super::sightings::{self, SeenState};
 use crate::net::namespace::Namespace;
 use crate::net::rule::Rule;
 use crate::net::wire::Wire;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 const VOTERS: usize = 3;
 /// The timeout of each step.
-const PATIENCE: Duration = Duration::from_secs(180);
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 /// The range of pauses, in milliseconds, that must not get a member declared down.
 const PAUSES: std::ops::RangeInclusive<u64> = 1_000..=10_000;
 
@@ -83,16 +83,16 @@ impl TrialPlan {
 /// Fails if a step times out or the machine does not permit the setup.
 pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<String> {
     plan.check()?;
-    let mut field = Field::build(binary, folder, plan.members)?;
-    field.form()?;
+    let mut cluster = TrialCluster::build(binary, folder, plan.members)?;
+    cluster.form()?;
     let _load = Load::start(plan.busy_threads, plan.jobs_rest, binary);
-    let mut found = Found::default();
+    let mut found = Measurements::default();
     let mut next = VOTERS;
     let mut rng = StdRng::seed_from_u64(1);
     while found.trials < plan.trials {
         let victims: BTreeSet<usize> = (0..plan.at_once.min(plan.trials - found.trials))
             .map(|_| {
-                next = if next + 1 < field.machines.len() {
+                next = if next + 1 < cluster.machines.len() {
                     next + 1
                 } else {
                     VOTERS
@@ -101,8 +101,8 @@ pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<Stri
             })
             .collect();
         match plan.ending {
-            Ending::Paused => field.pause(&victims, rng.random_range(PAUSES), &mut found)?,
-            ending => field.end(&victims, ending, &mut found)?,
+            Ending::Paused => cluster.pause(&victims, rng.random_range(PAUSES), &mut found)?,
+            ending => cluster.end(&victims, ending, &mut found)?,
         }
         found.trials += victims.len();
         tracing::info!(trials = found.trials, "trials completed");
@@ -112,7 +112,7 @@ pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<Stri
 
 /// The measurements. Times are in milliseconds since the failure.
 #[derive(Default)]
-struct Found {
+struct Measurements {
     trials: usize,
     first: Vec<u64>,
     everywhere: Vec<u64>,
@@ -124,7 +124,7 @@ struct Found {
     wrong_reclaims: usize,
 }
 
-impl Found {
+impl Measurements {
     fn figures(&self, plan: TrialPlan) -> Value {
         let mut figures = json!({
             "experiment": format!("{:?}", plan.ending).to_lowercase(),
@@ -154,9 +154,9 @@ impl Found {
     }
 }
 
-struct Field {
+struct TrialCluster {
     /// Declared first so that it is dropped before its voter; otherwise it would print a connection error.
-    ledger: Option<Ledger>,
+    watcher: Option<SessionWatcher>,
     machines: Vec<Machine>,
     ids: Vec<String>,
     wire: Wire,
@@ -164,7 +164,7 @@ struct Field {
     credential: String,
 }
 
-impl Field {
+impl TrialCluster {
     fn build(binary: &Path, folder: &Path, count: u8) -> anyhow::Result<Self> {
         let (mut machines, mut ends) = (Vec::new(), Vec::new());
         for number in 0..count {
@@ -176,17 +176,17 @@ impl Field {
         let seeds = machines[..VOTERS].iter();
         let seeds: Vec<_> = seeds.map(|m| format!("{}:{PORT}", m.address)).collect();
         Ok(Self {
-            ledger: None,
+            watcher: None,
             machines,
             ids: Vec::new(),
-            wire: Wire::lay(ends, 1),
+            wire: Wire::start(ends, 1),
             seeds: seeds.join(","),
             credential: folder.join("cluster.credential").display().to_string(),
         })
     }
 
     fn form(&mut self) -> anyhow::Result<()> {
-        self.machines[0].say(&["cluster", "create", "--out", &self.credential])?;
+        self.machines[0].cli(&["cluster", "create", "--out", &self.credential])?;
         for voter in &mut self.machines[..VOTERS] {
             voter.start(&[
                 "--credential",
@@ -202,19 +202,19 @@ impl Field {
         let uses = (self.machines.len() - VOTERS).to_string();
         let mut token = None;
         wait_for("a token", || {
-            let made = self.machines[0].say(&["token", "create", "--uses", &uses]);
+            let made = self.machines[0].cli(&["token", "create", "--uses", &uses]);
             token = made.ok();
             Ok(token.is_some())
         })?;
         let token = token.context("no token")?.trim().to_owned();
-        self.ledger = Some(Ledger::open(&self.machines[0])?);
+        self.watcher = Some(SessionWatcher::open(&self.machines[0])?);
         for worker in &mut self.machines[VOTERS..] {
             worker.start(&["--join", &token, "--seeds", &self.seeds, "--slots", "1"])?;
         }
         let count = self.machines.len();
         let mut ids = Vec::new();
         wait_for("all nodes to join", || {
-            let members = self.machines[0].ask(&["members"]).unwrap_or_default();
+            let members = self.machines[0].cli_json(&["members"]).unwrap_or_default();
             let named = members.as_array().into_iter().flatten();
             let of = |name: &str| {
                 let mut named = named.clone().filter(|member| member["name"] == name);
@@ -234,8 +234,8 @@ impl Field {
             one_by_one(&mut waiting, |observer| {
                 let seen = sightings::of(&self.machines[observer]).unwrap_or_default();
                 let others = self.ids.iter().filter(|id| **id != self.ids[observer]);
-                let mut looks = others.map(|id| sightings::look(&seen, id));
-                Ok(looks.all(|look| look == Some(Look::Up)))
+                let mut states = others.map(|id| sightings::state(&seen, id));
+                Ok(states.all(|state| state == Some(SeenState::Up)))
             })
         })
     }
@@ -245,7 +245,7 @@ impl Field {
         &mut self,
         victims: &BTreeSet<usize>,
         ending: Ending,
-        found: &mut Found,
+        found: &mut Measurements,
     ) -> anyhow::Result<()> {
         let begin = sightings::now_ms();
         if ending == Ending::Killed {
@@ -283,30 +283,30 @@ impl Field {
                 self.machines[*victim].start(&["--seeds", &self.seeds, "--slots", "1"])?;
             }
         } else {
-            self.wire.mend();
+            self.wire.heal();
         }
         self.wait_until_up()?;
         // Count after recovery, because a partitioned node may spread false down verdicts when it returns.
-        self.count_wrongs(&observers, victims, begin, found)
+        self.count_false_positives(&observers, victims, begin, found)
     }
 
     /// Counts down verdicts and ended sessions that affected live nodes.
-    fn count_wrongs(
+    fn count_false_positives(
         &self,
         observers: &[usize],
         victims: &BTreeSet<usize>,
         begin: u64,
-        found: &mut Found,
+        found: &mut Measurements,
     ) -> anyhow::Result<()> {
         for observer in observers {
             found.wrong += self.wrong_verdicts(*observer, victims, begin)?;
         }
-        let ledger = self
-            .ledger
+        let watcher = self
+            .watcher
             .as_ref()
             .context("the event stream is not open")?;
         let is_victim = |end: &SessionEnd| victims.iter().any(|one| self.ids[*one] == end.node);
-        let ends = ledger.ends()?;
+        let ends = watcher.ends()?;
         let wrongs = ends.iter().filter(|end| end.at >= begin && !is_victim(end));
         found.wrong_reclaims += wrongs.count();
         Ok(())
@@ -322,7 +322,7 @@ impl Field {
         let seen = sightings::of(&self.machines[observer])?;
         let of = |victim: &usize| {
             let mut ends = seen.iter().filter(|sighting| {
-                (sighting.look, &sighting.node) == (Look::Down, &self.ids[*victim])
+                (sighting.state, &sighting.node) == (SeenState::Down, &self.ids[*victim])
                     && sighting.at >= begin
             });
             ends.next().map(|sighting| (*victim, sighting.at))
@@ -339,19 +339,19 @@ impl Field {
         let seen = sightings::of(&self.machines[observer])?;
         let is_victim = |id: &String| victims.iter().any(|victim| self.ids[*victim] == *id);
         let wrong = seen.iter().filter(|sighting| {
-            sighting.look == Look::Down && sighting.at >= begin && !is_victim(&sighting.node)
+            sighting.state == SeenState::Down && sighting.at >= begin && !is_victim(&sighting.node)
         });
         Ok(wrong.count())
     }
 
     /// Waits for the end of the victim's session, which makes its jobs ready in the same entry.
-    fn reclaim(&self, victim: usize, begin: u64, found: &mut Found) -> anyhow::Result<()> {
-        let ledger = self
-            .ledger
+    fn reclaim(&self, victim: usize, begin: u64, found: &mut Measurements) -> anyhow::Result<()> {
+        let watcher = self
+            .watcher
             .as_ref()
             .context("the event stream is not open")?;
         wait_for("the end of a session", || {
-            let ends = ledger.ends()?;
+            let ends = watcher.ends()?;
             let mut ends = ends
                 .iter()
                 .filter(|end| end.node == self.ids[victim] && end.at >= begin);
@@ -371,19 +371,19 @@ impl Field {
         &mut self,
         victims: &BTreeSet<usize>,
         millis: u64,
-        found: &mut Found,
+        found: &mut Measurements,
     ) -> anyhow::Result<()> {
         let begin = sightings::now_ms();
         for victim in victims {
             self.machines[*victim].freeze()?;
         }
-        Pace::default().wait(Duration::from_millis(millis));
+        RunPhase::default().wait(Duration::from_millis(millis));
         for victim in victims {
             self.machines[*victim].thaw()?;
         }
         self.wait_until_up()?;
         let everybody: Vec<_> = (0..self.machines.len()).collect();
-        self.count_wrongs(&everybody, &BTreeSet::new(), begin, found)
+        self.count_false_positives(&everybody, &BTreeSet::new(), begin, found)
     }
 }
 
@@ -405,15 +405,15 @@ fn one_by_one(
 /// Polls `done` until it returns true, retrying after errors.
 fn wait_for(what: &str, mut done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let mut trouble = None;
-    let is_done = Pace::default().wait_until(PATIENCE, || match done() {
+    let is_done = RunPhase::default().wait_until(STEP_TIMEOUT, || match done() {
         Ok(done) => done,
         Err(error) => {
             trouble = Some(error);
             false
         }
     });
-    let told = trouble.map_or(String::new(), |error| format!(": {error:#}"));
-    ensure!(is_done, "timed out waiting for {what}{told}");
+    let detail = trouble.map_or(String::new(), |error| format!(": {error:#}"));
+    ensure!(is_done, "timed out waiting for {what}{detail}");
     Ok(())
 }
 
@@ -426,16 +426,16 @@ struct SessionEnd {
 }
 
 /// Collects session ends from one voter's event stream.
-struct Ledger {
+struct SessionWatcher {
     ends: Arc<Mutex<Result<Vec<SessionEnd>, String>>>,
-    teller: Child,
+    child: Child,
     reader: Option<JoinHandle<()>>,
 }
 
-impl Ledger {
+impl SessionWatcher {
     fn open(voter: &Machine) -> anyhow::Result<Self> {
-        let mut teller = voter.listen(&["events", "tail", "--json"])?;
-        let lines = BufReader::new(teller.stdout.take().context("no output")?).lines();
+        let mut child = voter.listen(&["events", "tail", "--json"])?;
+        let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
         let ends = Arc::new(Mutex::new(Ok(Vec::new())));
         let written = Arc::clone(&ends);
         let reader = std::thread::spawn(move || {
@@ -456,7 +456,7 @@ impl Ledger {
         });
         Ok(Self {
             ends,
-            teller,
+            child,
             reader: Some(reader),
         })
     }
@@ -466,9 +466,9 @@ impl Ledger {
     }
 }
 
-impl Drop for Ledger {
+impl Drop for SessionWatcher {
     fn drop(&mut self) {
-        let ended = self.teller.kill().and_then(|()| self.teller.wait());
+        let ended = self.child.kill().and_then(|()| self.child.wait());
         if let Err(error) = ended {
             tracing::warn!(%error, "failed to kill `events tail`");
         } else if let Some(reader) = self.reader.take() {

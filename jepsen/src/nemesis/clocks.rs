@@ -7,8 +7,8 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::Fault;
-use crate::dress::{Dress, set_wall};
-use crate::pace::Pace;
+use crate::launch_mode::{LaunchMode, set_wall};
+use crate::phase::RunPhase;
 
 /// The largest wall clock jump.
 const JUMP_SECONDS_MAX: i64 = 2 * 86_400;
@@ -36,11 +36,11 @@ pub fn clock(
     fault: Fault,
     file: PathBuf,
     rng: &mut StdRng,
-) -> anyhow::Result<(Dress, Option<WallClock>)> {
+) -> anyhow::Result<(LaunchMode, Option<WallClock>)> {
     Ok(match fault.kind() {
         Fault::ClockBase => {
             let base = Duration::from_secs(rng.random_range(3_600..30 * 86_400));
-            (Dress::Base(base), None)
+            (LaunchMode::Base(base), None)
         }
         Fault::ClockRate => {
             let off = rng.random_range(50..RATE_OFF_MAX);
@@ -48,11 +48,11 @@ pub fn clock(
                 true => 1_000 + off,
                 false => 1_000 - off,
             };
-            (Dress::Rate(rate), None)
+            (LaunchMode::Rate(rate), None)
         }
         Fault::Expire => {
             set_wall(&file, -CERTIFICATE_SECONDS)?;
-            (Dress::Wall(file), None)
+            (LaunchMode::Wall(file), None)
         }
         _ => {
             set_wall(&file, 0)?;
@@ -61,7 +61,7 @@ pub fn clock(
                 file: file.clone(),
                 strobes,
             };
-            (Dress::Wall(file), Some(wall))
+            (LaunchMode::Wall(file), Some(wall))
         }
     })
 }
@@ -71,24 +71,24 @@ impl WallClock {
     ///
     /// # Errors
     /// Fails if the offset file cannot be written.
-    pub fn drive(&self, time: Duration, pace: &Pace, rng: &mut StdRng) -> anyhow::Result<()> {
+    pub fn drive(&self, time: Duration, phase: &RunPhase, rng: &mut StdRng) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut jump = || rng.random_range(-JUMP_SECONDS_MAX..=JUMP_SECONDS_MAX);
         if !self.strobes {
             // Jump at half time, when the node has finished starting.
-            if pace.wait(time / 2) {
+            if phase.wait(time / 2) {
                 set_wall(&self.file, jump())?;
-                pace.wait(time / 2);
+                phase.wait(time / 2);
             }
             return Ok(());
         }
         while began.elapsed() < time {
             set_wall(&self.file, jump())?;
-            if !pace.wait(Duration::from_millis(300)) {
+            if !phase.wait(Duration::from_millis(300)) {
                 break;
             }
             set_wall(&self.file, 0)?;
-            if !pace.wait(Duration::from_millis(300)) {
+            if !phase.wait(Duration::from_millis(300)) {
                 break;
             }
         }

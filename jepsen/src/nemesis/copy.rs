@@ -8,10 +8,10 @@ use crate::cluster::Cluster;
 use crate::cluster::copied::CopiedNode;
 use crate::net::rule::Rule;
 use crate::net::wire::Tally;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The delay between starting the copy and partitioning the network.
-const BESIDE: Duration = Duration::from_secs(4);
+const PARTITION_DELAY: Duration = Duration::from_secs(4);
 /// The time within which the copy must exit after the network heals.
 const ENDS_MAX: Duration = Duration::from_secs(10);
 
@@ -30,7 +30,7 @@ pub fn copy_voter(cluster: &Cluster, number: usize, host: usize) -> anyhow::Resu
     let mut node = cluster.copy(number, host)?;
     cluster.start(number)?;
     node.start()?;
-    Pace::default().wait(BESIDE);
+    RunPhase::default().wait(PARTITION_DELAY);
     let voters = cluster.voters();
     // These voters form a majority together with the copy.
     let others = (0..voters).filter(|voter| ![number, host].contains(voter));
@@ -50,13 +50,13 @@ impl CopiedVoter {
     /// Heals the network and reports whether the copy exited.
     pub fn end(mut self, cluster: &Cluster) -> FaultOutcome {
         let tally = cluster.wire().tally().since(&self.before);
-        cluster.wire().mend();
-        let ended = Pace::default().wait_until(ENDS_MAX, || self.node.has_ended());
+        cluster.wire().heal();
+        let ended = RunPhase::default().wait_until(ENDS_MAX, || self.node.has_ended());
         match (ended, tally.cut) {
             (false, _) => FaultOutcome::Installed(format!("a copy was started{BOTH_STAYED}")),
             (true, 0) => FaultOutcome::Indeterminate("the partition dropped no frame".to_owned()),
             (true, _) => {
-                FaultOutcome::Installed(format!("the copy said: {}", self.node.last_words()))
+                FaultOutcome::Installed(format!("the copy said: {}", self.node.exit_message()))
             }
         }
     }

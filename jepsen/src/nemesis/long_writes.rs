@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use super::{BLOCKED, FaultOutcome};
 use crate::net::wire::Tally;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 use crate::workload::Process;
 
 /// The value size: several packets, but below the 4,096-byte limit of a setting.
@@ -24,13 +24,13 @@ pub struct LongWrites {
 
 impl LongWrites {
     /// Sends large writes for `time`.
-    pub fn write_for(&mut self, time: Duration, scout: &Process<'_>, rng: &mut StdRng) {
-        let (began, pace) = (Instant::now(), Pace::default());
+    pub fn write_for(&mut self, time: Duration, admin: &Process<'_>, rng: &mut StdRng) {
+        let (began, phase) = (Instant::now(), RunPhase::default());
         while began.elapsed() < time {
             let letters = (0..VALUE_BYTES).map(|_| char::from(rng.random_range(b'a'..=b'z')));
             self.given += 1;
-            self.acknowledged += u32::from(scout.write_long(&letters.collect::<String>()));
-            pace.wait(EVERY);
+            self.acknowledged += u32::from(admin.write_long(&letters.collect::<String>()));
+            phase.wait(EVERY);
         }
     }
 

@@ -3,29 +3,29 @@
 mod clocks;
 mod copy;
 mod fault;
+mod injector;
 mod jobs;
 mod long_writes;
-mod means;
 mod network;
 mod power;
+mod prerequisites;
 mod replace;
 mod revoke;
 mod schedule;
-mod strike;
 
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
 use crate::edn::Edn;
 use crate::history::{Actor, Kind, Recorder};
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 use crate::workload::Process;
 
 pub use clocks::RATE_OFF_MAX;
 pub use fault::{FAULTS, Fault};
-pub use means::missing;
+use injector::{FaultInjector, FaultStart};
+pub use prerequisites::missing;
 pub use schedule::{Planned, Schedule, length};
-use strike::{Begun, Strike};
 
 /// Name of the event that ends a fault.
 pub const HEAL: &str = "heal";
@@ -63,7 +63,7 @@ pub struct Nemesis<'a> {
     cluster: Arc<Cluster>,
     recorder: Arc<Recorder>,
     /// The client used to find the leader and send orders.
-    scout: Process<'a>,
+    admin: Process<'a>,
     schedule: Schedule,
 }
 
@@ -72,13 +72,13 @@ impl<'a> Nemesis<'a> {
     pub fn new(
         cluster: Arc<Cluster>,
         recorder: Arc<Recorder>,
-        scout: Process<'a>,
+        admin: Process<'a>,
         schedule: Schedule,
     ) -> Self {
         Self {
             cluster,
             recorder,
-            scout,
+            admin,
             schedule,
         }
     }
@@ -87,17 +87,17 @@ impl<'a> Nemesis<'a> {
     ///
     /// # Errors
     /// Fails if a node cannot be restarted or the history cannot be written.
-    pub fn run_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn run_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while let Some(planned) = self.schedule.next() {
-            if !pace.wait(planned.quiet / 2) {
+            if !phase.wait(planned.quiet / 2) {
                 break;
             }
             // A node may exit some time after its fault was healed.
             self.supervise()?;
-            if !pace.wait(planned.quiet / 2) {
+            if !phase.wait(planned.quiet / 2) {
                 break;
             }
-            self.strike(planned, pace)?;
+            self.inject(planned, phase)?;
             self.supervise()?;
         }
         Ok(())
@@ -109,13 +109,13 @@ impl<'a> Nemesis<'a> {
     }
 
     /// Injects, holds and heals one fault. Heals it even if the phase ends first.
-    fn strike(&mut self, planned: Planned, pace: &Pace) -> anyhow::Result<()> {
+    fn inject(&mut self, planned: Planned, phase: &RunPhase) -> anyhow::Result<()> {
         let name = planned.fault.to_string();
         self.record(Kind::Invoke, &name, Edn::Nil, None)?;
-        let mut strike = Strike::new(&self.cluster, &self.scout, planned.seed);
-        let mut active = match strike.begin(planned.fault)? {
-            Begun::Skipped(why) => return self.record(Kind::Fail, &name, Edn::Nil, Some(why)),
-            Begun::Active(active) => active,
+        let mut injector = FaultInjector::new(&self.cluster, &self.admin, planned.seed);
+        let mut active = match injector.begin(planned.fault)? {
+            FaultStart::Skipped(why) => return self.record(Kind::Fail, &name, Edn::Nil, Some(why)),
+            FaultStart::Active(active) => active,
         };
         let nodes = active.nodes.iter().map(|node| Edn::from(node.as_str()));
         let value = Edn::map([
@@ -126,13 +126,13 @@ impl<'a> Nemesis<'a> {
         tracing::info!(fault = name, nodes = ?active.nodes, active.what, "fault injected");
         // These faults are meaningful only if they outlast a timeout (lease, path MTU detection, job silence), so they
         // run in full even if the phase ends.
-        let whole = Pace::default();
-        let pace = match planned.fault {
+        let whole = RunPhase::default();
+        let phase = match planned.fault {
             Fault::PauseWorker | Fault::Mtu | Fault::HangJob => &whole,
-            _ => pace,
+            _ => phase,
         };
-        strike.hold(&mut active, planned.hold, pace)?;
-        let outcome = strike.end(active)?;
+        injector.hold(&mut active, planned.hold, phase)?;
+        let outcome = injector.end(active)?;
         let (word, detail) = match outcome {
             FaultOutcome::Installed(detail) => ("installed", detail),
             FaultOutcome::Indeterminate(detail) => ("indeterminate", detail),

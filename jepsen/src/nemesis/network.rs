@@ -280,13 +280,13 @@ mod tests {
 
     #[test]
     fn inapplicable_faults_are_refused() {
-        let dice = &mut StdRng::seed_from_u64(1);
+        let rng = &mut StdRng::seed_from_u64(1);
         assert_eq!(
-            links(Fault::Ring, 3, 3, None, dice),
+            links(Fault::Ring, 3, 3, None, rng),
             Err("needs 5 voters".to_owned())
         );
-        assert!(links(Fault::IsolateLeader, 3, 3, None, dice).is_err());
-        assert!(links(Fault::KillAll, 3, 3, None, dice).is_err());
+        assert!(links(Fault::IsolateLeader, 3, 3, None, rng).is_err());
+        assert!(links(Fault::KillAll, 3, 3, None, rng).is_err());
     }
 
     #[test]

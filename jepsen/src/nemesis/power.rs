@@ -7,11 +7,11 @@ use anyhow::Context;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::replace::{VOTERS_MIN, WHOLE_MAX, may_lose_a_disk, replace};
+use super::replace::{CATCH_UP_MAX, VOTERS_MIN, may_lose_a_disk, replace};
 use super::{ELECTED, Fault, FaultOutcome, NOT_BACK};
 use crate::cluster::Cluster;
 use crate::disk::{ForgetfulDisk, PowerCut, SectorLoss};
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 use crate::workload::Process;
 
 /// The longest wait for an fsync to start before the power is cut anyway.
@@ -36,7 +36,7 @@ pub enum BrokenDisk {
 }
 
 /// The outcome of restarting a voter.
-enum Return {
+enum RestartOutcome {
     /// The node is a voter, has a leader and has caught up.
     Back,
     /// The node exited with this message.
@@ -52,9 +52,9 @@ enum Return {
 pub fn break_disk(
     fault: Fault,
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     victims: &[usize],
-    dice: &mut StdRng,
+    rng: &mut StdRng,
 ) -> anyhow::Result<Result<BrokenDisk, String>> {
     if victims
         .iter()
@@ -64,25 +64,25 @@ pub fn break_disk(
         return Ok(Err(why.to_owned()));
     }
     if matches!(fault, Fault::PowerCut | Fault::PowerCutAll) {
-        let cut = cut_power(cluster, victims, SectorLoss::Some, dice)?;
+        let cut = cut_power(cluster, victims, SectorLoss::Some, rng)?;
         return Ok(Ok(BrokenDisk::Off(victims.to_vec(), cut)));
     }
     if fault == Fault::HeldVotes {
         if victims.len() < 2 {
             return Ok(Err("needs two voters".to_owned()));
         }
-        let term = hold_votes(cluster, scout, victims)?;
+        let term = hold_votes(cluster, admin, victims)?;
         return Ok(Ok(BrokenDisk::Held(victims.to_vec(), term)));
     }
     let [victim] = *victims else {
         return Ok(Err("needs one voter".to_owned()));
     };
-    if !may_lose_a_disk(cluster, scout) {
+    if !may_lose_a_disk(cluster, admin) {
         return Ok(Err(format!(
             "needs {VOTERS_MIN} or more voters, all caught up"
         )));
     }
-    let Some(id) = scout.own_id(&cluster.nodes()[victim]) else {
+    let Some(id) = admin.own_id(&cluster.nodes()[victim]) else {
         return Ok(Err("the node did not report its id".to_owned()));
     };
     if fault == Fault::LyingSync {
@@ -90,7 +90,7 @@ pub fn break_disk(
         return Ok(Ok(BrokenDisk::Lying(victim, id)));
     }
     cluster.kill(victim)?;
-    flip_bits(&largest_file(disk_of(cluster, victim)?)?, dice)?;
+    flip_bits(&largest_file(disk_of(cluster, victim)?)?, rng)?;
     Ok(Ok(BrokenDisk::Decayed(victim, id)))
 }
 
@@ -109,39 +109,39 @@ impl BrokenDisk {
     ///
     /// # Errors
     /// Fails if a voter cannot be started.
-    pub fn mend(
+    pub fn heal(
         self,
         cluster: &Cluster,
-        scout: &Process<'_>,
-        dice: &mut StdRng,
+        admin: &Process<'_>,
+        rng: &mut StdRng,
     ) -> anyhow::Result<FaultOutcome> {
         match self {
-            Self::Off(numbers, cut) => power_up(cluster, scout, &numbers, cut),
-            Self::Held(numbers, term) => release_votes(cluster, scout, &numbers, term, dice),
-            Self::Lying(number, id) => expose(cluster, scout, number, &id, dice),
+            Self::Off(numbers, cut) => power_up(cluster, admin, &numbers, cut),
+            Self::Held(numbers, term) => release_votes(cluster, admin, &numbers, term, rng),
+            Self::Lying(number, id) => drop_faked_syncs(cluster, admin, number, &id, rng),
             Self::Decayed(number, id) => {
                 cluster.start(number)?;
-                let said = match come_back(cluster, scout, number) {
-                    Return::Ended(said) => format!("it refused to start: {said}"),
-                    Return::Back => "it started despite the damage".to_owned(),
-                    Return::Late => "it was not seen to start or to end".to_owned(),
+                let said = match wait_for_restart(cluster, admin, number) {
+                    RestartOutcome::Ended(said) => format!("it refused to start: {said}"),
+                    RestartOutcome::Back => "it started despite the damage".to_owned(),
+                    RestartOutcome::Late => "it was not seen to start or to end".to_owned(),
                 };
                 // Replace the corrupted disk even if the voter noticed nothing.
-                give_new_disk(cluster, scout, number, &id, &said)
+                give_new_disk(cluster, admin, number, &id, &said)
             }
         }
     }
 }
 
 /// Blocks the followers' fsyncs, then kills the leader (`victims[0]`). Returns the followers' highest term.
-fn hold_votes(cluster: &Cluster, scout: &Process<'_>, victims: &[usize]) -> anyhow::Result<i64> {
+fn hold_votes(cluster: &Cluster, admin: &Process<'_>, victims: &[usize]) -> anyhow::Result<i64> {
     let (leader, others) = victims.split_first().context("no leader is known")?;
     for other in others {
         power(cluster, *other)?.hold_syncs(SYNC_MAX);
     }
-    let parts = others.iter();
-    let parts = parts.filter_map(|other| scout.part(&cluster.nodes()[*other]));
-    let term = parts.map(|part| part.term).max();
+    let statuses = others.iter();
+    let statuses = statuses.filter_map(|other| admin.raft_status(&cluster.nodes()[*other]));
+    let term = statuses.map(|raft_status| raft_status.term).max();
     let term = term.context("no voter reported its term")?;
     cluster.kill(*leader)?;
     Ok(term)
@@ -150,19 +150,19 @@ fn hold_votes(cluster: &Cluster, scout: &Process<'_>, victims: &[usize]) -> anyh
 /// Checks whether a follower was elected, then cuts the followers' power and restarts all voters.
 fn release_votes(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     numbers: &[usize],
     term: i64,
-    dice: &mut StdRng,
+    rng: &mut StdRng,
 ) -> anyhow::Result<FaultOutcome> {
     let others = &numbers[1..];
     let leads = |number: &&usize| {
-        let part = scout.part(&cluster.nodes()[**number]);
-        part.is_some_and(|part| part.leads && part.term > term)
+        let raft_status = admin.raft_status(&cluster.nodes()[**number]);
+        raft_status.is_some_and(|raft_status| raft_status.leads && raft_status.term > term)
     };
     let elected = others.iter().find(leads);
-    let cut = cut_power_now(cluster, others, SectorLoss::All, dice)?;
-    let outcome = power_up(cluster, scout, numbers, cut)?;
+    let cut = cut_power_now(cluster, others, SectorLoss::All, rng)?;
+    let outcome = power_up(cluster, admin, numbers, cut)?;
     Ok(match elected {
         Some(elected) => {
             let name = &cluster.nodes()[*elected].name;
@@ -174,7 +174,7 @@ fn release_votes(
 
 fn power_up(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     numbers: &[usize],
     cut: PowerCut,
 ) -> anyhow::Result<FaultOutcome> {
@@ -183,7 +183,7 @@ fn power_up(
     }
     let detail = format!("{} of {} unsynced sectors lost", cut.lost, cut.unsynced);
     for number in numbers {
-        if let Return::Ended(said) = come_back(cluster, scout, *number) {
+        if let RestartOutcome::Ended(said) = wait_for_restart(cluster, admin, *number) {
             let name = &cluster.nodes()[*number].name;
             return Ok(FaultOutcome::Installed(format!(
                 "{detail}; {name} said: {said}{NOT_BACK}"
@@ -198,35 +198,37 @@ fn power_up(
 
 /// Drops the data whose fsync was faked. The voter restarts only after the others have all committed entries. Otherwise
 /// an entry stored only on this voter and the leader could be lost, which Raft does not tolerate.
-fn expose(
+fn drop_faked_syncs(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     number: usize,
     id: &str,
-    dice: &mut StdRng,
+    rng: &mut StdRng,
 ) -> anyhow::Result<FaultOutcome> {
-    let cut = cut_power_now(cluster, &[number], SectorLoss::All, dice)?;
+    let cut = cut_power_now(cluster, &[number], SectorLoss::All, rng)?;
     let lost = format!("{} sectors lost after {} false syncs", cut.lost, cut.lies);
     let name = cluster.nodes()[number].name.as_str();
-    if !scout.wait_until_whole(WHOLE_MAX, Some(name)) {
+    if !admin.wait_until_caught_up(CATCH_UP_MAX, Some(name)) {
         let said = format!("{lost}; the other voters did not catch up");
-        return give_new_disk(cluster, scout, number, id, &said);
+        return give_new_disk(cluster, admin, number, id, &said);
     }
     cluster.start(number)?;
-    Ok(match come_back(cluster, scout, number) {
-        Return::Ended(said) => {
+    Ok(match wait_for_restart(cluster, admin, number) {
+        RestartOutcome::Ended(said) => {
             let said = format!("{lost}; it refused to start: {said}");
-            return give_new_disk(cluster, scout, number, id, &said);
+            return give_new_disk(cluster, admin, number, id, &said);
         }
         _ if cut.lies == 0 => FaultOutcome::Indeterminate("nothing was synced".to_owned()),
-        Return::Back => FaultOutcome::Installed(format!("{lost}; it rejoined despite the loss")),
-        Return::Late => FaultOutcome::Installed(format!("{lost}; not back yet")),
+        RestartOutcome::Back => {
+            FaultOutcome::Installed(format!("{lost}; it rejoined despite the loss"))
+        }
+        RestartOutcome::Late => FaultOutcome::Installed(format!("{lost}; not back yet")),
     })
 }
 
 fn give_new_disk(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     number: usize,
     id: &str,
     said: &str,
@@ -235,24 +237,27 @@ fn give_new_disk(
         cluster.kill(number)?;
     }
     cluster.wipe(number)?;
-    Ok(match replace(cluster, scout, number, id)? {
+    Ok(match replace(cluster, admin, number, id)? {
         FaultOutcome::Installed(how) => FaultOutcome::Installed(format!("{said}; {how}")),
         FaultOutcome::Indeterminate(how) => FaultOutcome::Indeterminate(format!("{said}; {how}")),
     })
 }
 
 /// Waits until a restarted voter has caught up or exited.
-fn come_back(cluster: &Cluster, scout: &Process<'_>, number: usize) -> Return {
+fn wait_for_restart(cluster: &Cluster, admin: &Process<'_>, number: usize) -> RestartOutcome {
     let plan = &cluster.nodes()[number];
-    let (mut ended, least) = (false, scout.committed());
-    let done = Pace::default().wait_until(BACK_MAX, || {
+    let (mut ended, least) = (false, admin.committed());
+    let done = RunPhase::default().wait_until(BACK_MAX, || {
         ended = !cluster.is_running(number);
-        ended || scout.part(plan).is_some_and(|part| part.is_whole(least))
+        ended
+            || admin
+                .raft_status(plan)
+                .is_some_and(|raft_status| raft_status.is_caught_up(least))
     });
     match (ended, done) {
-        (true, _) => Return::Ended(cluster.last_words(number)),
-        (false, true) => Return::Back,
-        (false, false) => Return::Late,
+        (true, _) => RestartOutcome::Ended(cluster.exit_message(number)),
+        (false, true) => RestartOutcome::Back,
+        (false, false) => RestartOutcome::Late,
     }
 }
 
@@ -261,12 +266,12 @@ fn cut_power(
     cluster: &Cluster,
     victims: &[usize],
     loss: SectorLoss,
-    dice: &mut StdRng,
+    rng: &mut StdRng,
 ) -> anyhow::Result<PowerCut> {
     for victim in victims {
         power(cluster, *victim)?.hold_syncs(SYNC_MAX);
     }
-    cut_power_now(cluster, victims, loss, dice)
+    cut_power_now(cluster, victims, loss, rng)
 }
 
 /// Cuts the power and kills the victims. Pauses them first, so that they send nothing after losing their disk.
@@ -274,7 +279,7 @@ fn cut_power_now(
     cluster: &Cluster,
     victims: &[usize],
     loss: SectorLoss,
-    dice: &mut StdRng,
+    rng: &mut StdRng,
 ) -> anyhow::Result<PowerCut> {
     let mut all = PowerCut::default();
     let running = victims.iter();
@@ -285,9 +290,9 @@ fn cut_power_now(
         cluster.pause(**victim)?;
     }
     let stopped = |victim: &&usize| cluster.process_state(**victim) == Some('T');
-    Pace::default().wait_until(STOP_MAX, || running.iter().all(stopped));
+    RunPhase::default().wait_until(STOP_MAX, || running.iter().all(stopped));
     for victim in victims {
-        let cut = power(cluster, *victim)?.cut_power(loss, dice);
+        let cut = power(cluster, *victim)?.cut_power(loss, rng);
         all.unsynced += cut.unsynced;
         all.lost += cut.lost;
         all.lies += cut.lies;
@@ -326,11 +331,11 @@ fn largest_file(folder: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Flips bits in non-zero bytes only, because zero bytes may be unused space.
-fn flip_bits(path: &Path, dice: &mut StdRng) -> anyhow::Result<()> {
+fn flip_bits(path: &Path, rng: &mut StdRng) -> anyhow::Result<()> {
     let mut bytes = std::fs::read(path)?;
     let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
     for _ in 0..BITS.min(used.len()) {
-        bytes[used[dice.random_range(0..used.len())]] ^= 1 << dice.random_range(0..8);
+        bytes[used[rng.random_range(0..used.len())]] ^= 1 << rng.random_range(0..8);
     }
     std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 
 use super::FaultOutcome;
 use crate::cluster::Cluster;
-use crate::observed::ObservedPart;
-use crate::pace::Pace;
+use crate::observed::ObservedRaftStatus;
+use crate::phase::RunPhase;
 use crate::workload::Process;
 
 /// The time allowed, on a busy machine, for a new node to start, catch up, stay current and become a voter.
 const REPLACE_MAX: Duration = Duration::from_secs(120);
 
 /// The longest wait for all voters to catch up before a disk is destroyed.
-pub const WHOLE_MAX: Duration = Duration::from_secs(30);
+pub const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 
 /// The smallest cluster in which a majority of the disks survives the loss of one.
 pub const VOTERS_MIN: usize = 3;
@@ -26,15 +26,15 @@ pub const VOTERS_MIN: usize = 3;
 /// Fails if the node cannot be started.
 pub fn replace(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     number: usize,
     old: &str,
 ) -> anyhow::Result<FaultOutcome> {
     cluster.start(number)?;
     let began = Instant::now();
     let mut said = "it does not answer".to_owned();
-    let done = Pace::default().wait_until(REPLACE_MAX, || {
-        let outcome = step(cluster, scout, number, old);
+    let done = RunPhase::default().wait_until(REPLACE_MAX, || {
+        let outcome = step(cluster, admin, number, old);
         outcome.map_err(|why| said = why).is_ok()
     });
     let seconds = began.elapsed().as_secs_f64();
@@ -49,9 +49,9 @@ pub fn replace(
 }
 
 /// Advances the replacement. Returns `Ok` once `old` is removed and the new node reports itself as a voter.
-fn step(cluster: &Cluster, scout: &Process<'_>, number: usize, old: &str) -> Result<(), String> {
+fn step(cluster: &Cluster, admin: &Process<'_>, number: usize, old: &str) -> Result<(), String> {
     let plan = &cluster.nodes()[number];
-    let new = scout
+    let new = admin
         .own_id(plan)
         .filter(|id| id != old)
         .ok_or_else(|| format!("{} does not answer", plan.name))?;
@@ -59,27 +59,29 @@ fn step(cluster: &Cluster, scout: &Process<'_>, number: usize, old: &str) -> Res
         json!({"remove": {"node": old}}),
         json!({"add-voter": {"node": new, "address": plan.mesh.to_string()}}),
     ] {
-        ordered(cluster, scout, number, &order)?;
+        send_order(cluster, admin, number, &order)?;
     }
-    let knows = |part: &ObservedPart| part.node == new && part.votes && part.is_led;
-    match scout.part(plan) {
-        Some(part) if knows(&part) => Ok(()),
-        part => Err(format!(
-            "it was given its vote and does not know it yet: {part:?}"
+    let knows = |raft_status: &ObservedRaftStatus| {
+        raft_status.node == new && raft_status.votes && raft_status.has_leader
+    };
+    match admin.raft_status(plan) {
+        Some(raft_status) if knows(&raft_status) => Ok(()),
+        raft_status => Err(format!(
+            "it was given its vote and does not know it yet: {raft_status:?}"
         )),
     }
 }
 
 /// True if there are at least three voters and all catch up in time. Only then can a disk be destroyed without risking
 /// committed entries.
-pub fn may_lose_a_disk(cluster: &Cluster, scout: &Process<'_>) -> bool {
-    cluster.voters() >= VOTERS_MIN && scout.wait_until_whole(WHOLE_MAX, None)
+pub fn may_lose_a_disk(cluster: &Cluster, admin: &Process<'_>) -> bool {
+    cluster.voters() >= VOTERS_MIN && admin.wait_until_caught_up(CATCH_UP_MAX, None)
 }
 
 /// Sends a membership order to the other voters until one responds. Returns `Ok` if the change is complete.
-fn ordered(
+fn send_order(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     number: usize,
     order: &Value,
 ) -> Result<(), String> {
@@ -90,7 +92,7 @@ fn ordered(
         if !cluster.is_running(other) {
             continue;
         }
-        match scout.change_members(plan, order) {
+        match admin.change_members(plan, order) {
             Ok(answer) if answer["done"] == true => return Ok(()),
             Ok(answer) => return Err(answer["said"].to_string()),
             Err(why) => said = why,

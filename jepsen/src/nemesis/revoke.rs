@@ -6,15 +6,17 @@ use serde_json::json;
 
 use super::FaultOutcome;
 use crate::cluster::Cluster;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 use crate::workload::Process;
 
 /// The longest wait for the rejection. Workers fetch revocations every 15 s, and the machine may be busy.
-const TURNED_AWAY_MAX: Duration = Duration::from_secs(45);
+const REJECTION_MAX: Duration = Duration::from_secs(45);
 
 /// Revokes the certificate of node `id`. Returns true if a voter acknowledged the order.
-pub fn revoke(scout: &Process<'_>, id: &str) -> bool {
-    scout.ordered(&json!({"revoke-certificate": {"node": id, "reason": "a fault of the harness"}}))
+pub fn revoke(admin: &Process<'_>, id: &str) -> bool {
+    admin.send_order(
+        &json!({"revoke-certificate": {"node": id, "reason": "a fault of the harness"}}),
+    )
 }
 
 /// Waits until voters reject the queries of worker `number`, then replaces it with a new node.
@@ -23,15 +25,15 @@ pub fn revoke(scout: &Process<'_>, id: &str) -> bool {
 /// Fails if the node cannot be started.
 pub fn readmit(
     cluster: &Cluster,
-    scout: &Process<'_>,
+    admin: &Process<'_>,
     number: usize,
 ) -> anyhow::Result<FaultOutcome> {
     let plan = &cluster.nodes()[number];
     // A worker can confirm the leader only by forwarding the query to a voter. Require ten consecutive failures, so
     // that brief overload is not mistaken for rejection.
     let mut refused = 0;
-    let turned_away = Pace::default().wait_until(TURNED_AWAY_MAX, || {
-        refused = match scout.confirms_a_leader(plan) {
+    let turned_away = RunPhase::default().wait_until(REJECTION_MAX, || {
+        refused = match admin.confirms_a_leader(plan) {
             true => 0,
             false => refused + 1,
         };

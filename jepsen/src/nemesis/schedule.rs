@@ -87,7 +87,7 @@ impl Schedule {
 
 /// Estimates the duration of a schedule, including recovery times.
 pub fn length(planned: &[Planned]) -> Duration {
-    let mending = |fault: Fault| match fault.kind() {
+    let healing = |fault: Fault| match fault.kind() {
         // A new node is a learner for ten seconds before it becomes a voter.
         _ if fault.replaces() => Duration::from_secs(35),
         // Workers fetch revocations every 15 s.
@@ -99,7 +99,7 @@ pub fn length(planned: &[Planned]) -> Duration {
         | Fault::HeldVotes => Duration::from_secs(6),
         _ => Duration::from_secs(2),
     };
-    let one = |planned: &Planned| planned.quiet + planned.hold + mending(planned.fault);
+    let one = |planned: &Planned| planned.quiet + planned.hold + healing(planned.fault);
     planned.iter().map(one).sum()
 }
 

@@ -16,7 +16,7 @@ pub enum WireEnd {
     /// A TAP device.
     Device(File),
     /// The loopback port through which other nodes reach a node.
-    Face(Face),
+    ProxyPort(ProxyPort),
 }
 
 impl WireEnd {
@@ -27,7 +27,7 @@ impl WireEnd {
     pub fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Device(device) => (&*device).read(buffer),
-            Self::Face(face) => face.read(buffer),
+            Self::ProxyPort(proxy) => proxy.read(buffer),
         }
     }
 
@@ -38,7 +38,7 @@ impl WireEnd {
     pub fn write(&self, frame: &mut [u8]) -> io::Result<()> {
         match self {
             Self::Device(device) => (&*device).write_all(frame),
-            Self::Face(face) => face.write(frame),
+            Self::ProxyPort(proxy) => proxy.write(frame),
         }
     }
 }
@@ -47,25 +47,25 @@ impl AsFd for WireEnd {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
             Self::Device(device) => device.as_fd(),
-            Self::Face(face) => face.all.sockets[face.node].as_fd(),
+            Self::ProxyPort(proxy) => proxy.all.sockets[proxy.node].as_fd(),
         }
     }
 }
 
 /// A node's UDP proxy port. Datagrams sent to it are forwarded to the node from the sender's proxy port, so that
 /// replies take the same path. Nodes see only each other's proxy ports.
-pub struct Face {
+pub struct ProxyPort {
     node: usize,
-    all: Arc<Faces>,
+    all: Arc<ProxyPorts>,
 }
 
-struct Faces {
+struct ProxyPorts {
     sockets: Vec<UdpSocket>,
     /// The nodes' real listen addresses.
     nodes: Vec<SocketAddr>,
 }
 
-impl Face {
+impl ProxyPort {
     /// Binds a free proxy port for each listen address in `nodes`.
     ///
     /// # Errors
@@ -77,12 +77,12 @@ impl Face {
             Ok(socket)
         };
         let sockets = nodes.iter().map(socket).collect::<io::Result<_>>()?;
-        let all = Arc::new(Faces { sockets, nodes });
-        let face = |node| Self {
+        let all = Arc::new(ProxyPorts { sockets, nodes });
+        let proxy = |node| Self {
             node,
             all: Arc::clone(&all),
         };
-        Ok((0..all.nodes.len()).map(face).collect())
+        Ok((0..all.nodes.len()).map(proxy).collect())
     }
 
     /// Returns the address through which other nodes reach the node.
@@ -134,9 +134,13 @@ mod tests {
             socket
         };
         let (a, b) = (node(), node());
-        let faces = Face::make(vec![a.local_addr().unwrap(), b.local_addr().unwrap()]).unwrap();
-        let seen: Vec<_> = faces.iter().map(|face| face.address().unwrap()).collect();
-        let wire = Wire::lay(faces.into_iter().map(WireEnd::Face).collect(), 1);
+        let proxies =
+            ProxyPort::make(vec![a.local_addr().unwrap(), b.local_addr().unwrap()]).unwrap();
+        let seen: Vec<_> = proxies
+            .iter()
+            .map(|proxy| proxy.address().unwrap())
+            .collect();
+        let wire = Wire::start(proxies.into_iter().map(WireEnd::ProxyPort).collect(), 1);
         let hear = |node: &UdpSocket| {
             let mut buffer = [0; 2_000];
             let (length, from) = node.recv_from(&mut buffer).unwrap();
@@ -159,7 +163,7 @@ mod tests {
         while wire.tally().cut == 0 {
             std::thread::yield_now();
         }
-        wire.mend();
+        wire.heal();
         a.send_to(b"again", seen[1]).unwrap();
         assert_eq!(hear(&b).0, b"again");
     }

@@ -143,7 +143,7 @@ impl fmt::Display for FrameRecord {
 pub struct FrameLog {
     began: Instant,
     file: BufWriter<File>,
-    room: usize,
+    bytes_left: usize,
 }
 
 impl FrameLog {
@@ -160,18 +160,18 @@ impl FrameLog {
         Ok(Self {
             began,
             file,
-            room: BYTES_MAX,
+            bytes_left: BYTES_MAX,
         })
     }
 
     /// Logs a frame that is being sent now.
     pub fn note(&mut self, link: (usize, usize), bytes: usize, fate: &Fate) {
         let line = FrameRecord::new(self.began.elapsed(), link, bytes, fate).to_string();
-        if line.len() < self.room {
-            self.room -= line.len() + 1;
+        if line.len() < self.bytes_left {
+            self.bytes_left -= line.len() + 1;
             if let Err(error) = writeln!(self.file, "{line}") {
                 tracing::warn!(%error, "failed to write the frame log; disabling it");
-                self.room = 0;
+                self.bytes_left = 0;
             }
         }
     }
@@ -241,7 +241,7 @@ mod tests {
     fn the_log_is_bounded() {
         let folder = tempfile::tempdir().unwrap();
         let mut log = FrameLog::create(folder.path(), Instant::now(), &["v1"]).unwrap();
-        log.room = 60;
+        log.bytes_left = 60;
         for _ in 0..100 {
             log.note((0, 0), 60, &Fate::Lost);
         }

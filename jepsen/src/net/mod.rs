@@ -5,9 +5,9 @@ mod frame;
 pub mod frame_log;
 pub mod masquerade;
 pub mod namespace;
-pub mod room;
 pub mod rule;
-pub mod spy;
+pub mod sandbox;
+pub mod sniffer;
 mod tap;
 pub mod wire;
 

@@ -55,7 +55,7 @@ pub fn hardware_address(number: u8) -> [u8; 6] {
 ///
 /// # Errors
 /// Fails if `ip` fails.
-pub fn know(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
+pub fn add_arp_entry(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
     let hardware = hardware_address(number).map(|byte| format!("{byte:02x}"));
     let (at, lladdr) = (address.to_string(), hardware.join(":"));
     ip([
@@ -107,7 +107,7 @@ impl Namespace {
         ip(["-n", name, "link", "set", "lo", "up"])?;
         // Use static ARP entries, because a failed resolution would outlast the fault that caused it.
         for other in (0..count).filter(|other| *other != number) {
-            know(name, address(other), other)?;
+            add_arp_entry(name, address(other), other)?;
         }
         Ok((namespace, WireEnd::Device(end)))
     }

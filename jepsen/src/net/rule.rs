@@ -62,8 +62,8 @@ const HOLD_BACK_MS: std::ops::Range<u64> = 5..40;
 impl Rule {
     /// Applies the rule to a frame of `length` bytes. `backlog` is the time until a rate-limited link is free; the
     /// frame's transmission time is added to it.
-    pub fn decide(&self, length: usize, backlog: &mut Duration, dice: &mut StdRng) -> Fate {
-        let mut chance = |per_mille: u32| per_mille > 0 && dice.random_range(0..1_000) < per_mille;
+    pub fn decide(&self, length: usize, backlog: &mut Duration, rng: &mut StdRng) -> Fate {
+        let mut chance = |per_mille: u32| per_mille > 0 && rng.random_range(0..1_000) < per_mille;
         if self.cut {
             return Fate::Cut;
         }
@@ -86,16 +86,16 @@ impl Rule {
         }
         let mut after = self.delay + *backlog;
         if !self.jitter.is_zero() {
-            after += self.jitter.mul_f64(dice.random_range(0.0..1.0));
+            after += self.jitter.mul_f64(rng.random_range(0.0..1.0));
         }
         if held_back {
-            after += Duration::from_millis(dice.random_range(HOLD_BACK_MS));
+            after += Duration::from_millis(rng.random_range(HOLD_BACK_MS));
         }
         Fate::Passes {
             after,
-            again: twice.then(|| after + Duration::from_millis(dice.random_range(0..20))),
+            again: twice.then(|| after + Duration::from_millis(rng.random_range(0..20))),
             held_back,
-            flip: corrupt.then(|| dice.random_range(0..usize::MAX)),
+            flip: corrupt.then(|| rng.random_range(0..usize::MAX)),
         }
     }
 
@@ -111,9 +111,9 @@ mod tests {
     use rand::SeedableRng as _;
 
     fn fates(rule: Rule, count: usize) -> Vec<Fate> {
-        let (mut dice, mut backlog) = (StdRng::seed_from_u64(1), Duration::ZERO);
+        let (mut rng, mut backlog) = (StdRng::seed_from_u64(1), Duration::ZERO);
         (0..count)
-            .map(|_| rule.decide(1_000, &mut backlog, &mut dice))
+            .map(|_| rule.decide(1_000, &mut backlog, &mut rng))
             .collect()
     }
 
@@ -140,8 +140,8 @@ mod tests {
             mtu: Some(1_300),
             ..Rule::default()
         };
-        let (mut dice, mut backlog) = (StdRng::seed_from_u64(1), Duration::ZERO);
-        let mut fate = |length| rule.decide(length, &mut backlog, &mut dice);
+        let (mut rng, mut backlog) = (StdRng::seed_from_u64(1), Duration::ZERO);
+        let mut fate = |length| rule.decide(length, &mut backlog, &mut rng);
         assert!(matches!(fate(1_300 + HEADER_BYTES), Fate::Passes { .. }));
         assert_eq!(fate(1_301 + HEADER_BYTES), Fate::TooLong);
     }

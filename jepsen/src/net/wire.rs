@@ -137,7 +137,7 @@ pub struct Wire {
 
 impl Wire {
     /// Starts forwarding between `ends`, one per node. `seed` determines the random decisions of the rules.
-    pub fn lay(ends: Vec<WireEnd>, seed: u64) -> Self {
+    pub fn start(ends: Vec<WireEnd>, seed: u64) -> Self {
         let count = ends.len();
         let shared = Arc::new(Shared {
             ends,
@@ -154,8 +154,8 @@ impl Wire {
         let mut threads: Vec<_> = (0..count)
             .map(|end| {
                 let shared = Arc::clone(&shared);
-                let dice = StdRng::seed_from_u64(seed ^ end as u64);
-                std::thread::spawn(move || shared.read(end, dice))
+                let rng = StdRng::seed_from_u64(seed ^ end as u64);
+                std::thread::spawn(move || shared.read(end, rng))
             })
             .collect();
         let late = Arc::clone(&shared);
@@ -192,7 +192,7 @@ impl Wire {
     }
 
     /// Removes the faults from all links.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.set(|_, _| Rule::default());
     }
 
@@ -235,7 +235,7 @@ impl Shared {
     }
 
     /// Forwards the frames read from end `number` until shutdown.
-    fn read(&self, number: usize, mut dice: StdRng) {
+    fn read(&self, number: usize, mut rng: StdRng) {
         let mut buffer = [0; FRAME_BYTES_MAX];
         let count = self.ends.len();
         // The time at which each rate-limited link is free again, indexed like `rules`.
@@ -271,7 +271,7 @@ impl Shared {
                     Destination::Nobody => false,
                 };
                 if is_for {
-                    self.forward(from, to, frame, free_at, &mut dice);
+                    self.forward(from, to, frame, free_at, &mut rng);
                 }
             }
         }
@@ -283,14 +283,14 @@ impl Shared {
         to: usize,
         frame: &[u8],
         free_at: &mut Instant,
-        dice: &mut StdRng,
+        rng: &mut StdRng,
     ) {
         let add = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let rule =
             self.rules.read().unwrap_or_else(PoisonError::into_inner)[from * self.ends.len() + to];
         let now = Instant::now();
         let mut backlog = free_at.saturating_duration_since(now);
-        let fate = rule.decide(frame.len(), &mut backlog, dice);
+        let fate = rule.decide(frame.len(), &mut backlog, rng);
         *free_at = now + backlog;
         if let Some(log) = lock(&self.log).as_mut() {
             log.note((from, to), frame.len(), &fate);

@@ -20,19 +20,19 @@ pub struct ObservedChange {
     /// The revisions of the settings written. Revisions are consecutive across all settings.
     pub revisions: Vec<i64>,
     /// The effects on jobs, sessions and models, in order.
-    pub steps: Vec<ObservedStep>,
+    pub steps: Vec<ObservedEffect>,
 }
 
 /// One effect of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObservedStep {
+pub struct ObservedEffect {
     /// The effect's name, such as `job-granted`.
     pub what: String,
     /// The effect's fields, as returned by the API.
     pub about: Edn,
 }
 
-impl ObservedStep {
+impl ObservedEffect {
     /// Returns a text field, such as `job`.
     pub fn text(&self, field: &str) -> Option<&str> {
         self.about.get(field)?.text()
@@ -83,7 +83,10 @@ impl ObservedChange {
             index,
             digest: format!("{:016x}", digest.finish()),
             revisions: effects.iter().filter_map(revision).collect(),
-            steps: effects.iter().filter_map(ObservedStep::from_json).collect(),
+            steps: effects
+                .iter()
+                .filter_map(ObservedEffect::from_json)
+                .collect(),
         }))
     }
 
@@ -92,7 +95,7 @@ impl ObservedChange {
         change.map_or(Edn::Nil, |change| {
             let first = [Edn::Int(change.index), Edn::from(change.digest.as_str())];
             let revisions = change.revisions.iter().copied().map(Edn::Int);
-            let steps = change.steps.iter().map(ObservedStep::to_edn);
+            let steps = change.steps.iter().map(ObservedEffect::to_edn);
             Edn::Vector(first.into_iter().chain(revisions).chain(steps).collect())
         })
     }
@@ -106,7 +109,7 @@ impl ObservedChange {
             return None;
         };
         let revisions: Vec<_> = rest.iter().map_while(Edn::int).collect();
-        let steps = rest[revisions.len()..].iter().map(ObservedStep::from_edn);
+        let steps = rest[revisions.len()..].iter().map(ObservedEffect::from_edn);
         Some(Some(Self {
             index: index.int()?,
             digest: digest.text()?.to_owned(),

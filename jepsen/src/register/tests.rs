@@ -103,7 +103,7 @@ fn readers_are_cheap() {
 #[test]
 fn a_long_history_is_decided() {
     let mut rng = StdRng::seed_from_u64(5);
-    let history = honest_history(&mut rng, 1_000, 8);
+    let history = linearizable_history(&mut rng, 1_000, 8);
     assert_eq!(
         check(&Register, &history, BUDGET),
         Linearizability::Linearizable
@@ -116,7 +116,7 @@ fn the_search_agrees_with_brute_force() {
     let (mut linearizable, mut violated) = (0, 0);
     for seed in 0..100_000 {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut history = honest_history(&mut rng, 6, 3);
+        let mut history = linearizable_history(&mut rng, 6, 3);
         if rng.random_bool(0.6) {
             let victim = rng.random_range(0..history.len());
             let value = rng.random_range(0..3);
@@ -147,7 +147,11 @@ fn the_search_agrees_with_brute_force() {
 
 /// Generates a linearizable history of one register. One operation in ten is never acknowledged, and half of those have
 /// no effect.
-fn honest_history(rng: &mut StdRng, operations: usize, clients: usize) -> Vec<Timed<RegisterOp>> {
+fn linearizable_history(
+    rng: &mut StdRng,
+    operations: usize,
+    clients: usize,
+) -> Vec<Timed<RegisterOp>> {
     let mut free_at = vec![0_i64; clients];
     let mut spans: Vec<(i64, i64, i64)> = (0..operations)
         .map(|_| {

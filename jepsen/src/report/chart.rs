@@ -80,7 +80,7 @@ fn bands(history: &History, chart: &mut Chart) {
         let seconds = |ns: i64| ns as f64 / 1e9;
         chart.band(
             seconds(outage.began_ns),
-            seconds(outage.mended_ns),
+            seconds(outage.healed_ns),
             &outage.fault,
         );
     }

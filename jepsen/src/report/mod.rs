@@ -92,7 +92,7 @@ pub fn write(
     )?;
     draw(folder, history)?;
     let has_frames = folder.join(FRAMES_FILE).exists();
-    match moment(&results, history).filter(|_| has_frames) {
+    match violation_time(&results, history).filter(|_| has_frames) {
         Some(at_ns) => draw_messages(
             folder,
             history,
@@ -124,7 +124,7 @@ pub fn draw_messages(
 }
 
 /// Returns the time of the first event named by an invalid finding (as `event N`), in nanoseconds of the run.
-pub fn moment(results: &Value, history: &History) -> Option<i64> {
+pub fn violation_time(results: &Value, history: &History) -> Option<i64> {
     let findings = results["findings"].as_array()?.iter();
     let mut broken = findings.filter(|finding| finding["validity"] == "invalid");
     let index = broken.find_map(|finding| {
@@ -159,7 +159,7 @@ fn results(plan: &RunPlan, history: &History, findings: &[Finding]) -> Value {
         json!({
             "fault": outage.fault,
             "began_ms": ms(outage.began_ns),
-            "mended_ms": ms(outage.mended_ns),
+            "mended_ms": ms(outage.healed_ns),
             "had_majority": outage.had_majority,
             "longest_outage_ms": ms(outage.longest_ns),
             "recovery_ms": outage.recovery_ns.map(ms),
@@ -218,7 +218,7 @@ mod tests {
         .unwrap();
         let at = |validity, detail| {
             let findings = json!([{"validity": validity, "detail": detail}]);
-            moment(&json!({"findings": findings}), &history)
+            violation_time(&json!({"findings": findings}), &history)
         };
         assert_eq!(at("invalid", "called at event 1 and more"), Some(7));
         assert_eq!(at("invalid", "not every voter is led"), None);

@@ -76,7 +76,7 @@ pub fn html(history: &History) -> String {
     let mut bands = String::new();
     for outage in outages(history) {
         let what = format!("{outage:?}");
-        let (from, to) = (outage.began_ns, outage.mended_ns);
+        let (from, to) = (outage.began_ns, outage.healed_ns);
         bar(&mut bands, "f", from, to, height, &outage.fault, &what);
     }
     let left_out = operations.len().saturating_sub(drawn);

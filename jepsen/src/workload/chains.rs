@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Process;
 use super::jobs::{JobOrder, selfplay, short_match};
 use super::queue::KEY_PREFIX;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The games of a self-play parent, enough that faults sometimes interrupt it.
 const PARENT_GAMES: u32 = 8;
@@ -24,16 +24,16 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn chain_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn chain_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
         let mut given = Vec::new();
         for count in 0_u64.. {
             // Preemptible jobs are refused until the cluster's level supports them.
             for _ in 0..LEVELS {
-                self.ordered(&json!("raise-level"));
+                self.send_order(&json!("raise-level"));
             }
             if let Some(earlier) = given.choose(&mut self.rng) {
-                self.enter_again(earlier)?;
+                self.resubmit(earlier)?;
             }
             let key = format!("{KEY_PREFIX}-chain-{}-{count}", self.number);
             let gives_way = self.rng.random_bool(0.5);
@@ -50,7 +50,7 @@ impl Process<'_> {
                 after: &[],
                 not_before: 0,
             };
-            if let Some(above) = self.enter("parent", &parent, gives_way)? {
+            if let Some(above) = self.submit_job("parent", &parent, gives_way)? {
                 let child = JobOrder {
                     key: &format!("{key}-child"),
                     kind: "evaluate",
@@ -59,13 +59,13 @@ impl Process<'_> {
                     after: &[above.job],
                     ..parent
                 };
-                self.enter("chain", &child, false)?;
+                self.submit_job("chain", &child, false)?;
                 given.push(above);
             }
             if given.len() > REMEMBERED {
                 given.remove(0);
             }
-            if !pace.wait(Duration::from_millis(self.rng.random_range(1_500..5_000))) {
+            if !phase.wait(Duration::from_millis(self.rng.random_range(1_500..5_000))) {
                 break;
             }
         }

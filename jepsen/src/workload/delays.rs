@@ -7,11 +7,11 @@ use rand::RngExt as _;
 use super::Process;
 use super::jobs::{JobOrder, short_match};
 use super::queue::KEY_PREFIX;
-use crate::client::Trouble;
+use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::observed::ObservedMoment;
-use crate::pace::Pace;
+use crate::observed::ObservedPosition;
+use crate::phase::RunPhase;
 
 /// The route that returns the cluster time, linearizably if there is a quorum.
 const NEWEST: &str = "/v1/queue";
@@ -21,14 +21,14 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn look_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn look_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
             let path = match self.rng.random_bool(0.5) {
                 true => NEWEST,
                 false => "/v1/queue?read=stale",
             };
             self.look(voter, path)?;
-            if !pace.wait(Duration::from_millis(200)) {
+            if !phase.wait(Duration::from_millis(200)) {
                 break;
             }
         }
@@ -39,11 +39,11 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn delay_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn delay_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
         for count in 0_u64.. {
             let voter = self.any_voter();
-            if let Some(moment) = self.look(&voter, NEWEST)? {
+            if let Some(position) = self.look(&voter, NEWEST)? {
                 let later = self.rng.random_range(2_000..8_000);
                 let job = JobOrder {
                     key: &format!("{KEY_PREFIX}-later-{}-{count}", self.number),
@@ -52,11 +52,11 @@ impl Process<'_> {
                     payload: short_match(),
                     priority: 255,
                     after: &[],
-                    not_before: moment.now + later,
+                    not_before: position.now + later,
                 };
-                self.enter("delay", &job, false)?;
+                self.submit_job("delay", &job, false)?;
             }
-            if !pace.wait(Duration::from_millis(self.rng.random_range(2_000..5_000))) {
+            if !phase.wait(Duration::from_millis(self.rng.random_range(2_000..5_000))) {
                 break;
             }
         }
@@ -64,14 +64,14 @@ impl Process<'_> {
     }
 
     /// Reads a voter's applied index and cluster time. Returns `None` if the query fails.
-    fn look(&mut self, voter: &NodePlan, path: &str) -> anyhow::Result<Option<ObservedMoment>> {
+    fn look(&mut self, voter: &NodePlan, path: &str) -> anyhow::Result<Option<ObservedPosition>> {
         let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
         let seen = self.operation("look", node, |api| {
             let answer = api.get(voter, path)?;
-            let moment = ObservedMoment::from_json(&answer)
-                .map_err(|error| Trouble::Refused(error.to_string()))?;
-            Ok(moment.to_edn(&voter.name))
+            let position = ObservedPosition::from_json(&answer)
+                .map_err(|error| RequestFailure::Refused(error.to_string()))?;
+            Ok(position.to_edn(&voter.name))
         })?;
-        Ok(seen.as_ref().and_then(ObservedMoment::from_edn))
+        Ok(seen.as_ref().and_then(ObservedPosition::from_edn))
     }
 }

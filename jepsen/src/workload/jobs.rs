@@ -64,7 +64,7 @@ pub(super) fn selfplay(games: u32) -> Value {
 }
 
 /// An acknowledged submission.
-pub(super) struct Given {
+pub(super) struct Submission {
     /// The id of the created job.
     pub job: i64,
     key: String,
@@ -74,30 +74,30 @@ pub(super) struct Given {
 
 impl Process<'_> {
     /// Submits one job, recorded as operation `f`. The recorded result lists the job's parents, then the job.
-    pub(super) fn enter(
+    pub(super) fn submit_job(
         &mut self,
         f: &str,
         job: &JobOrder<'_>,
         give_way: bool,
-    ) -> anyhow::Result<Option<Given>> {
+    ) -> anyhow::Result<Option<Submission>> {
         let (voter, client) = (self.any_voter(), self.rng.random());
         let order = json!({"submit-jobs": {"jobs": [job.to_json()], "give_way": give_way}});
         let mut entered = None;
-        let told = |jobs: Edn| {
+        let recorded = |jobs: Edn| {
             Edn::map([
                 ("key", Edn::from(job.key)),
                 ("not-before", Edn::Int(job.not_before)),
                 ("jobs", jobs),
             ])
         };
-        self.operation(f, told(Edn::Nil), |api| {
+        self.operation(f, recorded(Edn::Nil), |api| {
             let reply = Self::order(api, &voter, client, &order)?;
             let jobs = submitted(&reply).ok_or_else(|| unreadable(&reply))?;
             entered = jobs.first().copied();
             let all = job.after.iter().chain(&jobs).copied();
-            Ok(told(Edn::Vector(all.map(Edn::Int).collect())))
+            Ok(recorded(Edn::Vector(all.map(Edn::Int).collect())))
         })?;
-        Ok(entered.map(|number| Given {
+        Ok(entered.map(|number| Submission {
             job: number,
             key: job.key.to_owned(),
             client,
@@ -106,13 +106,16 @@ impl Process<'_> {
     }
 
     /// Repeats an acknowledged submission on a random voter, which must return the original reply.
-    pub(super) fn enter_again(&mut self, given: &Given) -> anyhow::Result<()> {
+    pub(super) fn resubmit(&mut self, given: &Submission) -> anyhow::Result<()> {
         let voter = self.any_voter();
-        let told = |jobs: Edn| Edn::map([("key", Edn::from(given.key.as_str())), ("jobs", jobs)]);
-        self.operation("again", told(Edn::Nil), |api| {
+        let recorded =
+            |jobs: Edn| Edn::map([("key", Edn::from(given.key.as_str())), ("jobs", jobs)]);
+        self.operation("again", recorded(Edn::Nil), |api| {
             let reply = Self::order(api, &voter, given.client, &given.order)?;
             let jobs = submitted(&reply).ok_or_else(|| unreadable(&reply))?;
-            Ok(told(Edn::Vector(jobs.into_iter().map(Edn::Int).collect())))
+            Ok(recorded(Edn::Vector(
+                jobs.into_iter().map(Edn::Int).collect(),
+            )))
         })?;
         Ok(())
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Process, unreadable};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The number of locks that clients contend for.
 const LOCKS: u32 = 3;
@@ -62,8 +62,8 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn use_locks_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
-        while pace.wait(Duration::from_millis(self.rng.random_range(50..300))) {
+    pub fn use_locks_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
+        while phase.wait(Duration::from_millis(self.rng.random_range(50..300))) {
             let lock = format!("lock-{}", self.rng.random_range(0..LOCKS));
             let ttl = self.rng.random_range(1_000..3_000);
             let node = self.any_voter();
@@ -76,7 +76,7 @@ impl Process<'_> {
                 true => ttl + self.rng.random_range(200..1_500),
                 false => self.rng.random_range(10..400),
             };
-            pace.wait(Duration::from_millis(works));
+            phase.wait(Duration::from_millis(works));
             self.count(&lock, token, read)?;
             self.write_guarded(&lock, token)?;
             if !outlives || self.rng.random_bool(0.5) {

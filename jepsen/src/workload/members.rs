@@ -9,11 +9,11 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use serde_json::{Value, json};
 
 use super::{Process, unreadable};
-use crate::client::{Api, NO_LEADER, Trouble};
+use crate::client::{Api, NO_LEADER, RequestFailure};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::observed::ObservedGroup;
-use crate::pace::Pace;
+use crate::observed::ObservedMembership;
+use crate::phase::RunPhase;
 
 /// The time for which an order is retried. A learner must stay caught up for ten seconds to become a voter.
 const ORDER_MAX: Duration = Duration::from_secs(40);
@@ -28,7 +28,7 @@ struct VoterOrder {
     /// The order as sent to the API.
     order: Value,
     /// The affected nodes, each with true if it should be a voter afterwards.
-    wishes: Vec<(String, bool)>,
+    targets: Vec<(String, bool)>,
 }
 
 impl VoterOrder {
@@ -36,7 +36,7 @@ impl VoterOrder {
         Self {
             f: "remove-voter",
             order: json!({"remove": {"node": node}}),
-            wishes: vec![(node.to_owned(), false)],
+            targets: vec![(node.to_owned(), false)],
         }
     }
 
@@ -44,7 +44,7 @@ impl VoterOrder {
         Self {
             f: "add-voter",
             order: json!({"add-voter": {"node": node, "address": address}}),
-            wishes: vec![(node.to_owned(), true)],
+            targets: vec![(node.to_owned(), true)],
         }
     }
 
@@ -52,7 +52,7 @@ impl VoterOrder {
         Self {
             f: "add-learner",
             order: json!({"add-learner": {"node": node, "address": address}}),
-            wishes: Vec::new(),
+            targets: Vec::new(),
         }
     }
 
@@ -60,18 +60,18 @@ impl VoterOrder {
         Self {
             f: "replace-voter",
             order: json!({"replace": {"gone": gone, "by": by}}),
-            wishes: vec![(gone.to_owned(), false), (by.to_owned(), true)],
+            targets: vec![(gone.to_owned(), false), (by.to_owned(), true)],
         }
     }
 
     fn to_edn(&self, index: Option<i64>) -> Edn {
-        let wish = |(node, votes): &(String, bool)| {
+        let target = |(node, votes): &(String, bool)| {
             Edn::Vector(vec![Edn::from(node.as_str()), Edn::Bool(*votes)])
         };
         Edn::map([
             (
                 "wishes",
-                Edn::Vector(self.wishes.iter().map(wish).collect()),
+                Edn::Vector(self.targets.iter().map(target).collect()),
             ),
             ("index", index.into()),
         ])
@@ -86,14 +86,14 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn change_members_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn change_members_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut known = Known::new();
-        while pace.wait(Duration::from_millis(self.rng.random_range(500..2_500))) {
-            let Some(group) = self.group().filter(|_| self.meet(&mut known)) else {
+        while phase.wait(Duration::from_millis(self.rng.random_range(500..2_500))) {
+            let Some(group) = self.group().filter(|_| self.discover_voters(&mut known)) else {
                 continue;
             };
             if let Some(order) = self.choose(&group, &known) {
-                self.change(&order, group.index, pace)?;
+                self.change(&order, group.index, phase)?;
             }
         }
         Ok(())
@@ -103,15 +103,15 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn read_members_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn read_members_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
             let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
             self.operation("members", node, |api| {
                 let answer = api.get(voter, "/v1/raft")?;
-                let group = ObservedGroup::from_json(&answer)
-                    .map_err(|error| Trouble::Refused(error.to_string()))?;
+                let group = ObservedMembership::from_json(&answer)
+                    .map_err(|error| RequestFailure::Refused(error.to_string()))?;
                 if !group.settled {
-                    return Err(Trouble::Refused("a change is under way".to_owned()));
+                    return Err(RequestFailure::Refused("a change is under way".to_owned()));
                 }
                 let voters = group.voters.iter().map(|id| Edn::from(id.as_str()));
                 Ok(Edn::map([
@@ -120,7 +120,7 @@ impl Process<'_> {
                     ("voters", Edn::Vector(voters.collect())),
                 ]))
             })?;
-            if !pace.wait(Duration::from_millis(150)) {
+            if !phase.wait(Duration::from_millis(150)) {
                 break;
             }
         }
@@ -132,11 +132,11 @@ impl Process<'_> {
     /// # Errors
     /// Fails if the history cannot be written.
     pub fn restore_members(&mut self) -> anyhow::Result<bool> {
-        let (began, pace) = (Instant::now(), Pace::default());
+        let (began, phase) = (Instant::now(), RunPhase::default());
         let mut known = Known::new();
         while began.elapsed() < RESTORE_MAX {
-            pace.wait(Duration::from_millis(500));
-            let Some(group) = self.group().filter(|_| self.meet(&mut known)) else {
+            phase.wait(Duration::from_millis(500));
+            let Some(group) = self.group().filter(|_| self.discover_voters(&mut known)) else {
                 continue;
             };
             let mut missing = known.iter().filter(|(id, _)| !group.voters.contains(id));
@@ -144,13 +144,13 @@ impl Process<'_> {
                 return Ok(true);
             };
             let order = VoterOrder::add(id, address);
-            self.change(&order, group.index, &pace)?;
+            self.change(&order, group.index, &phase)?;
         }
         Ok(false)
     }
 
     /// Looks up the ids of the original voters. Returns true once all are known.
-    fn meet(&self, known: &mut Known) -> bool {
+    fn discover_voters(&self, known: &mut Known) -> bool {
         for voter in self.voters() {
             let address = voter.mesh.to_string();
             if !known.values().any(|of| *of == address)
@@ -164,18 +164,18 @@ impl Process<'_> {
 
     /// Returns the first committed, non-joint membership that a voter reports. If it is stale, the next order is
     /// refused.
-    fn group(&mut self) -> Option<ObservedGroup> {
+    fn group(&mut self) -> Option<ObservedMembership> {
         let first = self.any_voter();
         let others = self.voters();
         let look = |voter| {
             let answer = self.api.get(voter, "/v1/raft").ok()?;
-            let group = ObservedGroup::from_json(&answer).ok()?;
+            let group = ObservedMembership::from_json(&answer).ok()?;
             group.settled.then_some(group)
         };
         std::iter::once(&first).chain(&others).find_map(look)
     }
 
-    fn choose(&mut self, group: &ObservedGroup, known: &Known) -> Option<VoterOrder> {
+    fn choose(&mut self, group: &ObservedMembership, known: &Known) -> Option<VoterOrder> {
         let votes = |(id, _): &(&String, &String)| group.voters.contains(id);
         let (voters, missing): (Vec<_>, Vec<_>) = known.iter().partition(votes);
         let voter = voters.choose(&mut self.rng).map(|(id, _)| id.as_str())?;
@@ -192,7 +192,7 @@ impl Process<'_> {
 
     /// Repeats an order until it completes. The first request is conditional on membership entry `index`, and later
     /// requests on the entry that the previous step returned.
-    fn change(&mut self, order: &VoterOrder, index: i64, pace: &Pace) -> anyhow::Result<()> {
+    fn change(&mut self, order: &VoterOrder, index: i64, phase: &RunPhase) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut nodes = self.voters();
         nodes.shuffle(&mut self.rng);
@@ -205,22 +205,24 @@ impl Process<'_> {
                         (expected, begun) = (index, true);
                         why
                     }
-                    Err(Trouble::Refused(why)) if !begun => return Err(Trouble::Refused(why)),
+                    Err(RequestFailure::Refused(why)) if !begun => {
+                        return Err(RequestFailure::Refused(why));
+                    }
                     // An earlier step may have taken effect, so the outcome is unknown. Retry only if there was no
                     // leader.
-                    Err(Trouble::Refused(why)) if !why.contains(NO_LEADER) => {
-                        return Err(Trouble::Unknown(why));
+                    Err(RequestFailure::Refused(why)) if !why.contains(NO_LEADER) => {
+                        return Err(RequestFailure::Unknown(why));
                     }
-                    Err(Trouble::Refused(why) | Trouble::Unknown(why)) => {
+                    Err(RequestFailure::Refused(why) | RequestFailure::Unknown(why)) => {
                         begun = true;
                         why
                     }
                 };
-                if !pace.wait(Duration::from_millis(250)) || began.elapsed() > ORDER_MAX {
-                    return Err(Trouble::Unknown(why));
+                if !phase.wait(Duration::from_millis(250)) || began.elapsed() > ORDER_MAX {
+                    return Err(RequestFailure::Unknown(why));
                 }
             }
-            Err(Trouble::Refused("there is no voter".to_owned()))
+            Err(RequestFailure::Refused("there is no voter".to_owned()))
         })?;
         Ok(())
     }
@@ -234,7 +236,12 @@ enum Step {
     Waiting(i64, String),
 }
 
-fn step(api: &Api, node: &NodePlan, order: &VoterOrder, expected: i64) -> Result<Step, Trouble> {
+fn step(
+    api: &Api,
+    node: &NodePlan,
+    order: &VoterOrder,
+    expected: i64,
+) -> Result<Step, RequestFailure> {
     let request = json!({"order": order.order, "expected": expected});
     let answer = api.post(node, "/v1/raft/members", &request)?;
     let answer = &answer["answer"];

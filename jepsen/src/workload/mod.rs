@@ -22,11 +22,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::client::{Api, Trouble};
+use crate::client::{Api, RequestFailure};
 use crate::cluster::{Cluster, NodePlan};
 use crate::edn::Edn;
 use crate::history::{Actor, Kind, Recorder};
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 use locks::Counters;
 pub use queue::{JOBS_LISTED, KEY_PREFIX};
@@ -91,7 +91,7 @@ impl Workload {
 }
 
 /// The body of a client thread, which runs until the phase ends.
-pub type Work = fn(&mut Process<'_>, &Pace) -> anyhow::Result<()>;
+pub type Work = fn(&mut Process<'_>, &RunPhase) -> anyhow::Result<()>;
 
 /// The state shared by all clients.
 pub struct Clients {
@@ -146,40 +146,40 @@ impl Clients {
         for workload in workloads {
             match workload {
                 Workload::Queue => {
-                    work.push(|process, pace| process.submit_until(pace));
-                    work.push(|process, pace| process.submit_until(pace));
-                    work.push(|process, pace| process.read_until(pace));
-                    work.push(|process, pace| process.chain_until(pace));
-                    work.push(|process, pace| process.delay_until(pace));
-                    work.push(|process, pace| process.watch_until(pace));
+                    work.push(|process, phase| process.submit_until(phase));
+                    work.push(|process, phase| process.submit_until(phase));
+                    work.push(|process, phase| process.read_until(phase));
+                    work.push(|process, phase| process.chain_until(phase));
+                    work.push(|process, phase| process.delay_until(phase));
+                    work.push(|process, phase| process.watch_until(phase));
                 }
                 Workload::Register => {
-                    let one: Work = |process, pace| process.use_registers_until(pace);
+                    let one: Work = |process, phase| process.use_registers_until(phase);
                     work.extend(vec![one; threads]);
                 }
                 Workload::Lock => {
-                    let one: Work = |process, pace| process.use_locks_until(pace);
+                    let one: Work = |process, phase| process.use_locks_until(phase);
                     work.extend(vec![one; threads]);
                 }
                 Workload::Repeat => {
-                    let one: Work = |process, pace| process.repeat_until(pace);
+                    let one: Work = |process, phase| process.repeat_until(phase);
                     work.extend(vec![one; threads.div_ceil(2)]);
                 }
                 // Use a single writer, whose acknowledgements are compared with the reads.
                 Workload::Members => {
-                    work.push(|process, pace| process.change_members_until(pace));
-                    work.push(|process, pace| process.read_members_until(pace));
+                    work.push(|process, phase| process.change_members_until(phase));
+                    work.push(|process, phase| process.read_members_until(phase));
                 }
                 Workload::Watch => {
-                    let one: Work = |process, pace| process.watch_until(pace);
+                    let one: Work = |process, phase| process.watch_until(phase);
                     work.extend(vec![one; threads.div_ceil(2)]);
                 }
                 // Two clients judge concurrently, so that either may act on a stale champion.
                 Workload::Model => {
-                    work.push(|process, pace| process.teach_until(pace));
-                    work.push(|process, pace| process.judge_until(pace));
-                    work.push(|process, pace| process.judge_until(pace));
-                    work.push(|process, pace| process.watch_until(pace));
+                    work.push(|process, phase| process.train_until(phase));
+                    work.push(|process, phase| process.judge_until(phase));
+                    work.push(|process, phase| process.judge_until(phase));
+                    work.push(|process, phase| process.watch_until(phase));
                 }
             }
         }
@@ -187,10 +187,10 @@ impl Clients {
             .iter()
             .any(|of| matches!(of, Workload::Lock | Workload::Repeat))
         {
-            work.push(|process, pace| process.read_changes_until(pace));
+            work.push(|process, phase| process.read_changes_until(phase));
         }
-        work.push(|process, pace| process.ask_leader_until(pace));
-        work.push(|process, pace| process.look_until(pace));
+        work.push(|process, phase| process.ask_leader_until(phase));
+        work.push(|process, phase| process.look_until(phase));
         work
     }
 }
@@ -217,7 +217,12 @@ impl Process<'_> {
     }
 
     /// Sends an order and returns its reply. The cluster deduplicates orders by `client`.
-    fn order(api: &Api, node: &NodePlan, client: u64, order: &Value) -> Result<Value, Trouble> {
+    fn order(
+        api: &Api,
+        node: &NodePlan,
+        client: u64,
+        order: &Value,
+    ) -> Result<Value, RequestFailure> {
         let answer = api.post(
             node,
             "/v1/orders",
@@ -241,7 +246,7 @@ impl Process<'_> {
         &mut self,
         f: &str,
         value: Edn,
-        act: impl FnOnce(&Api) -> Result<Edn, Trouble>,
+        act: impl FnOnce(&Api) -> Result<Edn, RequestFailure>,
     ) -> anyhow::Result<Option<Edn>> {
         let (recorder, actor) = (&self.clients.recorder, Actor::Client(self.number));
         recorder.record(actor, Kind::Invoke, f, value.clone(), None)?;
@@ -250,10 +255,10 @@ impl Process<'_> {
                 recorder.record(actor, Kind::Ok, f, result.clone(), None)?;
                 return Ok(Some(result));
             }
-            Err(Trouble::Refused(why)) => {
+            Err(RequestFailure::Refused(why)) => {
                 recorder.record(actor, Kind::Fail, f, value, Some(why))?;
             }
-            Err(Trouble::Unknown(why)) => {
+            Err(RequestFailure::Unknown(why)) => {
                 recorder.record(actor, Kind::Info, f, value, Some(why))?;
                 self.number = self.clients.next_process.fetch_add(1, Ordering::Relaxed);
             }
@@ -279,21 +284,21 @@ impl Process<'_> {
 }
 
 /// Returns the error for a malformed response: the request was executed, but its result is unknown.
-fn unreadable(answer: &Value) -> Trouble {
-    Trouble::Unknown(format!("malformed response: {answer}"))
+fn unreadable(answer: &Value) -> RequestFailure {
+    RequestFailure::Unknown(format!("malformed response: {answer}"))
 }
 
 /// Returns the error for a malformed stream line. Reads have no effect, so this is a definite failure.
-fn unreadable_line(line: &str, error: &anyhow::Error) -> Trouble {
-    Trouble::Refused(format!("malformed line: {line}: {error:#}"))
+fn unreadable_line(line: &str, error: &anyhow::Error) -> RequestFailure {
+    RequestFailure::Refused(format!("malformed line: {line}: {error:#}"))
 }
 
 /// Returns the list in a response, or an error if the read was not linearizable.
-fn fresh_list(answer: &Value) -> Result<&Vec<Value>, Trouble> {
+fn fresh_list(answer: &Value) -> Result<&Vec<Value>, RequestFailure> {
     let linearizable = crate::observed::is_linearizable(answer)
-        .map_err(|error| Trouble::Refused(error.to_string()))?;
+        .map_err(|error| RequestFailure::Refused(error.to_string()))?;
     if !linearizable {
-        return Err(Trouble::Refused("stale".to_owned()));
+        return Err(RequestFailure::Refused("stale".to_owned()));
     }
     answer["answer"]
         .as_array()

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use super::jobs::{JobOrder, selfplay};
 use super::queue::JOBS_LISTED;
 use super::{Process, fresh_list, unreadable};
-use crate::client::Trouble;
+use crate::client::RequestFailure;
 use crate::edn::Edn;
 use crate::observed::{ObservedJob, ObservedModel, ObservedQueue};
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The key prefix of this workload's jobs. The run does not wait for them to finish.
 const KEY_PREFIX: &str = "lesson";
@@ -35,7 +35,7 @@ const DOUBLINGS_MAX: usize = 6;
 
 /// The current state of this workload's models and jobs.
 #[derive(Debug, Default)]
-struct School {
+struct TrainingState {
     /// The hash and row count of each segment, oldest first.
     segments: Vec<(String, i64)>,
     /// The kinds of the unfinished jobs.
@@ -44,7 +44,7 @@ struct School {
     models: Vec<ObservedModel>,
 }
 
-impl School {
+impl TrainingState {
     fn champion(&self) -> Option<&str> {
         let mut models = self.models.iter();
         Some(models.find(|model| model.leads)?.model.as_str())
@@ -63,7 +63,7 @@ impl School {
     }
 
     /// Returns the kind, payload and priority of the next job to submit, if any.
-    fn next_lesson(&self) -> Option<(&'static str, Value, u8)> {
+    fn next_job(&self) -> Option<(&'static str, Value, u8)> {
         let is_busy = |kind: &str| self.busy.iter().any(|of| of == kind);
         if let Some(candidate) = self.candidates().first() {
             if is_busy("evaluate") {
@@ -99,14 +99,14 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn teach_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
-        let configuration = self.taught();
+    pub fn train_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
+        let configuration = self.model_configuration();
         let mut count = 0;
-        while pace.wait(Duration::from_millis(self.rng.random_range(200..600))) {
-            let Some(school) = self.school()? else {
+        while phase.wait(Duration::from_millis(self.rng.random_range(200..600))) {
+            let Some(training_state) = self.training_state()? else {
                 continue;
             };
-            let Some((kind, payload, priority)) = school.next_lesson() else {
+            let Some((kind, payload, priority)) = training_state.next_job() else {
                 continue;
             };
             count += 1;
@@ -119,7 +119,7 @@ impl Process<'_> {
                 after: &[],
                 not_before: 0,
             };
-            self.enter("lesson", &job, false)?;
+            self.submit_job("lesson", &job, false)?;
         }
         Ok(())
     }
@@ -128,33 +128,36 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn judge_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn judge_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         // The previous view, used to send some orders with a stale expected champion.
-        let mut before = School::default();
-        while pace.wait(Duration::from_millis(self.rng.random_range(300..1_200))) {
-            let Some(school) = self.school()? else {
+        let mut before = TrainingState::default();
+        while phase.wait(Duration::from_millis(self.rng.random_range(300..1_200))) {
+            let Some(training_state) = self.training_state()? else {
                 continue;
             };
-            let (candidates, former) = (school.candidates(), school.former());
-            let (dice, has_champion) = (self.rng.random_range(0..100), school.champion().is_some());
+            let (candidates, former) = (training_state.candidates(), training_state.former());
+            let (roll, has_champion) = (
+                self.rng.random_range(0..100),
+                training_state.champion().is_some(),
+            );
             let model = |of: &&ObservedModel| of.model.clone();
             match (
                 candidates.choose(&mut self.rng),
                 former.choose(&mut self.rng),
             ) {
-                (_, Some(former)) if dice < 4 => {
+                (_, Some(former)) if roll < 4 => {
                     self.decide("roll-back", "roll-back-model", &model(former))?;
                 }
-                (Some(candidate), _) if dice < 5 && has_champion => {
+                (Some(candidate), _) if roll < 5 && has_champion => {
                     self.decide("reject", "reject-model", &model(candidate))?;
                 }
                 (Some(candidate), _) => {
-                    let seen = if dice < 25 { &before } else { &school };
+                    let seen = if roll < 25 { &before } else { &training_state };
                     self.judge(&model(candidate), seen.champion())?;
                 }
                 _ => {}
             }
-            before = school;
+            before = training_state;
         }
         Ok(())
     }
@@ -167,7 +170,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    fn taught(&self) -> &'static str {
+    fn model_configuration(&self) -> &'static str {
         let learnt = self.clients.configuration.as_str();
         let mut free = CONFIGURATIONS.into_iter().filter(|of| *of != learnt);
         free.next().unwrap_or(CONFIGURATIONS[0])
@@ -182,20 +185,20 @@ impl Process<'_> {
             let list = fresh_list(&answer)?.iter().map(ObservedModel::from_json);
             let list: Vec<_> = list
                 .collect::<anyhow::Result<_>>()
-                .map_err(|error| Trouble::Refused(error.to_string()))?;
-            let told = list.iter().map(ObservedModel::to_edn).collect();
+                .map_err(|error| RequestFailure::Refused(error.to_string()))?;
+            let recorded = list.iter().map(ObservedModel::to_edn).collect();
             models = Some(list);
             Ok(Edn::map([
                 ("node", Edn::from(voter.name.as_str())),
-                ("models", Edn::Vector(told)),
+                ("models", Edn::Vector(recorded)),
             ]))
         })?;
         Ok(models)
     }
 
     /// Reads this workload's models and jobs. Returns `None` unless both reads were linearizable.
-    fn school(&mut self) -> anyhow::Result<Option<School>> {
-        let configuration = self.taught();
+    fn training_state(&mut self) -> anyhow::Result<Option<TrainingState>> {
+        let configuration = self.model_configuration();
         let Some(mut models) = self.models()? else {
             return Ok(None);
         };
@@ -211,44 +214,44 @@ impl Process<'_> {
             let key = job.key.as_deref();
             key.is_some_and(|key| key.starts_with(KEY_PREFIX))
         };
-        let mut school = School {
+        let mut training_state = TrainingState {
             models,
-            ..School::default()
+            ..TrainingState::default()
         };
         for job in queue.jobs.iter().rev().filter(ours) {
             if !job.is_over() {
-                school.busy.push(job.kind.clone());
+                training_state.busy.push(job.kind.clone());
             }
             for output in job.outputs() {
                 let segment = &output["segment"];
                 let found = segment["hash"].as_str().zip(segment["rows"].as_i64());
-                school
+                training_state
                     .segments
                     .extend(found.map(|(hash, rows)| (hash.to_owned(), rows)));
             }
         }
-        Ok(Some(school))
+        Ok(Some(training_state))
     }
 
     /// Applies the promotion rule to a candidate, on condition that the champion is `expected`.
     fn judge(&mut self, model: &str, expected: Option<&str>) -> anyhow::Result<()> {
         let (voter, client) = (self.any_voter(), self.rng.random());
         let order = json!({"judge-model": {
-            "configuration": self.taught(), "model": model, "expected": expected,
+            "configuration": self.model_configuration(), "model": model, "expected": expected,
         }});
-        let told = |verdict: Edn| {
+        let recorded = |verdict: Edn| {
             Edn::map([
                 ("model", Edn::from(model)),
                 ("expected", expected.into()),
                 ("verdict", verdict),
             ])
         };
-        self.operation("judge", told(Edn::Nil), |api| {
+        self.operation("judge", recorded(Edn::Nil), |api| {
             let reply = Self::order(api, &voter, client, &order)?;
             let verdict = reply["Judged"]["verdict"].as_object();
             let verdict = verdict.and_then(|verdict| verdict.keys().next());
             let verdict = verdict.ok_or_else(|| unreadable(&reply))?;
-            Ok(told(Edn::keyword(verdict)))
+            Ok(recorded(Edn::keyword(verdict)))
         })?;
         Ok(())
     }
@@ -257,12 +260,12 @@ impl Process<'_> {
     fn decide(&mut self, f: &str, order: &str, model: &str) -> anyhow::Result<()> {
         let (voter, client) = (self.any_voter(), self.rng.random());
         let order = json!({order: {
-            "configuration": self.taught(), "model": model, "reason": "jepsen",
+            "configuration": self.model_configuration(), "model": model, "reason": "jepsen",
         }});
-        let told = Edn::map([("model", Edn::from(model))]);
-        self.operation(f, told.clone(), |api| {
+        let recorded = Edn::map([("model", Edn::from(model))]);
+        self.operation(f, recorded.clone(), |api| {
             Self::order(api, &voter, client, &order)?;
-            Ok(told)
+            Ok(recorded)
         })?;
         Ok(())
     }
@@ -288,28 +291,28 @@ mod tests {
     /// Self-play, training, a match, then training from the newest model, with one job of each kind at a time.
     #[test]
     fn jobs_follow_the_training_loop() {
-        let mut school = School::default();
-        let next = |school: &School| {
-            school
-                .next_lesson()
+        let mut training_state = TrainingState::default();
+        let next = |training_state: &TrainingState| {
+            training_state
+                .next_job()
                 .map(|(kind, payload, _)| (kind, payload))
         };
-        assert_eq!(next(&school).unwrap().0, "selfplay");
-        school.busy.push("selfplay".to_owned());
-        assert_eq!(next(&school), None);
-        school.segments = vec![("s1".to_owned(), 7), ("s2".to_owned(), 5)];
-        let (kind, payload) = next(&school).unwrap();
+        assert_eq!(next(&training_state).unwrap().0, "selfplay");
+        training_state.busy.push("selfplay".to_owned());
+        assert_eq!(next(&training_state), None);
+        training_state.segments = vec![("s1".to_owned(), 7), ("s2".to_owned(), 5)];
+        let (kind, payload) = next(&training_state).unwrap();
         assert_eq!(
             (kind, &payload["rows"], &payload["parent"]),
             ("train", &json!(12), &Value::Null)
         );
-        school.models = vec![model("b", "candidate"), model("a", "promoted")];
-        let (kind, payload) = next(&school).unwrap();
+        training_state.models = vec![model("b", "candidate"), model("a", "promoted")];
+        let (kind, payload) = next(&training_state).unwrap();
         assert_eq!(
             (kind, &payload["opponent"]["model"]["model"]),
             ("evaluate", &json!("a"))
         );
-        school.models = vec![model("b", "rejected"), model("a", "promoted")];
-        assert_eq!(next(&school).unwrap().1["parent"], "b");
+        training_state.models = vec![model("b", "rejected"), model("a", "promoted")];
+        assert_eq!(next(&training_state).unwrap().1["parent"], "b");
     }
 }

@@ -6,11 +6,11 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::Process;
-use crate::client::Trouble;
+use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::observed::{ObservedLeader, ObservedPart};
-use crate::pace::Pace;
+use crate::observed::{ObservedLeader, ObservedRaftStatus};
+use crate::phase::RunPhase;
 
 /// Time between two writes of a probe.
 const WRITE_EVERY: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn probe_writes_until(&mut self, number: usize, pace: &Pace) -> anyhow::Result<()> {
+    pub fn probe_writes_until(&mut self, number: usize, phase: &RunPhase) -> anyhow::Result<()> {
         let Some(voter) = self.voters().get(number).cloned() else {
             return Ok(());
         };
@@ -33,7 +33,7 @@ impl Process<'_> {
                 Self::order(api, &voter, client, &order)?;
                 Ok(value)
             })?;
-            if !pace.wait(WRITE_EVERY) {
+            if !phase.wait(WRITE_EVERY) {
                 break;
             }
         }
@@ -44,11 +44,11 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn ask_leader_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn ask_leader_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let voters = self.voters();
         for voter in voters.iter().cycle() {
             self.ask_leader(voter)?;
-            if !pace.wait(Duration::from_millis(200)) {
+            if !phase.wait(Duration::from_millis(200)) {
                 break;
             }
         }
@@ -57,31 +57,40 @@ impl Process<'_> {
 
     /// Waits until every voter other than `except` has its vote, has a leader and has applied the highest commit index
     /// first reported. Returns false if `time` elapses.
-    pub fn wait_until_whole(&self, time: Duration, except: Option<&str>) -> bool {
+    pub fn wait_until_caught_up(&self, time: Duration, except: Option<&str>) -> bool {
         let mut voters = self.voters();
         voters.retain(|voter| Some(voter.name.as_str()) != except);
         let mut least = None;
-        Pace::default().wait_until(time, || {
-            let parts: Option<Vec<_>> = voters.iter().map(|voter| self.part(voter)).collect();
-            parts.is_some_and(|parts| {
-                let known = parts.iter().map(|part| part.committed).max();
+        RunPhase::default().wait_until(time, || {
+            let statuses: Option<Vec<_>> =
+                voters.iter().map(|voter| self.raft_status(voter)).collect();
+            statuses.is_some_and(|statuses| {
+                let known = statuses
+                    .iter()
+                    .map(|raft_status| raft_status.committed)
+                    .max();
                 let least = *least.get_or_insert(known.unwrap_or(0));
-                parts.iter().all(|part| part.is_whole(least))
+                statuses
+                    .iter()
+                    .all(|raft_status| raft_status.is_caught_up(least))
             })
         })
     }
 
     /// Returns the highest commit index that any voter reports.
     pub fn committed(&self) -> i64 {
-        let parts = self.voters();
-        let parts = parts.iter().filter_map(|voter| self.part(voter));
-        parts.map(|part| part.committed).max().unwrap_or(0)
+        let statuses = self.voters();
+        let statuses = statuses.iter().filter_map(|voter| self.raft_status(voter));
+        statuses
+            .map(|raft_status| raft_status.committed)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Returns a voter's own Raft status, or `None` if the query fails.
-    pub fn part(&self, voter: &NodePlan) -> Option<ObservedPart> {
+    pub fn raft_status(&self, voter: &NodePlan) -> Option<ObservedRaftStatus> {
         let answer = self.api.get(voter, "/v1/raft").ok()?;
-        ObservedPart::from_json(&answer).ok()
+        ObservedRaftStatus::from_json(&answer).ok()
     }
 
     /// Returns the name of the quorum-confirmed leader, if any voter reports one.
@@ -108,7 +117,7 @@ impl Process<'_> {
     }
 
     /// Sends an order to each voter in turn until one acknowledges it. Returns false if none does.
-    pub fn ordered(&self, order: &Value) -> bool {
+    pub fn send_order(&self, order: &Value) -> bool {
         let client = rand::random();
         let done = |voter: &NodePlan| Self::order(&self.api, voter, client, order).is_ok();
         self.voters().iter().any(done)
@@ -117,7 +126,7 @@ impl Process<'_> {
     /// Writes `value` to an otherwise unused setting. Returns true if a voter acknowledged the write.
     pub fn write_long(&self, value: &str) -> bool {
         let (any, free) = (json!("any"), Value::Null);
-        self.ordered(&Self::write_setting("long", value, &any, &free))
+        self.send_order(&Self::write_setting("long", value, &any, &free))
     }
 
     /// Sends a membership order. The response says whether the change is complete.
@@ -128,7 +137,7 @@ impl Process<'_> {
         let request = json!({"order": order, "expected": null});
         match self.api.post(node, "/v1/raft/members", &request) {
             Ok(mut answer) => Ok(answer["answer"].take()),
-            Err(Trouble::Refused(why) | Trouble::Unknown(why)) => Err(why),
+            Err(RequestFailure::Refused(why) | RequestFailure::Unknown(why)) => Err(why),
         }
     }
 
@@ -139,7 +148,7 @@ impl Process<'_> {
             |api| {
                 let answer = api.get(voter, "/v1/leader")?;
                 let leader = ObservedLeader::from_json(&answer)
-                    .map_err(|error| Trouble::Refused(error.to_string()))?;
+                    .map_err(|error| RequestFailure::Refused(error.to_string()))?;
                 Ok(leader.to_edn(&voter.name))
             },
         )?;
@@ -163,7 +172,7 @@ mod tests {
     fn clients(answers: Vec<(&'static str, String)>, folder: &Path) -> Clients {
         let site = Site {
             plans: vec![node(serve(answers))],
-            wire: Wire::lay(Vec::new(), 1),
+            wire: Wire::start(Vec::new(), 1),
             reaper: None,
         };
         let binaries = Binaries {
@@ -187,35 +196,35 @@ mod tests {
     #[test]
     fn forwarding_node_is_not_mistaken_for_a_voter() {
         let folder = tempfile::tempdir().unwrap();
-        let told = r#"{"node":"0a","mode":"linearizable","answer":{"name":"v1","confirmed":true,"term":3}}"#;
+        let recorded = r#"{"node":"0a","mode":"linearizable","answer":{"name":"v1","confirmed":true,"term":3}}"#;
         let own = r#"{"node":"0b","mode":"linearizable","answer":{}}"#;
         let others = r#"[{"node":"0a","voter":true},{"node":"0b","voter":false}]"#;
         let stranger = clients(
             vec![
-                ("/v1/leader", told.to_owned()),
+                ("/v1/leader", recorded.to_owned()),
                 ("/v1/certificate", own.to_owned()),
                 ("/v1/raft", raft(others)),
             ],
             folder.path(),
         );
-        let scout = stranger.process(1);
-        assert_eq!(scout.own_id(&plan_of(&scout)).as_deref(), Some("0b"));
-        assert_eq!(scout.leader().as_deref(), Some("v1"));
-        assert!(!scout.wait_until_whole(Duration::ZERO, None));
-        assert!(scout.wait_until_whole(Duration::ZERO, Some("v1")));
+        let admin = stranger.process(1);
+        assert_eq!(admin.own_id(&plan_of(&admin)).as_deref(), Some("0b"));
+        assert_eq!(admin.leader().as_deref(), Some("v1"));
+        assert!(!admin.wait_until_caught_up(Duration::ZERO, None));
+        assert!(admin.wait_until_caught_up(Duration::ZERO, Some("v1")));
 
         let voter = clients(
             vec![("/v1/raft", raft(r#"[{"node":"0b","voter":true}]"#))],
             folder.path(),
         );
-        let scout = voter.process(1);
-        let part = scout.part(&plan_of(&scout)).unwrap();
-        assert_eq!((part.committed, part.applied), (7, 6));
-        assert_eq!(scout.committed(), 7);
-        assert!(part.is_whole(6) && !part.is_whole(7));
+        let admin = voter.process(1);
+        let raft_status = admin.raft_status(&plan_of(&admin)).unwrap();
+        assert_eq!((raft_status.committed, raft_status.applied), (7, 6));
+        assert_eq!(admin.committed(), 7);
+        assert!(raft_status.is_caught_up(6) && !raft_status.is_caught_up(7));
     }
 
-    fn plan_of(scout: &Process<'_>) -> NodePlan {
-        scout.voters().remove(0)
+    fn plan_of(admin: &Process<'_>) -> NodePlan {
+        admin.voters().remove(0)
     }
 }

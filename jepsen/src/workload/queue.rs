@@ -6,11 +6,11 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{Process, unreadable};
-use crate::client::Trouble;
+use crate::client::RequestFailure;
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::observed::{ObservedJob, ObservedQueue, is_linearizable};
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The limit of a job list, which is the API's maximum. Runs normally create fewer jobs.
 pub const JOBS_LISTED: usize = 1_000;
@@ -25,11 +25,11 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn submit_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn submit_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for count in 0_u64.. {
             let key = format!("{KEY_PREFIX}-{}-{count}", self.number);
             self.submit(&key)?;
-            if !pace.wait(Duration::from_millis(self.rng.random_range(1_500..5_000))) {
+            if !phase.wait(Duration::from_millis(self.rng.random_range(1_500..5_000))) {
                 break;
             }
         }
@@ -40,8 +40,8 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn read_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
-        while pace.wait(Duration::from_millis(self.rng.random_range(300..900))) {
+    pub fn read_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
+        while phase.wait(Duration::from_millis(self.rng.random_range(300..900))) {
             let voter = self.any_voter();
             self.read_jobs("jobs", &voter)?;
         }
@@ -115,7 +115,7 @@ impl Process<'_> {
             |api| {
                 let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}"))?;
                 let queue = ObservedQueue::from_json(&answer)
-                    .map_err(|error| Trouble::Refused(format!("{error:#}")))?;
+                    .map_err(|error| RequestFailure::Refused(format!("{error:#}")))?;
                 Ok(queue.to_edn(&voter.name))
             },
         )?;
@@ -130,7 +130,7 @@ impl Process<'_> {
             |api| {
                 let answer = api.get(voter, "/v1/progress")?;
                 let linearizable = is_linearizable(&answer)
-                    .map_err(|error| Trouble::Refused(error.to_string()))?;
+                    .map_err(|error| RequestFailure::Refused(error.to_string()))?;
                 let loops = answer["answer"]
                     .as_array()
                     .ok_or_else(|| unreadable(&answer))?;

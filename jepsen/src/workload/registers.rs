@@ -6,11 +6,11 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{Process, fresh_list, unreadable};
-use crate::client::{Api, Trouble};
+use crate::client::{Api, RequestFailure};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::history::MISMATCH;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The operations per register, few enough for the checker to decide.
 const OPERATIONS_OF_REGISTER: i64 = 150;
@@ -31,9 +31,9 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn use_registers_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn use_registers_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut held: Option<Held> = None;
-        while pace.wait(Duration::from_millis(self.rng.random_range(10..120))) {
+        while phase.wait(Duration::from_millis(self.rng.random_range(10..120))) {
             let turn = self.next_turn();
             let key = turn / OPERATIONS_OF_REGISTER;
             let node = self.any_voter();
@@ -79,8 +79,10 @@ impl Process<'_> {
         self.operation("cas", written.clone(), |api| {
             match Self::order(api, node, client, &order) {
                 Ok(_) => Ok(written),
-                Err(Trouble::Refused(why)) if OTHER_REVISION.iter().any(|so| why.contains(so)) => {
-                    Err(Trouble::Refused(format!("{MISMATCH}: {why}")))
+                Err(RequestFailure::Refused(why))
+                    if OTHER_REVISION.iter().any(|so| why.contains(so)) =>
+                {
+                    Err(RequestFailure::Refused(format!("{MISMATCH}: {why}")))
                 }
                 Err(other) => Err(other),
             }
@@ -89,7 +91,7 @@ impl Process<'_> {
     }
 }
 
-fn look(api: &Api, node: &NodePlan, key: i64) -> Result<Option<Held>, Trouble> {
+fn look(api: &Api, node: &NodePlan, key: i64) -> Result<Option<Held>, RequestFailure> {
     let answer = api.get(node, "/v1/settings")?;
     let name = name(key);
     let found = fresh_list(&answer)?

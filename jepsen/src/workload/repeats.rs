@@ -7,10 +7,10 @@ use rand::seq::SliceRandom as _;
 use serde_json::{Value, json};
 
 use super::{Process, fresh_list, unreadable};
-use crate::client::{Api, Trouble};
+use crate::client::{Api, RequestFailure};
 use crate::cluster::NodePlan;
 use crate::edn::Edn;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The number of settings that this workload writes.
 const KEYS: i64 = 4;
@@ -22,8 +22,8 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn repeat_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
-        while pace.wait(Duration::from_millis(self.rng.random_range(50..300))) {
+    pub fn repeat_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
+        while phase.wait(Duration::from_millis(self.rng.random_range(50..300))) {
             let number = self.next_turn();
             let client: u64 = self.rng.random();
             let key = format!("once-{}", number % KEYS);
@@ -63,8 +63,8 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn read_changes_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
-        while pace.wait(Duration::from_millis(1_500)) {
+    pub fn read_changes_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
+        while phase.wait(Duration::from_millis(1_500)) {
             let voter = self.any_voter();
             self.read_changes(&voter)?;
         }
@@ -119,7 +119,7 @@ fn at_once(
     nodes: &[NodePlan],
     client: u64,
     order: &Value,
-) -> Vec<Result<Value, Trouble>> {
+) -> Vec<Result<Value, RequestFailure>> {
     std::thread::scope(|scope| {
         let give = |node| scope.spawn(move || Process::order(api, node, client, order));
         let given: Vec<_> = nodes.iter().map(give).collect();

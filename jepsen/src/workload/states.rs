@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use super::Process;
-use crate::client::Trouble;
+use crate::client::RequestFailure;
 use crate::edn::Edn;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The log is idle once no voter has applied an entry for this long.
-const STILL: Duration = Duration::from_millis(1_500);
+const IDLE: Duration = Duration::from_millis(1_500);
 /// The longest wait for an idle log. The leader must first expire the workers' sessions.
-const STILL_MAX: Duration = Duration::from_secs(45);
+const IDLE_MAX: Duration = Duration::from_secs(45);
 
 impl Process<'_> {
     /// Shuts the cluster down and records each voter's on-disk state. Kills the workers first, and the voters once they
@@ -26,7 +26,7 @@ impl Process<'_> {
         for (number, _) in workers {
             cluster.end(number)?;
         }
-        if !self.wait_until_still() {
+        if !self.wait_until_idle() {
             tracing::warn!("the log did not become idle");
         }
         // Pause all voters first, so that the survivors cannot elect a new leader.
@@ -42,7 +42,7 @@ impl Process<'_> {
             let node = Edn::map([("node", Edn::from(plan.name.as_str()))]);
             self.operation("final-state", node, |_| {
                 let state = cluster.inspect_state(number);
-                let state = state.map_err(|error| Trouble::Refused(format!("{error:#}")))?;
+                let state = state.map_err(|error| RequestFailure::Refused(format!("{error:#}")))?;
                 Ok(Edn::map([
                     ("node", Edn::from(plan.name.as_str())),
                     ("index", Edn::from_json(&state["last"][1])),
@@ -54,17 +54,19 @@ impl Process<'_> {
         Ok(())
     }
 
-    fn wait_until_still(&self) -> bool {
+    fn wait_until_idle(&self) -> bool {
         let (mut last, mut since) = (None, Instant::now());
-        Pace::default().wait_until(STILL_MAX, || {
+        RunPhase::default().wait_until(IDLE_MAX, || {
             let voters = self.voters();
-            let parts = voters.iter().map(|voter| self.part(voter));
-            let applied: Option<Vec<_>> = parts.map(|part| Some(part?.applied)).collect();
+            let statuses = voters.iter().map(|voter| self.raft_status(voter));
+            let applied: Option<Vec<_>> = statuses
+                .map(|raft_status| Some(raft_status?.applied))
+                .collect();
             let same = applied.filter(|all| all.windows(2).all(|pair| pair[0] == pair[1]));
             if same.is_none() || same != last {
                 (last, since) = (same, Instant::now());
             }
-            last.is_some() && since.elapsed() >= STILL
+            last.is_some() && since.elapsed() >= IDLE
         })
     }
 }

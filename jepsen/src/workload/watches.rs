@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use super::{Process, unreadable_line};
 use crate::edn::Edn;
 use crate::observed::ObservedChange;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 
 /// The position of a watch.
 #[derive(Debug, Clone)]
@@ -21,16 +21,16 @@ struct Seen {
 }
 
 /// The duration of the final watch.
-const REST: Duration = Duration::from_secs(2);
+const FINAL_WATCH: Duration = Duration::from_secs(2);
 
 impl Process<'_> {
     /// Watches randomly chosen voters until the phase ends.
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn watch_until(&mut self, pace: &Pace) -> anyhow::Result<()> {
+    pub fn watch_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut seen = None;
-        while pace.wait(Duration::from_millis(self.rng.random_range(20..300))) {
+        while phase.wait(Duration::from_millis(self.rng.random_range(20..300))) {
             let time = Duration::from_millis(self.rng.random_range(1_000..5_000));
             seen = self.watch(seen, time)?;
         }
@@ -47,7 +47,7 @@ impl Process<'_> {
             revision: None,
             by: None,
         };
-        self.watch(Some(seen), REST)?;
+        self.watch(Some(seen), FINAL_WATCH)?;
         Ok(())
     }
 
@@ -58,7 +58,7 @@ impl Process<'_> {
         let path = format!("/v1/events?after={after}");
         let from = seen.as_ref().and_then(|seen| seen.by.as_deref());
         let revision = seen.as_ref().and_then(|seen| seen.revision);
-        let told = |lines: Option<Vec<Edn>>| {
+        let recorded = |lines: Option<Vec<Edn>>| {
             Edn::map([
                 ("node", Edn::from(voter.name.as_str())),
                 ("from", from.into()),
@@ -68,7 +68,7 @@ impl Process<'_> {
             ])
         };
         let mut changes = Vec::new();
-        self.operation("watch", told(None), |api| {
+        self.operation("watch", recorded(None), |api| {
             let mut trouble = None;
             api.lines(
                 &voter,
@@ -81,18 +81,18 @@ impl Process<'_> {
             )?;
             let lines = changes.iter().map(Option::as_ref);
             let lines = lines.map(ObservedChange::to_edn).collect();
-            trouble.map_or_else(|| Ok(told(Some(lines))), Err)
+            trouble.map_or_else(|| Ok(recorded(Some(lines))), Err)
         })?;
         let last = changes.iter().flatten().map(|change| change.index).max();
         let watched = &self.clients.watched;
         watched.fetch_max(last.unwrap_or(0), Ordering::Relaxed);
         let changes = changes.into_iter();
-        Ok(changes.fold(seen, |seen, change| on(seen, change, &voter.name)))
+        Ok(changes.fold(seen, |seen, change| advance(seen, change, &voter.name)))
     }
 }
 
 /// Advances a watch's position by one line.
-fn on(seen: Option<Seen>, change: Option<ObservedChange>, by: &str) -> Option<Seen> {
+fn advance(seen: Option<Seen>, change: Option<ObservedChange>, by: &str) -> Option<Seen> {
     let Some(change) = change else {
         return seen.map(|seen| Seen {
             revision: None,

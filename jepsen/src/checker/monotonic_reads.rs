@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL};
-use crate::observed::ObservedMoment;
+use crate::observed::ObservedPosition;
 use crate::verdict::Finding;
 
 /// The newest state seen so far.
@@ -38,30 +38,30 @@ pub fn never_go_back(history: &History) -> Finding {
             Kind::Fail | Kind::Info => drop(begun.remove(&event.actor)),
             Kind::Ok => {
                 let before = begun.remove(&event.actor).unwrap_or_default();
-                let Some(moment) = ObservedMoment::from_edn(&event.value) else {
+                let Some(position) = ObservedPosition::from_edn(&event.value) else {
                     continue;
                 };
-                if moment.linearizable && moment.now < before.latest {
+                if position.linearizable && position.now < before.latest {
                     let detail = format!(
                         "event {}: {} confirms cluster time {}, and {} was shown before",
-                        event.index, moment.by, moment.now, before.latest
+                        event.index, position.by, position.now, before.latest
                     );
                     return Finding::invalid(PROPERTY, detail);
                 }
-                let here = (moment.applied, moment.now);
-                let earlier = before.by.get(&moment.by).copied().unwrap_or((0, 0));
+                let here = (position.applied, position.now);
+                let earlier = before.by.get(&position.by).copied().unwrap_or((0, 0));
                 if here.0 < earlier.0 || here.1 < earlier.1 {
                     let detail = format!(
                         "event {}: {} shows entry and cluster time {here:?} after {earlier:?}",
-                        event.index, moment.by
+                        event.index, position.by
                     );
                     return Finding::invalid(PROPERTY, detail);
                 }
-                confirmed += usize::from(moment.linearizable);
-                own += usize::from(!moment.linearizable);
-                shown.latest = shown.latest.max(moment.now);
+                confirmed += usize::from(position.linearizable);
+                own += usize::from(!position.linearizable);
+                shown.latest = shown.latest.max(position.now);
                 if !forgetful {
-                    let last = shown.by.entry(moment.by).or_insert(here);
+                    let last = shown.by.entry(position.by).or_insert(here);
                     *last = (last.0.max(here.0), last.1.max(here.1));
                 }
             }
@@ -77,14 +77,14 @@ pub fn never_go_back(history: &History) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::Story;
+    use crate::checker::builder::HistoryBuilder;
     use crate::verdict::Validity;
 
     /// Covers a linearizable read older than another node's earlier read, and a node whose own state goes back.
     #[test]
     fn non_monotonic_read_is_found() {
-        let of = |story: Story| never_go_back(&story.0).validity;
-        let shown = || Story::default().looked("0a", true, 50);
+        let of = |builder: HistoryBuilder| never_go_back(&builder.0).validity;
+        let shown = || HistoryBuilder::default().looked("0a", true, 50);
         assert_eq!(of(shown().looked("0b", true, 50)), Validity::Valid);
         assert_eq!(of(shown().looked("0b", true, 49)), Validity::Invalid);
         assert_eq!(
@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
         assert_eq!(of(restarted), Validity::Valid);
-        let stale = Story::default().looked("0a", false, 50);
+        let stale = HistoryBuilder::default().looked("0a", false, 50);
         assert_eq!(of(stale.looked("0b", true, 40)), Validity::Invalid);
     }
 }

@@ -10,13 +10,13 @@ const READABLE_MAX: usize = 32;
 /// The maximum number of violations kept.
 const FOUND_MAX: usize = 20;
 /// The one-byte datagram with which nodes probe for a closed port.
-const KNOCK: &[u8] = &[0];
+const PORT_PROBE: &[u8] = &[0];
 /// QUIC version 1 (RFC 9000), as it appears in long headers.
 const QUIC_VERSION: [u8; 4] = [0, 0, 0, 1];
 
 /// Classifies frames and records plaintext or unexpected protocols.
 #[derive(Debug, Default)]
-pub struct Spy {
+pub struct Sniffer {
     port: u16,
     words: Vec<(String, Vec<u8>)>,
     frames: BTreeMap<&'static str, u64>,
@@ -24,7 +24,7 @@ pub struct Spy {
     found: Vec<String>,
 }
 
-impl Spy {
+impl Sniffer {
     /// Expects QUIC on `port`. `words` are `(description, bytes)` pairs that must not appear in any payload.
     pub fn new(port: u16, words: impl IntoIterator<Item = (String, Vec<u8>)>) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl Spy {
         let (from, to) = (datagram.source(), datagram.destination());
         let payload = datagram.payload();
         let complaint = |what: &str| Some(format!("{from:?} -> {to:?}: {what}"));
-        if payload == KNOCK {
+        if payload == PORT_PROBE {
             return ("closed-port probes", None);
         }
         if from.1 != self.port && to.1 != self.port {
@@ -106,7 +106,7 @@ impl Spy {
     }
 }
 
-impl fmt::Display for Spy {
+impl fmt::Display for Sniffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kinds = self.frames.iter();
         let kinds: Vec<_> = kinds
@@ -148,23 +148,23 @@ mod tests {
             )
         };
         let look = |port, payload: &[u8]| {
-            let mut spy = Spy::new(7_700, [("the name".to_owned(), b"node-w5".to_vec())]);
+            let mut sniffer = Sniffer::new(7_700, [("the name".to_owned(), b"node-w5".to_vec())]);
             let (from, to) = ends(port);
-            spy.look(&udp(from, to, payload));
-            spy.found().len()
+            sniffer.look(&udp(from, to, payload));
+            sniffer.found().len()
         };
         assert_eq!(look(7_700, b"\x40\x01\x02\x03"), 0);
         assert_eq!(look(7_700, b"\xc0\x00\x00\x00\x01\x08"), 0);
-        assert_eq!(look(7_700, KNOCK), 0);
+        assert_eq!(look(7_700, PORT_PROBE), 0);
         assert_eq!(look(7_700, b"\xc0\x00\x00\x00\x02\x08"), 1);
         assert_eq!(look(7_700, b"\x40\x01node-w5\x02"), 1);
         assert_eq!(look(7_700, &[b'a'; READABLE_MAX + 1]), 1);
         assert_eq!(look(53, b"\x40\x01\x02\x03"), 1);
-        let mut spy = Spy::new(7_700, []);
+        let mut sniffer = Sniffer::new(7_700, []);
         let mut tcp = udp(ends(1).0, ends(1).1, b"");
         tcp[23] = 6;
-        spy.look(&tcp);
-        assert_eq!(spy.found().len(), 1);
-        assert_eq!(spy.quic(), 0);
+        sniffer.look(&tcp);
+        assert_eq!(sniffer.found().len(), 1);
+        assert_eq!(sniffer.quic(), 0);
     }
 }

@@ -210,22 +210,26 @@ pub fn jobs_finish_once(history: &History) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::{Story, job};
+    use crate::checker::builder::{HistoryBuilder, job};
     use crate::history::Actor;
     use crate::verdict::Validity;
 
     /// Covers a job that was never submitted, a refused job, and two jobs for one order.
     #[test]
     fn an_invented_job_is_found() {
-        let of = |story: Story| no_job_is_invented(&story.0).validity;
+        let of = |builder: HistoryBuilder| no_job_is_invented(&builder.0).validity;
         let key = |key| Edn::map([("key", Edn::from(key))]);
         let shown = |id, key: &str| ObservedJob {
             key: Some(key.to_owned()),
             ..job(id, "ready", 7)
         };
         let list = |jobs: &[ObservedJob]| {
-            let asked =
-                Story::default().event(Actor::Client(7), Kind::Invoke, "submit", key("jepsen-1"));
+            let asked = HistoryBuilder::default().event(
+                Actor::Client(7),
+                Kind::Invoke,
+                "submit",
+                key("jepsen-1"),
+            );
             asked.read("jobs", "v1", jobs)
         };
         assert_eq!(of(list(&[shown(4, "asked/jepsen-1/0")])), Validity::Valid);
@@ -237,7 +241,7 @@ mod tests {
         );
         let twice = list(&[shown(4, "jepsen-1"), shown(5, "jepsen-1")]);
         assert_eq!(of(twice), Validity::Invalid);
-        let refused = Story::default().refused("chain", key("jepsen-1"));
+        let refused = HistoryBuilder::default().refused("chain", key("jepsen-1"));
         let refused = refused.read("jobs", "v1", &[shown(4, "jepsen-1")]);
         assert_eq!(of(refused), Validity::Invalid);
         let again = |job| {

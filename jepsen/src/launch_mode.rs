@@ -18,7 +18,7 @@ const LIBRARIES: [&str; 4] = [
 
 /// The way a node's process is launched.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Dress {
+pub enum LaunchMode {
     /// The binary under test with the machine's clocks.
     #[default]
     Plain,
@@ -32,7 +32,7 @@ pub enum Dress {
     Program(PathBuf),
 }
 
-impl Dress {
+impl LaunchMode {
     /// Returns the reason why this machine does not support the mode, or `None` if it does.
     pub fn missing(&self) -> Option<String> {
         match self {
@@ -78,7 +78,7 @@ impl Dress {
     }
 
     /// True if process `id` runs in this mode.
-    pub fn is_worn(&self, id: u32) -> bool {
+    pub fn is_active_in(&self, id: u32) -> bool {
         match self {
             Self::Plain => true,
             Self::Program(other) => {
@@ -128,23 +128,26 @@ mod tests {
     /// Modes that this machine does not support are reported and skipped.
     #[test]
     fn launch_modes_skew_the_process_clock() {
-        let base = Dress::Base(Duration::from_secs(1_000_000));
+        let base = LaunchMode::Base(Duration::from_secs(1_000_000));
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("clock");
-        let wall = Dress::Wall(file.clone());
-        let uptime = |dress: &Dress| seconds(dress.command(Path::new("cat")).arg("/proc/uptime"));
-        let date = |dress: &Dress| seconds(dress.command(Path::new("date")).arg("+%s"));
+        let wall = LaunchMode::Wall(file.clone());
+        let uptime = |launch_mode: &LaunchMode| {
+            seconds(launch_mode.command(Path::new("cat")).arg("/proc/uptime"))
+        };
+        let date =
+            |launch_mode: &LaunchMode| seconds(launch_mode.command(Path::new("date")).arg("+%s"));
         match base.missing() {
             Some(why) => eprintln!("not tested: {why}"),
             // Time namespaces need root.
             None if !rustix::process::geteuid().is_root() => eprintln!("not tested: not root"),
-            None => assert!(uptime(&base) - uptime(&Dress::Plain) >= 999_999),
+            None => assert!(uptime(&base) - uptime(&LaunchMode::Plain) >= 999_999),
         }
         match wall.missing() {
             Some(why) => eprintln!("not tested: {why}"),
             None => {
                 set_wall(&file, -7_200).unwrap();
-                let off = date(&wall) - date(&Dress::Plain);
+                let off = date(&wall) - date(&LaunchMode::Plain);
                 assert!((-7_200..-7_100).contains(&off), "{off}");
             }
         }

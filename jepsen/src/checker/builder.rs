@@ -3,13 +3,15 @@
 use crate::edn::Edn;
 use crate::history::{Actor, Event, History, Kind};
 use crate::nemesis::{Fault, HEAL};
-use crate::observed::{ObservedChange, ObservedJob, ObservedMoment, ObservedQueue, ObservedStep};
+use crate::observed::{
+    ObservedChange, ObservedEffect, ObservedJob, ObservedPosition, ObservedQueue,
+};
 
 /// Builds a history event by event, a tenth of a second apart.
 #[derive(Default)]
-pub struct Story(pub History);
+pub struct HistoryBuilder(pub History);
 
-impl Story {
+impl HistoryBuilder {
     pub fn event(mut self, actor: Actor, kind: Kind, f: &str, value: Edn) -> Self {
         let index = self.0.events.len();
         let time_ns = index as i64 * 100_000_000;
@@ -118,18 +120,18 @@ impl Story {
 
     /// Appends a read of the cluster time, answered by node `by`.
     pub fn looked(self, by: &str, linearizable: bool, now: i64) -> Self {
-        let moment = ObservedMoment {
+        let position = ObservedPosition {
             by: by.to_owned(),
             linearizable,
             applied: now,
             now,
         };
-        self.ok("look", moment.to_edn(by))
+        self.ok("look", position.to_edn(by))
     }
 
     /// Appends a watch that starts after entry `after` and receives one event per entry, written as `job-granted job=j1
     /// token=t5` or `gap`.
-    pub fn watched(self, after: i64, told: &[&str]) -> Self {
+    pub fn watched(self, after: i64, observed: &[&str]) -> Self {
         let line = |(index, text): (i64, &&str)| {
             let mut words = text.split(' ');
             let what = words.next().filter(|what| *what != "gap")?;
@@ -139,13 +141,13 @@ impl Story {
                 index,
                 digest: (*text).to_owned(),
                 revisions: Vec::new(),
-                steps: vec![ObservedStep {
+                steps: vec![ObservedEffect {
                     what: what.to_owned(),
                     about: Edn::Map(fields.collect()),
                 }],
             })
         };
-        let lines = (after + 1..).zip(told).map(line);
+        let lines = (after + 1..).zip(observed).map(line);
         let lines = lines.map(|line| ObservedChange::to_edn(line.as_ref()));
         let value = Edn::map([
             ("after", Edn::Int(after)),

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 /// A phase of a run. Its threads sleep on it between steps and wake when it ends.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct RunPhase {
     ended: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Pace {
+impl RunPhase {
     /// Ends the phase.
     pub fn end(&self) {
         *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = true;

@@ -17,9 +17,9 @@ use super::replace::{VOTERS_MIN, may_lose_a_disk, replace};
 use super::revoke::{readmit, revoke};
 use super::{Fault, FaultOutcome, SURVIVED, missing};
 use crate::cluster::Cluster;
-use crate::dress::Dress;
+use crate::launch_mode::LaunchMode;
 use crate::net::wire::Tally;
-use crate::pace::Pace;
+use crate::phase::RunPhase;
 use crate::tamper::{SyncFate, Tampering};
 use crate::workload::Process;
 
@@ -34,7 +34,7 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 const UNDRAIN_MAX: Duration = Duration::from_secs(60);
 
 /// The result of starting a fault.
-pub enum Begun {
+pub enum FaultStart {
     /// The fault cannot be injected, for the given reason.
     Skipped(String),
     /// The fault is in effect.
@@ -62,9 +62,9 @@ enum Undo {
     /// Toggle these links during the fault, then heal the network.
     Flap(Tally, Links),
     /// Send large writes during the fault, then heal the network.
-    Widen(Tally, LongWrites),
+    RestoreMtu(Tally, LongWrites),
     /// Restore the power or replace the disk.
-    Trust(BrokenDisk),
+    RepairDisk(BrokenDisk),
     /// Free the space on this node's disk.
     Free(usize),
     /// Add this wiped node as a voter in place of its old id.
@@ -82,22 +82,22 @@ enum Undo {
     /// Heal the partition between a voter and its copy.
     Join(Box<CopiedVoter>),
     /// Restart the node normally. Holds the wall clock to move during the fault, if any.
-    Undress(usize, Option<WallClock>),
+    Relaunch(usize, Option<WallClock>),
 }
 
 /// Injects one fault.
-pub struct Strike<'a> {
+pub struct FaultInjector<'a> {
     cluster: &'a Cluster,
-    scout: &'a Process<'a>,
+    admin: &'a Process<'a>,
     rng: StdRng,
 }
 
-impl<'a> Strike<'a> {
+impl<'a> FaultInjector<'a> {
     /// Creates an injector whose random choices are determined by `seed`.
-    pub fn new(cluster: &'a Cluster, scout: &'a Process<'a>, seed: u64) -> Self {
+    pub fn new(cluster: &'a Cluster, admin: &'a Process<'a>, seed: u64) -> Self {
         Self {
             cluster,
-            scout,
+            admin,
             rng: StdRng::seed_from_u64(seed),
         }
     }
@@ -106,9 +106,9 @@ impl<'a> Strike<'a> {
     ///
     /// # Errors
     /// Fails if the harness cannot control a process or disk.
-    pub fn begin(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    pub fn begin(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         if let Some(why) = missing(fault, self.cluster.other().is_some()) {
-            return Ok(Begun::Skipped(why));
+            return Ok(FaultStart::Skipped(why));
         }
         match fault.kind() {
             Fault::KillLeader
@@ -127,9 +127,9 @@ impl<'a> Strike<'a> {
             Fault::NoFiles => self.limit_files(),
             Fault::SlowSync | Fault::SyncError => self.tamper(fault),
             Fault::ClockBase | Fault::ClockRate | Fault::ClockJump | Fault::ClockStrobe => {
-                self.dress(fault)
+                self.relaunch(fault)
             }
-            Fault::Expire | Fault::MixVersions => self.dress(fault),
+            Fault::Expire | Fault::MixVersions => self.relaunch(fault),
             Fault::Revoke => self.revoke(),
             Fault::Copy => self.copy(fault),
             _ => self.break_wire(fault),
@@ -140,15 +140,20 @@ impl<'a> Strike<'a> {
     ///
     /// # Errors
     /// Fails if a process that must be signalled has exited.
-    pub fn hold(&mut self, active: &mut Active, time: Duration, pace: &Pace) -> anyhow::Result<()> {
+    pub fn hold(
+        &mut self,
+        active: &mut Active,
+        time: Duration,
+        phase: &RunPhase,
+    ) -> anyhow::Result<()> {
         let began = Instant::now();
         match &mut active.undo {
             Undo::Strobe(number) => {
                 while began.elapsed() < time && self.cluster.is_running(*number) {
                     self.cluster.pause(*number)?;
-                    let goes_on = pace.wait(STARVED.0);
+                    let goes_on = phase.wait(STARVED.0);
                     self.cluster.resume(*number)?;
-                    if !goes_on || !pace.wait(STARVED.1) {
+                    if !goes_on || !phase.wait(STARVED.1) {
                         break;
                     }
                 }
@@ -157,18 +162,18 @@ impl<'a> Strike<'a> {
                 while began.elapsed() < time {
                     links.install(self.cluster.wire());
                     let down = Duration::from_millis(self.rng.random_range(200..1_500));
-                    let goes_on = pace.wait(down);
-                    self.cluster.wire().mend();
+                    let goes_on = phase.wait(down);
+                    self.cluster.wire().heal();
                     let up = Duration::from_millis(self.rng.random_range(100..1_000));
-                    if !goes_on || !pace.wait(up) {
+                    if !goes_on || !phase.wait(up) {
                         break;
                     }
                 }
             }
-            Undo::Undress(_, Some(wall)) => wall.drive(time, pace, &mut self.rng)?,
-            Undo::Widen(_, writes) => writes.write_for(time, self.scout, &mut self.rng),
+            Undo::Relaunch(_, Some(wall)) => wall.drive(time, phase, &mut self.rng)?,
+            Undo::RestoreMtu(_, writes) => writes.write_for(time, self.admin, &mut self.rng),
             _ => {
-                pace.wait(time);
+                phase.wait(time);
             }
         }
         Ok(())
@@ -203,20 +208,23 @@ impl<'a> Strike<'a> {
                 })
             }
             Undo::Mend(before) | Undo::Flap(before, _) => {
-                Ok(self.mend(&before, |tally| match tally.touched() {
+                Ok(self.heal(&before, |tally| match tally.touched() {
                     0 => {
                         FaultOutcome::Indeterminate(format!("the rule affected no frame: {tally}"))
                     }
                     _ => FaultOutcome::Installed(tally.to_string()),
                 }))
             }
-            Undo::Widen(before, writes) => Ok(self.mend(&before, |tally| writes.outcome(tally))),
-            Undo::Trust(broken) => broken.mend(self.cluster, self.scout, &mut self.rng),
+            Undo::RestoreMtu(before, writes) => {
+                Ok(self.heal(&before, |tally| writes.outcome(tally)))
+            }
+            Undo::RepairDisk(broken) => broken.heal(self.cluster, self.admin, &mut self.rng),
             Undo::Free(number) => self.free_disk(number),
-            Undo::Replace(number, old) => replace(self.cluster, self.scout, number, &old),
+            Undo::Replace(number, old) => replace(self.cluster, self.admin, number, &old),
             Undo::Undrain(id) => {
                 let order = json!({"undrain-node": id});
-                let done = Pace::default().wait_until(UNDRAIN_MAX, || self.scout.ordered(&order));
+                let done =
+                    RunPhase::default().wait_until(UNDRAIN_MAX, || self.admin.send_order(&order));
                 Ok(match done {
                     true => FaultOutcome::Installed(active.what),
                     // The checkers decide whether this is a violation.
@@ -240,18 +248,18 @@ impl<'a> Strike<'a> {
                 )))
             }
             Undo::Join(copied) => Ok(copied.end(self.cluster)),
-            Undo::Readmit(number) => readmit(self.cluster, self.scout, number),
+            Undo::Readmit(number) => readmit(self.cluster, self.admin, number),
             Undo::Untamper(number, tampering, failed) => {
                 self.untamper(number, tampering, failed, &active.what)
             }
-            Undo::Undress(number, _) => {
-                let worn = self.cluster.is_dressed(number);
+            Undo::Relaunch(number, _) => {
+                let was_active = self.cluster.runs_in_launch_mode(number);
                 if self.cluster.is_running(number) {
                     self.cluster.kill(number)?;
                 }
-                self.cluster.wear(number, Dress::Plain);
+                self.cluster.set_launch_mode(number, LaunchMode::Plain);
                 self.cluster.start(number)?;
-                Ok(match worn {
+                Ok(match was_active {
                     true => FaultOutcome::Installed(active.what),
                     false => FaultOutcome::Indeterminate("the process ended meanwhile".to_owned()),
                 })
@@ -259,14 +267,14 @@ impl<'a> Strike<'a> {
         }
     }
 
-    fn mend(&self, before: &Tally, judge: impl FnOnce(&Tally) -> FaultOutcome) -> FaultOutcome {
+    fn heal(&self, before: &Tally, judge: impl FnOnce(&Tally) -> FaultOutcome) -> FaultOutcome {
         let wire = self.cluster.wire();
         let tally = wire.tally().since(before);
-        wire.mend();
+        wire.heal();
         judge(&tally)
     }
 
-    fn kill(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn kill(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let voters = self.running(true);
         let victims = match fault {
             Fault::KillAll => [voters, self.running(false)].concat(),
@@ -279,7 +287,7 @@ impl<'a> Strike<'a> {
             Fault::KillWorker => self.one_of(&self.running(false)),
             _ => {
                 let Some(leader) = self.leader() else {
-                    return Ok(Begun::Skipped("no leader is known".to_owned()));
+                    return Ok(FaultStart::Skipped("no leader is known".to_owned()));
                 };
                 let leads = fault == Fault::KillLeader;
                 let fit: Vec<_> = voters
@@ -290,7 +298,9 @@ impl<'a> Strike<'a> {
             }
         };
         if victims.is_empty() {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         }
         for victim in &victims {
             self.cluster.kill(*victim)?;
@@ -298,14 +308,16 @@ impl<'a> Strike<'a> {
         Ok(self.active(&victims, "killed", Undo::Start(victims.clone())))
     }
 
-    fn stop(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn stop(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let fit = match fault {
             Fault::PauseLeader | Fault::StarveLeader => self.leader().into_iter().collect(),
             Fault::PauseWorker => self.running(false),
             _ => [self.running(true), self.running(false)].concat(),
         };
         let Some(victim) = self.one_of(&fit).first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
         if fault.kind() == Fault::Starve {
             return Ok(self.active(&[victim], "starved", Undo::Strobe(victim)));
@@ -314,14 +326,14 @@ impl<'a> Strike<'a> {
         Ok(self.active(&[victim], "stopped", Undo::Resume(victim)))
     }
 
-    fn break_wire(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn break_wire(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let wire = self.cluster.wire();
         let leader = self.leader();
         let nodes = self.cluster.nodes().len();
         let links = match network::links(fault, self.cluster.voters(), nodes, leader, &mut self.rng)
         {
             Ok(links) => links,
-            Err(why) => return Ok(Begun::Skipped(why)),
+            Err(why) => return Ok(FaultStart::Skipped(why)),
         };
         let before = wire.tally();
         links.install(wire);
@@ -329,20 +341,22 @@ impl<'a> Strike<'a> {
         let hit = links.hit.clone();
         let undo = match fault {
             Fault::Flapping => Undo::Flap(before, links),
-            Fault::Mtu => Undo::Widen(before, LongWrites::default()),
+            Fault::Mtu => Undo::RestoreMtu(before, LongWrites::default()),
             _ => Undo::Mend(before),
         };
         Ok(self.active(&hit, &what, undo))
     }
 
-    fn fill_disk(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn fill_disk(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
         let Some(disk) = &self.cluster.nodes()[victim].disk else {
             let why = "nodes have no disks of their own on loopback; use --net namespaces";
-            return Ok(Begun::Skipped(why.to_owned()));
+            return Ok(FaultStart::Skipped(why.to_owned()));
         };
         disk.fill()?;
         Ok(self.active(&victims, "its disk filled", Undo::Free(victim)))
@@ -368,7 +382,7 @@ impl<'a> Strike<'a> {
         })
     }
 
-    fn break_disk(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn break_disk(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let victims = match fault {
             Fault::PowerCutAll => self.running(true),
             Fault::HeldVotes => {
@@ -381,46 +395,56 @@ impl<'a> Strike<'a> {
             _ => self.voter(fault),
         };
         if victims.is_empty() {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         }
-        let dice = &mut self.rng;
+        let rng = &mut self.rng;
         Ok(
-            match break_disk(fault.kind(), self.cluster, self.scout, &victims, dice)? {
-                Ok(broken) => self.active(&victims, broken.what(), Undo::Trust(broken)),
-                Err(why) => Begun::Skipped(why),
+            match break_disk(fault.kind(), self.cluster, self.admin, &victims, rng)? {
+                Ok(broken) => self.active(&victims, broken.what(), Undo::RepairDisk(broken)),
+                Err(why) => FaultStart::Skipped(why),
             },
         )
     }
 
-    fn wipe(&mut self, fault: Fault) -> anyhow::Result<Begun> {
-        if !may_lose_a_disk(self.cluster, self.scout) {
-            return Ok(Begun::Skipped(format!(
+    fn wipe(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
+        if !may_lose_a_disk(self.cluster, self.admin) {
+            return Ok(FaultStart::Skipped(format!(
                 "needs {VOTERS_MIN} or more voters, all caught up: a wipe could lose acknowledged writes"
             )));
         }
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
-        let Some(old) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(Begun::Skipped("the node did not report its id".to_owned()));
+        let Some(old) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
+            return Ok(FaultStart::Skipped(
+                "the node did not report its id".to_owned(),
+            ));
         };
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
         Ok(self.active(&victims, "killed and wiped", Undo::Replace(victim, old)))
     }
 
-    fn drain(&mut self) -> anyhow::Result<Begun> {
+    fn drain(&mut self) -> anyhow::Result<FaultStart> {
         let victims = self.one_of(&self.running(false));
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
-        let Some(id) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(Begun::Skipped("the node did not report its id".to_owned()));
+        let Some(id) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
+            return Ok(FaultStart::Skipped(
+                "the node did not report its id".to_owned(),
+            ));
         };
         let within = self.rng.random_range(0..2_000);
         let order = json!({"drain-node": {"node": id, "within": within}});
-        if !self.scout.ordered(&order) {
+        if !self.admin.send_order(&order) {
             // The order may still have taken effect.
             return Ok(self.active(&victims, "perhaps drained", Undo::Undrain(id)));
         }
@@ -431,73 +455,81 @@ impl<'a> Strike<'a> {
         ))
     }
 
-    fn hang_job(&mut self) -> anyhow::Result<Begun> {
+    fn hang_job(&mut self) -> anyhow::Result<FaultStart> {
         let busy = |worker: usize| Some((worker, HungJob::of(self.cluster.process(worker)?)?));
         let mut found = None;
-        Pace::default().wait_until(BUSY_MAX, || {
+        RunPhase::default().wait_until(BUSY_MAX, || {
             found = self.running(false).into_iter().find_map(busy);
             found.is_some()
         });
         let Some((worker, job)) = found else {
-            return Ok(Begun::Skipped("no worker runs a job".to_owned()));
+            return Ok(FaultStart::Skipped("no worker runs a job".to_owned()));
         };
         job.begin()?;
         Ok(self.active(&[worker], "a job's process stopped", Undo::Unhang(job)))
     }
 
-    fn limit_files(&mut self) -> anyhow::Result<Begun> {
+    fn limit_files(&mut self) -> anyhow::Result<FaultStart> {
         let victims = self.one_of(&self.running(false));
         let process = victims.first().and_then(|victim| {
             let process = self.cluster.process(*victim)?;
             Some((*victim, process))
         });
         let Some((victim, process)) = process else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
         let limit = FileLimit::begin(process)?;
         let what = "open-file limit lowered";
         Ok(self.active(&victims, what, Undo::Unlimit(victim, limit)))
     }
 
-    fn revoke(&mut self) -> anyhow::Result<Begun> {
+    fn revoke(&mut self) -> anyhow::Result<FaultStart> {
         let victims = self.one_of(&self.running(false));
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
-        let Some(id) = self.scout.own_id(&self.cluster.nodes()[victim]) else {
-            return Ok(Begun::Skipped("the node did not report its id".to_owned()));
+        let Some(id) = self.admin.own_id(&self.cluster.nodes()[victim]) else {
+            return Ok(FaultStart::Skipped(
+                "the node did not report its id".to_owned(),
+            ));
         };
         // An unacknowledged order may still have taken effect.
-        let what = match revoke(self.scout, &id) {
+        let what = match revoke(self.admin, &id) {
             true => "revoked",
             false => "perhaps revoked",
         };
         Ok(self.active(&victims, what, Undo::Readmit(victim)))
     }
 
-    fn copy(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn copy(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         if self.cluster.nodes()[0].namespace.is_none() {
             let why = "nodes are on one machine on loopback; use --net namespaces";
-            return Ok(Begun::Skipped(why.to_owned()));
+            return Ok(FaultStart::Skipped(why.to_owned()));
         }
         let victims = self.voter(fault);
         let mut others = self.running(true);
         others.retain(|other| !victims.contains(other));
         let (Some(victim), Some(host)) = (victims.first(), self.one_of(&others).first().copied())
         else {
-            return Ok(Begun::Skipped("needs two running voters".to_owned()));
+            return Ok(FaultStart::Skipped("needs two running voters".to_owned()));
         };
         let copied = copy_voter(self.cluster, *victim, host)?;
         Ok(self.active(&victims, "copied", Undo::Join(Box::new(copied))))
     }
 
-    fn tamper(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn tamper(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
         let Some(id) = self.cluster.process(victim) else {
-            return Ok(Begun::Skipped("it has just ended".to_owned()));
+            return Ok(FaultStart::Skipped("it has just ended".to_owned()));
         };
         let fails = fault.kind() == Fault::SyncError;
         let (fate, what) = if fails {
@@ -507,7 +539,7 @@ impl<'a> Strike<'a> {
             let what = format!("its syncs take {late:?} longer");
             (SyncFate::Late(late), what)
         };
-        let log = self.cluster.beside(victim, "strace");
+        let log = self.cluster.harness_file(victim, "strace");
         let tampering = Tampering::begin(id, fate, &log)?;
         Ok(self.active(&victims, &what, Undo::Untamper(victim, tampering, fails)))
     }
@@ -522,7 +554,7 @@ impl<'a> Strike<'a> {
         let met = tampering.end()?;
         let ended = || !self.cluster.is_running(number);
         let lives = match failed && met > 0 {
-            true => !Pace::default().wait_until(DYING_MAX, ended),
+            true => !RunPhase::default().wait_until(DYING_MAX, ended),
             false => !ended(),
         };
         self.cluster.start(number)?;
@@ -541,26 +573,28 @@ impl<'a> Strike<'a> {
     }
 
     /// Restarts a voter with a skewed clock or from another build.
-    fn dress(&mut self, fault: Fault) -> anyhow::Result<Begun> {
+    fn relaunch(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let victims = self.voter(fault);
         let Some(victim) = victims.first().copied() else {
-            return Ok(Begun::Skipped("no suitable node is running".to_owned()));
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
         };
-        let file = self.cluster.beside(victim, "clock");
-        let (dress, wall) = match (fault, self.cluster.other()) {
-            (Fault::MixVersions, Some(other)) => (Dress::Program(other.to_owned()), None),
+        let file = self.cluster.harness_file(victim, "clock");
+        let (launch_mode, wall) = match (fault, self.cluster.other()) {
+            (Fault::MixVersions, Some(other)) => (LaunchMode::Program(other.to_owned()), None),
             _ => clock(fault, file, &mut self.rng)?,
         };
-        let what = format!("restarted with {dress:?}");
+        let what = format!("restarted with {launch_mode:?}");
         self.cluster.kill(victim)?;
-        self.cluster.wear(victim, dress);
+        self.cluster.set_launch_mode(victim, launch_mode);
         self.cluster.start(victim)?;
-        Ok(self.active(&victims, &what, Undo::Undress(victim, wall)))
+        Ok(self.active(&victims, &what, Undo::Relaunch(victim, wall)))
     }
 
-    fn active(&self, victims: &[usize], what: &str, undo: Undo) -> Begun {
+    fn active(&self, victims: &[usize], what: &str, undo: Undo) -> FaultStart {
         let name = |victim: &usize| self.cluster.nodes()[*victim].name.clone();
-        Begun::Active(Active {
+        FaultStart::Active(Active {
             nodes: victims.iter().map(name).collect(),
             what: what.to_owned(),
             undo,
@@ -576,7 +610,7 @@ impl<'a> Strike<'a> {
     }
 
     fn leader(&self) -> Option<usize> {
-        let name = self.scout.leader()?;
+        let name = self.admin.leader()?;
         let leads = self
             .cluster
             .nodes()

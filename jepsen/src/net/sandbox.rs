@@ -59,7 +59,7 @@ pub fn enter() -> anyhow::Result<Infallible> {
 ///
 /// # Errors
 /// Fails if the mount is refused or `ip` is missing.
-pub fn furnish() -> anyhow::Result<()> {
+pub fn set_up() -> anyhow::Result<()> {
     // `ip netns` stores names under /run. A private mount keeps them separate from the host's.
     let none: Option<&CStr> = None;
     mount("none", "/run", "tmpfs", MountFlags::empty(), none)

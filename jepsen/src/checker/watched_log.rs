@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use crate::edn::Edn;
 use crate::history::History;
-use crate::observed::{ObservedChange, ObservedStep};
+use crate::observed::{ObservedChange, ObservedEffect};
 
 /// The events of each entry, from the start of the log.
 #[derive(Debug, Default)]
-pub struct ToldLog {
-    steps: BTreeMap<i64, Vec<ObservedStep>>,
+pub struct WatchedLog {
+    steps: BTreeMap<i64, Vec<ObservedEffect>>,
     /// The last entry before the first gap.
-    whole_until: i64,
+    complete_until: i64,
 }
 
-impl ToldLog {
+impl WatchedLog {
     /// Merges the events of all watches in a history.
     pub fn of(history: &History) -> Self {
         let (mut steps, mut covered) = (BTreeMap::new(), Vec::new());
         let operations = history.operations();
-        let told = operations.iter().filter(|one| one.invoke.f == "watch");
-        for value in told.filter_map(|one| one.ok_value()) {
+        let observed = operations.iter().filter(|one| one.invoke.f == "watch");
+        for value in observed.filter_map(|one| one.ok_value()) {
             let mut from = value.get("after").and_then(Edn::int);
             let mut last = from;
             let lines = value.get("lines").and_then(Edn::items).unwrap_or_default();
@@ -42,23 +42,23 @@ impl ToldLog {
         };
         Self {
             steps,
-            whole_until: covered.into_iter().fold(0, reach),
+            complete_until: covered.into_iter().fold(0, reach),
         }
     }
 
     /// Returns the events before the first gap, in log order, each with its entry index.
-    pub fn steps(&self) -> impl Iterator<Item = (i64, &ObservedStep)> {
-        let whole = self.steps.range(..=self.whole_until);
+    pub fn steps(&self) -> impl Iterator<Item = (i64, &ObservedEffect)> {
+        let whole = self.steps.range(..=self.complete_until);
         whole.flat_map(|(index, steps)| steps.iter().map(|step| (*index, step)))
     }
 
     /// Describes the range of entries covered.
     pub fn extent(&self) -> String {
         let last = self.steps.keys().next_back().copied().unwrap_or(0);
-        match last > self.whole_until {
+        match last > self.complete_until {
             true => format!(
                 "up to entry {} of {last}, where some are missing",
-                self.whole_until
+                self.complete_until
             ),
             false => format!("up to entry {last}"),
         }
@@ -68,10 +68,10 @@ impl ToldLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::story::Story;
+    use crate::checker::builder::HistoryBuilder;
 
-    fn told(story: &Story) -> Vec<i64> {
-        let log = ToldLog::of(&story.0);
+    fn observed(builder: &HistoryBuilder) -> Vec<i64> {
+        let log = WatchedLog::of(&builder.0);
         log.steps().map(|(index, _)| index).collect()
     }
 
@@ -79,10 +79,14 @@ mod tests {
     #[test]
     fn watches_make_one_log() {
         let line = "job-done job=j1";
-        let whole = || Story::default().watched(2, &[line]).watched(0, &[line; 2]);
-        assert_eq!(told(&whole()), [1, 2, 3]);
-        assert_eq!(told(&whole().watched(4, &[line])), [1, 2, 3], "a hole");
-        assert_eq!(told(&whole().watched(3, &["gap", line])), [1, 2, 3]);
-        assert_eq!(told(&whole().watched(1, &[line; 4])), [1, 2, 3, 4, 5]);
+        let whole = || {
+            HistoryBuilder::default()
+                .watched(2, &[line])
+                .watched(0, &[line; 2])
+        };
+        assert_eq!(observed(&whole()), [1, 2, 3]);
+        assert_eq!(observed(&whole().watched(4, &[line])), [1, 2, 3], "a hole");
+        assert_eq!(observed(&whole().watched(3, &["gap", line])), [1, 2, 3]);
+        assert_eq!(observed(&whole().watched(1, &[line; 4])), [1, 2, 3, 4, 5]);
     }
 }

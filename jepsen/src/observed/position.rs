@@ -8,7 +8,7 @@ use crate::edn::Edn;
 
 /// The applied index and cluster time of the state that answered a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObservedMoment {
+pub struct ObservedPosition {
     /// The id of the node that answered. It differs from the queried node if the query was forwarded.
     pub by: String,
     /// True if the response reflects every write acknowledged before the query.
@@ -19,7 +19,7 @@ pub struct ObservedMoment {
     pub now: i64,
 }
 
-impl ObservedMoment {
+impl ObservedPosition {
     /// Parses a response of `/v1/queue`.
     ///
     /// # Errors
@@ -70,11 +70,14 @@ mod tests {
         let answer = serde_json::json!({
             "node": "0a", "mode": "stale", "applied_index": 7, "answer": {"now": 1_500},
         });
-        let moment = ObservedMoment::from_json(&answer).unwrap();
-        assert_eq!((moment.applied, moment.now), (7, 1_500));
-        assert!(!moment.linearizable);
-        assert_eq!(ObservedMoment::from_edn(&moment.to_edn("v1")), Some(moment));
+        let position = ObservedPosition::from_json(&answer).unwrap();
+        assert_eq!((position.applied, position.now), (7, 1_500));
+        assert!(!position.linearizable);
+        assert_eq!(
+            ObservedPosition::from_edn(&position.to_edn("v1")),
+            Some(position)
+        );
         let stateless = serde_json::json!({"node": "0a", "mode": "gossip", "applied_index": null});
-        assert!(ObservedMoment::from_json(&stateless).is_err());
+        assert!(ObservedPosition::from_json(&stateless).is_err());
     }
 }

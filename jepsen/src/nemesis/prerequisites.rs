@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Fault;
 use crate::disk;
-use crate::dress::Dress;
+use crate::launch_mode::LaunchMode;
 use crate::tamper;
 
 /// Returns the reason why this machine cannot inject `fault`, or `None` if it can. `has_other` is true if a second
@@ -14,9 +14,9 @@ pub fn missing(fault: Fault, has_other: bool) -> Option<String> {
         Fault::SlowSync | Fault::SyncError => {
             (!tamper::is_possible()).then(|| "strace is not installed".to_owned())
         }
-        Fault::ClockBase => Dress::Base(Duration::ZERO).missing(),
+        Fault::ClockBase => LaunchMode::Base(Duration::ZERO).missing(),
         Fault::ClockRate | Fault::ClockJump | Fault::ClockStrobe | Fault::Expire => {
-            Dress::Rate(1_000).missing()
+            LaunchMode::Rate(1_000).missing()
         }
         Fault::MixVersions => {
             (!has_other).then(|| "no other build was given with --binary-other".to_owned())
