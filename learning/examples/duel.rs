@@ -57,7 +57,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A player from four arguments.
+/// Builds a player from its four command-line arguments.
 fn player(
     configuration: Configuration,
     arguments: &[String],

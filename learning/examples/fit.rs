@@ -1,8 +1,7 @@
-//! Trains a fresh tiny network on the replay segments of a folder and prints the losses on games kept apart. For
-//! tuning.
+//! Trains a new tiny network on the replay segments in a folder and prints the validation losses. For tuning.
 //!
-//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.5 0.0001 128 2e-3`
-//! (configuration, folder with segments, steps, share of the search's opinion, weight decay, batch, learning rate)
+//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.5 0.0001 128 2e-3` (configuration,
+//! folder with segments, steps, weight of the search value in value targets, weight decay, batch size, learning rate)
 
 use std::error::Error;
 use std::io::Write;
@@ -61,7 +60,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Every file below `folder` that is a segment.
+/// Returns the paths of all segment files under `folder`, sorted.
 fn segments(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder)? {

@@ -1,8 +1,8 @@
-//! Measures the heuristic player against random play on every configuration: one heuristic player through all seats,
-//! random players on the others, so that chance would win one game in as many as there are players.
+//! Measures the heuristic player against random play on every configuration. One heuristic player rotates through the
+//! seats and random players fill the others, so the chance win rate is 1/n for n players.
 //!
-//! `cargo run --release -p riftmesh-learning --example heuristic [games [configuration...]]` prints a Markdown table;
-//! without arguments 400 games on the small boards and 100 on the large ones.
+//! `cargo run --release -p riftmesh-learning --example heuristic [games [configuration...]]` prints a Markdown table.
+//! The default is 400 games on the small boards and 100 on the large ones.
 
 use std::error::Error;
 use std::io::{Write, stdout};

@@ -1,9 +1,9 @@
-//! The whole loop in one process: self-play, training, matches, for a given number of minutes. For tuning.
+//! Runs the learning loop (self-play, training, matches) in one process for a given number of minutes. For tuning.
 //!
 //! `cargo run --release -p riftmesh-learning --example loop -- hex8_2p 5 2 96 4` (configuration, minutes, self-play
-//! threads, games per round, training rows per new row, share of the search's opinion in value targets, scale of values
-//! in the search, rounds whose games the heuristic plays, share of decisions that are searched fully, a folder for the
-//! last network)
+//! threads, games per round, training rows per new row, weight of the search value in value targets, value scale of the
+//! search, initial rounds played by the heuristic, fraction of decisions with a full search, output folder for the last
+//! network)
 
 use std::error::Error;
 use std::io::Write;

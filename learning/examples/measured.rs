@@ -1,9 +1,10 @@
-//! The CPU evaluator as a process that `bench/inference.py` asks: it answers one line on stdin with one line on stdout.
+//! Serves the CPU evaluator to `bench/inference.py`: one request per line on stdin, one response per line on stdout.
 //!
-//! `measured make CONFIGURATION SHAPE FOLDER` writes an untrained model and what a reader of it has to know; `measured
-//! serve FOLDER INPUTS` reads positions (`planes`, then `globals`, one after the other, as little-endian `f32`) and
-//! answers `run BATCH SECONDS` with evaluations per second of processor time and per second of the clock, and `outputs
-//! BATCH` with the logits and values of the first positions.
+//! `measured make CONFIGURATION SHAPE FOLDER` writes an untrained model and a description of its board.
+//!
+//! `measured serve FOLDER INPUTS` reads positions (each `planes`, then `globals`, as little-endian `f32`). It answers
+//! `run BATCH SECONDS` with evaluations per second of CPU time and of wall-clock time, and `outputs BATCH` with the
+//! logits and values of the first positions.
 
 use std::error::Error;
 use std::fs;
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Legal actions of a decision, on average.
+/// The average number of legal actions in a decision.
 const ACTIONS: u32 = 40;
 
 fn main() -> Outcome<()> {
@@ -37,7 +38,7 @@ fn main() -> Outcome<()> {
     }
 }
 
-/// The actions whose logits are asked for.
+/// Returns the indices of the actions to compute logits for.
 fn actions(configuration: Configuration) -> Vec<u32> {
     let size = Codec::of(configuration.board()).size() as u32;
     (0..ACTIONS).map(|index| index * (size / ACTIONS)).collect()
@@ -69,7 +70,7 @@ struct Server {
 }
 
 struct Positions {
-    /// Numbers in the planes of a position, and in its globals.
+    /// The number of plane values per position.
     planes: usize,
     globals: usize,
     numbers: Vec<f32>,
@@ -152,7 +153,7 @@ impl Positions {
     }
 }
 
-/// Processor time of this thread, which does all the work, as Linux counts it.
+/// Returns the CPU time of this thread, which does all the work. Linux only.
 fn processor_seconds() -> Outcome<f64> {
     let text = fs::read_to_string("/proc/thread-self/schedstat")?;
     let nanoseconds: f64 = text.split_whitespace().next().unwrap_or_default().parse()?;

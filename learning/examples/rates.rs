@@ -1,4 +1,4 @@
-//! Evaluations per second of the CPU network and of burn, and training rows per second, on this machine.
+//! Measures evaluations and training rows per second for the native CPU network and for burn.
 //!
 //! `cargo run --release -p riftmesh-learning --example rates -- hex8_2p [inference|training [cpu|burn]]`
 
@@ -21,9 +21,9 @@ use riftmesh_rules::Configuration;
 
 const MEASURE: Duration = Duration::from_secs(1);
 
-/// How often each engine trains, in turn, so that a busy machine disturbs both alike.
+/// The number of measurements per engine. Engines alternate so that background load affects both equally.
 const ROUNDS: usize = 3;
-/// Rows of a training step.
+/// The number of rows per training step.
 const BATCH: usize = 128;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -72,8 +72,7 @@ fn training_rates(
     Ok(())
 }
 
-/// Rows per second, and per second of processor time over all threads: the latter means something on a busy machine
-/// too.
+/// Returns rows per second of wall-clock time and of total CPU time. The latter is valid on a busy machine too.
 fn training_rates_of(
     engine: &mut dyn GradientEngine,
     weights: &Weights,
@@ -91,11 +90,11 @@ fn training_rates_of(
     (done / begin.elapsed().as_secs_f64(), done / busy)
 }
 
-/// Processor time of this process so far, as Linux tells it in hundredths of a second; not a number elsewhere.
+/// Returns the CPU time of this process with a resolution of 10 ms, or NaN on systems other than Linux.
 fn processor_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name may hold spaces, but it is the only thing in parentheses; 12th and 13th after it are user and system
-    // time.
+    // Skip the parenthesised process name, which may contain spaces. User and system time are the 12th and 13th fields
+    // after it.
     let fields = stat.rsplit(')').next().unwrap_or_default();
     let ticks: Vec<f64> = fields
         .split_whitespace()
@@ -109,7 +108,7 @@ fn processor_seconds() -> f64 {
     }
 }
 
-/// A row with as many legal actions as a decision has on average.
+/// Returns a row with an average number of legal actions.
 fn training_row(weights: &Weights, configuration: Configuration) -> TrainingRow {
     let (dims, frame) = (weights.layout.dims, Frame::of(configuration.board()));
     let mask = frame.mask();

@@ -1,4 +1,4 @@
-//! Matches: the same random opening for every seating, seats exchanged, no draws.
+//! Plays matches between two players. Each random opening is played once per seating. There are no draws.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,7 +22,7 @@ pub enum MatchPlayer<'a> {
     Heuristic,
     /// A network, searched without noise.
     Network {
-        /// The network.
+        /// Evaluates the leaves of the search.
         evaluator: &'a mut NetEvaluator,
         /// The search that makes its decisions.
         play: Play,
@@ -33,16 +33,16 @@ pub enum MatchPlayer<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Seating {
-    /// One candidate against copies of the opponent, through all seats: chance level 1/n.
+    /// One candidate rotates through the seats against copies of the opponent. Chance win rate: 1/n.
     Single,
-    /// Copies of the candidate against one opponent, through all seats: chance level 1 - 1/n.
+    /// One opponent rotates through the seats against copies of the candidate. Chance win rate: 1 - 1/n.
     Crowd,
-    /// Both in every balanced mix of seats: chance level 1/2.
+    /// The seats are split as evenly as possible, in every arrangement. Chance win rate: 1/2.
     Balanced,
 }
 
 impl Seating {
-    /// Share of the games that the candidate wins when both play equally well.
+    /// Returns the candidate's expected win rate against an equally strong opponent.
     pub fn chance(self, players: usize) -> f64 {
         match self {
             Self::Single => 1.0 / players as f64,
@@ -56,15 +56,15 @@ impl Seating {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MatchSettings {
-    /// Games at least; whole groups of one opening and all seatings are played.
+    /// The minimum number of games. It is rounded up to whole groups (one opening in all seatings).
     pub games: u32,
-    /// Games in play at the same time.
+    /// The number of games played concurrently.
     pub concurrent: usize,
-    /// Fewest random decisions of an opening.
+    /// The minimum number of random decisions in an opening.
     pub opening_min: u32,
-    /// Most random decisions of an opening.
+    /// The maximum number of random decisions in an opening.
     pub opening_max: u32,
-    /// The seating.
+    /// The assignment of seats to candidate and opponent.
     pub seating: Seating,
     /// Seed of openings and random players.
     pub seed: Seed,
@@ -86,25 +86,25 @@ impl Default for MatchSettings {
 /// The result of a match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MatchResult {
-    /// Games of the candidate.
+    /// The candidate's wins and losses.
     pub score: MatchScore,
     /// Number of complete groups of games with the same opening.
     pub groups: u32,
-    /// Groups that the candidate won in full, such as both games of a pair.
+    /// The number of groups in which the candidate won every game.
     pub groups_won: u32,
-    /// Groups that it lost in full.
+    /// The number of groups in which the candidate lost every game.
     pub groups_lost: u32,
-    /// Decisions made.
+    /// The number of decisions made by both players.
     pub decisions: u64,
     /// True if all games were played. A match that was stopped counts complete groups only.
     pub complete: bool,
 }
 
-/// Plays a match. `progress` is told the candidate's score after every game. When `stop` is set the match ends with the
-/// groups that are whole.
+/// Plays a match. Calls `progress` with the candidate's score after every game and every batch of evaluations. If
+/// `stop` is set, returns early and counts only complete groups.
 ///
 /// # Panics
-/// When the opening's bounds are reversed: settings are checked where they are read.
+/// Panics if `opening_min > opening_max`. The caller validates the settings.
 pub fn play_match(
     configuration: Configuration,
     candidate: MatchPlayer<'_>,
@@ -142,13 +142,13 @@ pub fn play_match(
                 evaluate(&mut boards, side, evaluator);
             }
         }
-        // A sign that the match goes on: the first of many long games ends late.
+        // Report progress even if no game ended, because long games would otherwise look like a stall.
         progress(results.score);
     }
     results.finish()
 }
 
-/// Every way to seat them: `true` is the candidate.
+/// Returns all seat assignments of `seating`. `true` marks a seat of the candidate.
 fn seatings(players: usize, seating: Seating) -> Vec<Vec<bool>> {
     let all = (0u32..1 << players)
         .map(|mask| -> Vec<bool> { (0..players).map(|seat| mask >> seat & 1 == 1).collect() });
@@ -157,14 +157,14 @@ fn seatings(players: usize, seating: Seating) -> Vec<Vec<bool>> {
         match seating {
             Seating::Single => candidates == 1,
             Seating::Crowd => candidates == players - 1,
-            // Halves where seats can be halved, else one more for each side in turn.
+            // With an odd number of players, either side can get the extra seat.
             Seating::Balanced => candidates == players / 2 || candidates == players.div_ceil(2),
         }
     };
     all.filter(fits).collect()
 }
 
-/// Evaluates what searches of one side wait for.
+/// Evaluates the pending leaves of one side's searches in a single batch.
 fn evaluate(boards: &mut [MatchGame], side: usize, evaluator: &mut NetEvaluator) {
     let searching = |board: &&MatchGame| board.search.is_some() && board.side() == side;
     let leaves: Vec<Leaf<'_, Decision>> = boards
@@ -220,7 +220,7 @@ impl MatchGame {
             rng: Xoshiro256PlusPlus::seed_from_u64(stream.0),
         };
         for _ in 0..length {
-            // No opening ends a game: it is longer than that on every board.
+            // Not expected: games are longer than openings on every board.
             let choices = game.decision.choices();
             if choices.is_empty() {
                 break;
@@ -250,7 +250,7 @@ impl MatchGame {
         self.decision.choose(choice, &mut |_| {});
     }
 
-    /// Goes on until an evaluation is needed or the game is over; the decisions made.
+    /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
     fn advance(&mut self, players: &[MatchPlayer<'_>; 2]) -> u64 {
         let mut decisions = 0;
         while self.decision.mover().is_some() {
@@ -263,7 +263,7 @@ impl MatchGame {
         decisions
     }
 
-    /// The player's choice, or none while its search waits for evaluations.
+    /// Returns the player's choice, or `None` while its search waits for evaluations.
     fn next_choice(&mut self, player: &MatchPlayer<'_>) -> Option<Choice> {
         if self.search.is_none() {
             let play: Play = match player {
@@ -338,7 +338,7 @@ impl Results {
 mod tests {
     use super::*;
 
-    /// Seats are fair: every seat is the candidate's equally often, and as often as its chance level says.
+    /// The candidate gets every seat equally often, at a rate equal to its chance win rate.
     #[test]
     fn seatings_are_fair() {
         for (players, seating, count) in [

@@ -1,8 +1,8 @@
-//! Checkpoints: weights as safetensors, a JSON manifest that says where they come from, and the optimiser's state in a
-//! file of its own.
+//! Model checkpoints: weights as safetensors, a JSON manifest with their provenance, and a separate file for the
+//! optimiser state.
 //!
-//! A model's id is the BLAKE3 hash of its weights file. Loading is strict: every tensor of the architecture must be
-//! there with its shape, and no other.
+//! A model's id is the BLAKE3 hash of its weights file. Loading is strict: the file must contain exactly the tensors of
+//! the architecture, with the right shapes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::optimizer::OptimizerState;
 use crate::weights::{Layout, NetDims, NetShape, Weights};
 
-/// Version of the manifest.
+/// The version of the manifest format.
 pub const MANIFEST_VERSION: u16 = 1;
-/// Largest weights or optimiser file that is read.
+/// The maximum size of a weights or optimiser file.
 pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
 
 /// The training window of a network.
@@ -32,7 +32,7 @@ pub struct DataRange {
     pub games: u64,
     /// Rows in the window.
     pub rows: u64,
-    /// Rows that existed in all, the window's and older ones.
+    /// The total number of rows, including rows older than the window.
     pub rows_available: u64,
 }
 
@@ -40,9 +40,9 @@ pub struct DataRange {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// [`MANIFEST_VERSION`].
+    /// The format version, [`MANIFEST_VERSION`].
     pub version: u16,
-    /// The weights file: the model's id.
+    /// The hash of the weights file, which is the model's id.
     pub weights: BlobHash,
     /// The configuration it plays, such as `hex8_2p`.
     pub configuration: ConfigurationName,
@@ -54,23 +54,23 @@ pub struct Manifest {
     pub codec: u16,
     /// Version of the input encoder.
     pub encoder: u16,
-    /// The model it was trained from, none for a fresh start.
+    /// The model that training started from, or `None` if it started from random weights.
     pub parent: Option<BlobHash>,
     /// The window it was trained on.
     pub data: DataRange,
-    /// Training rows used since the fresh start, each use counted.
+    /// The number of training rows used since random initialisation, counting repeats.
     pub rows: u64,
-    /// Optimiser steps since the fresh start.
+    /// The number of optimiser steps since random initialisation.
     pub steps: u64,
     /// The seed of the last training run, or of the fresh weights.
     pub seed: Seed,
-    /// Figures of the last training run by name, such as `validation_policy`.
+    /// Metrics of the last training run by name, such as `validation_policy`.
     pub metrics: BTreeMap<String, f64>,
-    /// Source revision of the program that made it.
+    /// The source revision of the program that wrote the model.
     pub revision: String,
 }
 
-/// Why a checkpoint was refused. Nothing was changed. The file is at fault, or was meant for another program version.
+/// An error from reading or writing a checkpoint, such as a corrupt file or a file for another program version.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     /// A file could not be read or written.
@@ -78,22 +78,22 @@ pub enum CheckpointError {
     Io {
         /// `read` or `write`.
         act: &'static str,
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The error of the operating system.
         reason: std::io::Error,
     },
-    /// A file is larger than any checkpoint can be.
+    /// A file exceeds its size limit.
     #[error("{what} has {found} bytes, more than the {limit} allowed")]
     TooLarge {
-        /// The name of the file's part.
+        /// The kind of file, such as "the manifest".
         what: &'static str,
-        /// Its size.
+        /// The file size in bytes.
         found: u64,
-        /// The limit.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// The manifest is no JSON of the expected form.
+    /// The manifest is not valid JSON of the expected form.
     #[error("the manifest cannot be read: {0}")]
     Manifest(#[from] serde_json::Error),
     /// The manifest's version is not known.
@@ -102,50 +102,50 @@ pub enum CheckpointError {
         /// The version found.
         found: u16,
     },
-    /// The weights file is not the one the manifest names.
+    /// The hash of the weights does not match the manifest.
     #[error("the weights are {found}, the manifest is for {expected}")]
     Hash {
-        /// Named by the manifest.
+        /// The hash in the manifest.
         expected: BlobHash,
-        /// Found.
+        /// The actual hash.
         found: BlobHash,
     },
-    /// The file of weights beside a manifest has other contents than it names.
+    /// A weights file on disk does not match the hash in its manifest.
     #[error("{} is damaged or incomplete: its hash is {found}, and {expected} in its manifest", path.display())]
     Damaged {
-        /// The file.
+        /// The path of the weights file.
         path: PathBuf,
-        /// Named by the manifest.
+        /// The hash in the manifest.
         expected: BlobHash,
-        /// Found.
+        /// The actual hash.
         found: BlobHash,
     },
-    /// The file is no safetensors file.
+    /// The file is not in safetensors format.
     #[error("not a safetensors file: {0}")]
     Format(String),
-    /// A tensor of the architecture is not there.
+    /// A tensor of the architecture is missing.
     #[error("tensor `{0}` is missing")]
     MissingTensor(String),
     /// A tensor does not belong to the architecture.
     #[error("tensor `{0}` is unknown to this architecture")]
     UnknownTensor(String),
-    /// A tensor has another shape or element type.
+    /// A tensor has the wrong shape or element type.
     #[error("tensor `{name}` is {found}, expected {expected}")]
     Shape {
-        /// The tensor.
+        /// The name of the tensor.
         name: String,
-        /// Its type and shape.
+        /// The actual type and shape.
         found: String,
         /// The type and shape that the architecture needs.
         expected: String,
     },
-    /// A tensor has a number that is not finite.
+    /// A tensor contains NaN or infinity.
     #[error("tensor `{0}` has a number that is not finite")]
     NotFinite(String),
-    /// A tensor has a number that its meaning does not allow.
+    /// A tensor contains a value outside its valid range.
     #[error("tensor `{name}` has {what}")]
     Impossible {
-        /// The tensor.
+        /// The name of the tensor.
         name: String,
         /// Description of the fault.
         what: &'static str,
@@ -163,17 +163,17 @@ pub enum CheckpointError {
 /// A network with its manifest.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Checkpoint {
-    /// The manifest.
+    /// The network's metadata.
     pub manifest: Manifest,
-    /// Its parameters.
+    /// The network's parameters.
     pub weights: Weights,
 }
 
 impl Checkpoint {
-    /// Reads a checkpoint from its two files' bytes.
+    /// Parses a checkpoint from the contents of its two files.
     ///
     /// # Errors
-    /// [`CheckpointError`], for any byte out of place.
+    /// [`CheckpointError`] if either file is invalid or they do not match.
     pub fn from_bytes(manifest: &[u8], weights: &[u8]) -> Result<Self, CheckpointError> {
         bounded("the manifest", manifest.len() as u64, MANIFEST_BYTES_MAX)?;
         // Editors on Windows put a byte order mark in front.
@@ -199,7 +199,7 @@ impl Checkpoint {
     /// Reads a checkpoint from two files.
     ///
     /// # Errors
-    /// [`CheckpointError`].
+    /// [`CheckpointError`] if either file is unreadable or invalid, or they do not match.
     pub fn read(manifest: &Path, weights: &Path) -> Result<Self, CheckpointError> {
         let read = Self::from_bytes(
             &read_bounded(manifest, "the manifest", MANIFEST_BYTES_MAX)?,
@@ -215,7 +215,7 @@ impl Checkpoint {
         })
     }
 
-    /// The manifest's file. Its bytes are the same for equal manifests.
+    /// Serialises the manifest. Equal manifests give identical bytes.
     pub fn manifest_bytes(&self) -> Vec<u8> {
         #[expect(
             clippy::expect_used,
@@ -226,22 +226,22 @@ impl Checkpoint {
         bytes
     }
 
-    /// The weights' file, whose hash is the model's id.
+    /// Serialises the weights. The hash of the result is the model's id.
     pub fn weights_bytes(&self) -> Vec<u8> {
         weights_to_bytes(&self.weights)
     }
 
-    /// Writes both files, each under a temporary name, synced and renamed; the manifest last.
+    /// Writes the weights and then the manifest, each atomically (temporary file, fsync, rename).
     ///
     /// # Errors
-    /// [`CheckpointError::Io`]; a half-written file never has the final name.
+    /// [`CheckpointError::Io`]. A partially written file never has the final name.
     pub fn write(&self, manifest: &Path, weights: &Path) -> Result<(), CheckpointError> {
         write_whole(weights, &self.weights_bytes())?;
         write_whole(manifest, &self.manifest_bytes())
     }
 }
 
-/// Sizes beyond which a manifest is not believed.
+/// Rejects implausible network dimensions.
 fn check_dims(dims: &NetDims) -> Result<(), CheckpointError> {
     let sane = (1..=1024).contains(&dims.channels)
         && dims.blocks <= 128
@@ -258,7 +258,7 @@ fn check_dims(dims: &NetDims) -> Result<(), CheckpointError> {
     })
 }
 
-/// The safetensors file of `weights`: one `f32` tensor per parameter.
+/// Serialises `weights` as safetensors, with one `f32` tensor per parameter.
 pub fn weights_to_bytes(weights: &Weights) -> Vec<u8> {
     let bytes = le_bytes(&weights.values);
     let views = weights.layout.tensors().iter().map(|tensor| {
@@ -276,7 +276,7 @@ pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, Check
     let file = parse(bytes)?;
     let names = layout.tensors().iter().map(|tensor| tensor.name.as_str());
     refuse_unknown(&file, names)?;
-    // A manifest may claim gigabytes; no more is reserved than the file can fill.
+    // A manifest may claim gigabytes, so allocate no more than the file can fill.
     let mut values = Vec::with_capacity(layout.len().min(bytes.len() / 4));
     for tensor in layout.tensors() {
         let read = read_tensor(&file, &tensor.name, &tensor.shape)?;
@@ -288,7 +288,7 @@ pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, Check
 
 const OPTIMIZER_TENSORS: [&str; 3] = ["live", "first_moment", "second_moment"];
 
-/// The optimiser's file: three flat `f32` tensors and the number of steps, for the model called `model`.
+/// Serialises the optimiser state of `model`: three flat `f32` tensors and the step count.
 pub fn optimizer_to_bytes(state: &OptimizerState, model: BlobHash) -> Vec<u8> {
     let parts = [&state.live, &state.first_moment, &state.second_moment].map(|part| le_bytes(part));
     let views = OPTIMIZER_TENSORS
@@ -303,10 +303,10 @@ pub fn optimizer_to_bytes(state: &OptimizerState, model: BlobHash) -> Vec<u8> {
     serialize(views.chain(extra))
 }
 
-/// Reads an optimiser's state for a network of `parameters` values, which must belong to `model`.
+/// Parses the optimiser state of a network with `parameters` values.
 ///
 /// # Errors
-/// [`CheckpointError`].
+/// [`CheckpointError`] if the file is invalid or does not belong to `model`.
 pub fn optimizer_from_bytes(
     bytes: &[u8],
     parameters: usize,
@@ -335,8 +335,8 @@ pub fn optimizer_from_bytes(
     Ok(state)
 }
 
-/// Refuses parameters far beyond what training makes, such as one with a flipped bit in its exponent: they are finite,
-/// and what a network computes with them is not.
+/// Rejects values far larger than training produces, such as after a bit flip in the exponent. They are finite, but the
+/// network's outputs would overflow.
 pub(crate) fn check_magnitude(name: &str, values: &[f32]) -> Result<(), CheckpointError> {
     const MAGNITUDE_MAX: f32 = 1e3;
     if values.iter().all(|value| value.abs() <= MAGNITUDE_MAX) {
@@ -348,7 +348,8 @@ pub(crate) fn check_magnitude(name: &str, values: &[f32]) -> Result<(), Checkpoi
     })
 }
 
-/// Refuses a state from which the next step would not be one: roots of negative numbers, or a count that ends.
+/// Rejects a state that would break the next step: huge weights, a negative second moment (its square root is taken),
+/// or a step count that could overflow.
 pub(crate) fn check_state(state: &OptimizerState) -> Result<(), CheckpointError> {
     /// More than any run takes.
     const STEPS_MAX: u64 = 1 << 48;

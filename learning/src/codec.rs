@@ -1,4 +1,4 @@
-//! The exact numbering of choices: one index space per board, in which no two choices of one decision ever meet.
+//! Maps choices to policy indices. Each board has one index space, in which the choices of a decision never collide.
 //!
 //! An index is `plane * cells + cell`, followed by [`SPECIALS`] indices without a cell. Planes, in order:
 //!
@@ -8,11 +8,11 @@
 //! | ray: direction, then distance from 1 | origin of a plain move, capture, chain capture or recovery slide |
 //! | whole line: axis | lowest cell of the line |
 //! | line window: axis | lowest cell of the window |
-//! | pay here, at any price | the stack |
-//! | territory: walled by nobody, or by the player 0 to 3 seats after the decider | lowest cell of the region |
+//! | pay any cost from a stack | the stack |
+//! | territory: no wall, or a wall of the player 0 to 3 seats after the decider | lowest cell of the region |
 //!
-//! Rays are unique because a landing before the first stack is a move and one beyond it a capture of that stack.
-//! Regions need the colour of their wall because regions of different colours nest and share their lowest cell.
+//! Rays are unique because landing before the first stack is a move and landing beyond it is a capture of that stack.
+//! Regions need the colour of their wall because regions of different colours can nest and share their lowest cell.
 
 use std::sync::LazyLock;
 
@@ -23,7 +23,7 @@ use crate::decision::{Choice, Decision};
 /// Changes whenever an index changes its meaning. Stored with games and weights.
 pub const CODEC_VERSION: u16 = 1;
 
-/// Choices without a cell: skip placement, capture, recovery, territory; swap; one to spare.
+/// The number of indices without a cell: four skips (placement, capture, recovery, territory), swap, and one unused.
 pub const SPECIALS: usize = 6;
 
 const PLACE_PLANES: usize = 3;
@@ -37,12 +37,12 @@ const SWAP: usize = 4;
 
 static CODECS: LazyLock<[Codec; 4]> = LazyLock::new(|| Board::ALL.map(Codec::new));
 
-/// The numbering of one board.
+/// The mapping between choices and policy indices for one board.
 #[derive(Debug)]
 pub struct Codec {
     geometry: &'static Geometry,
     cells: usize,
-    /// Most steps along a ray.
+    /// The maximum number of steps along a ray.
     distances: usize,
     line_plane: usize,
     window_plane: usize,
@@ -52,7 +52,7 @@ pub struct Codec {
 }
 
 impl Codec {
-    /// The numbering of `board`.
+    /// Returns the codec for `board`.
     pub fn of(board: Board) -> &'static Self {
         &CODECS[board as usize]
     }
@@ -91,10 +91,10 @@ impl Codec {
         self.planes * self.cells + SPECIALS
     }
 
-    /// The index of one of the decision's choices.
+    /// Returns the index of one of the decision's choices.
     ///
     /// # Panics
-    /// When `choice` has none: it is not a choice of this board, and going on would train on a wrong move.
+    /// Panics if `choice` has no index on this board, because continuing would train on a wrong move.
     pub fn encode(&self, decision: &Decision, choice: Choice) -> u32 {
         let index = match choice {
             Choice::Slide { from, to } => self.ray(from, to),
@@ -106,7 +106,7 @@ impl Codec {
         index as u32
     }
 
-    /// Replaces the content of `indices` by those of all choices, in their order.
+    /// Overwrites `indices` with the indices of all choices, in order.
     pub fn encode_all(&self, decision: &Decision, indices: &mut Vec<u32>) {
         indices.clear();
         indices.extend(
@@ -117,7 +117,7 @@ impl Codec {
         );
     }
 
-    /// The choice that has `index`; none when the decision does not offer it.
+    /// Returns the choice with this `index`, or `None` if the decision has no such choice.
     pub fn decode(&self, decision: &Decision, index: u32) -> Option<Choice> {
         let choices = decision.choices().iter().copied();
         choices
@@ -159,7 +159,7 @@ impl Codec {
             Action::SkipRecovery => Some(self.special(SKIP_RECOVERY)),
             Action::SkipTerritory => Some(self.special(SKIP_TERRITORY)),
             Action::Swap => Some(self.special(SWAP)),
-            // Always without an alternative, so never a choice.
+            // These actions are always forced, so they are never a choice.
             Action::NoPlacement | Action::NoMovement | Action::NoLine | Action::NoTerritory => None,
         }
     }
@@ -181,7 +181,7 @@ impl Codec {
     }
 }
 
-/// 0 for no wall, else one more than the seats from the decider to the owner of the wall.
+/// Returns 0 for no wall, otherwise 1 plus the wall owner's seat relative to the decider.
 fn wall_plane(decision: &Decision, wall: u8) -> Option<usize> {
     let Some(owner) = wall.checked_sub(1) else {
         return Some(0);
@@ -195,7 +195,7 @@ fn wall_plane(decision: &Decision, wall: u8) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// The sizes that weights are shaped by.
+    /// These sizes determine the shapes of stored weights.
     #[test]
     fn sizes_are_pinned() {
         let sizes = Board::ALL.map(|board| (Codec::of(board).planes(), Codec::of(board).size()));

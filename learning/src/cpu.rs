@@ -1,7 +1,7 @@
-//! The network on the CPU, written for exactly this architecture: several times as fast as a general tensor library
-//! at the batch sizes of self-play, without threads, and bit-equal for a position whatever else is in the batch.
+//! Single-threaded CPU inference, specialised for this architecture. It is several times as fast as a general tensor
+//! library at self-play batch sizes. A position's result is bit-identical regardless of the rest of the batch.
 //!
-//! Agreement with burn is tested to 1e-4.
+//! Tests check agreement with burn to 1e-4.
 
 use pulp::{Simd, WithSimd};
 
@@ -13,7 +13,7 @@ use crate::kernels::{
 };
 use crate::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
 
-/// Positions that go through the network together: enough to reuse weights, few enough to stay in the cache.
+/// The number of positions per forward pass: enough to reuse weights, few enough to stay in the cache.
 const CHUNK: usize = 8;
 
 struct CpuBlock {
@@ -23,11 +23,11 @@ struct CpuBlock {
     excite: PackedAffine,
 }
 
-/// The network with packed weights, and the buffers it computes in.
+/// A network with packed weights and scratch buffers for CPU inference.
 pub struct CpuNet {
     dims: NetDims,
     grid: Grid,
-    /// Channels padded to whole vectors.
+    /// The channel count, padded to whole SIMD vectors.
     width: usize,
     stem: PackedConv,
     stem_globals: PackedAffine,
@@ -90,7 +90,7 @@ impl Packer<'_> {
 }
 
 impl CpuNet {
-    /// Packs `weights` for this processor and boards lying on `frame`.
+    /// Packs `weights` for `frame` and this processor's SIMD width.
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
         let lanes = dispatch(Lanes);
         let dims = weights.layout.dims;
@@ -211,7 +211,7 @@ impl CpuNet {
         }
     }
 
-    /// Gain and shift of every channel, from the means of the branch.
+    /// Computes the squeeze-excitation gain and shift of every channel.
     #[inline(always)]
     fn gates(&self, block: &CpuBlock, cells: &[usize], branch: &[f32]) -> Vec<f32> {
         let means = self.means(cells, branch);
@@ -264,7 +264,7 @@ impl CpuNet {
         let (cells, channels) = (self.grid.cells(), self.dims.channels);
         let spatial = cells * self.dims.action_planes;
         let mut logits = Vec::with_capacity(position.actions.len());
-        // A loop, because a closure given to `map` is not always inlined, and then runs without the processor's
+        // Use a loop, because a closure passed to `map` may not be inlined and would then lose the SIMD target
         // features.
         for action in position.actions.iter().map(|action| *action as usize) {
             if action >= spatial {
@@ -287,7 +287,7 @@ impl CpuNet {
     fn pool(&self, cells: &[usize], trunk: &[f32]) -> Vec<f32> {
         let mut pooled = self.means(cells, trunk);
         pooled.truncate(self.dims.channels);
-        // Activations are not negative, so zero is below every maximum.
+        // Activations are non-negative, so zero is a valid initial maximum.
         let mut largest = vec![0.0_f32; self.dims.channels];
         for &centre in cells {
             let row = &trunk[centre * self.width..][..self.dims.channels];

@@ -5,19 +5,19 @@ use rand::Rng;
 use riftmesh_rules::{Action, Cell, Configuration, Position, RuleOptions, Seat};
 use riftmesh_search::{Game, SeatValues, heuristic_action};
 
-/// An option of the player who decides.
+/// An option available to the decider (the player to move).
 ///
-/// A recovery slide carries a second choice (which stack pays, or which window collapses), so it is chosen in two
-/// steps by the same player: first the slide, then the action that completes it.
+/// A recovery slide includes a second choice (which stack pays, or which window collapses), so the player chooses in
+/// two steps: first the slide, then the action that completes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Choice {
-    /// A whole action.
+    /// A complete action.
     Act(Action),
     /// The first step of every recovery that slides the marker on `from` to `to`.
     Slide {
-        /// The marker.
+        /// The cell of the marker.
         from: Cell,
-        /// The cell that it slides to, or that of the stack it strikes.
+        /// The cell that the marker slides to, or the cell of the stack it strikes.
         to: Cell,
     },
 }
@@ -25,9 +25,9 @@ pub enum Choice {
 /// A recovery slide that was chosen and is not completed yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SlidePrefix {
-    /// The marker.
+    /// The cell of the marker.
     pub from: Cell,
-    /// The cell that it slides to, or that of the stack it strikes.
+    /// The cell that the marker slides to, or the cell of the stack it strikes.
     pub to: Cell,
 }
 
@@ -43,7 +43,7 @@ impl SlidePrefix {
     }
 }
 
-/// A position with two or more choices, or a finished game. Actions without an alternative are played on the way.
+/// A position with two or more choices, or a finished game. Forced actions are played automatically.
 #[derive(Debug, Clone)]
 pub struct Decision {
     position: Position,
@@ -57,7 +57,7 @@ impl Decision {
         Self::after(Position::start(configuration, options), &mut |_| {})
     }
 
-    /// The first decision at or after `position`. Forced actions on the way are told to `played`.
+    /// Returns the first decision at or after `position`. Calls `played` for each forced action.
     pub fn after(position: Position, played: &mut impl FnMut(Action)) -> Self {
         let mut decision = Self {
             position,
@@ -68,8 +68,8 @@ impl Decision {
         decision
     }
 
-    /// Makes one of [`choices`](Self::choices) and goes on to the next decision. The actions that this plays, forced
-    /// ones included and none for the first step of a slide, are told to `played` in order.
+    /// Plays one of the [`choices`](Self::choices) and advances to the next decision. Calls `played` for each action in
+    /// order, including forced actions. The first step of a slide is not an action.
     pub fn choose(&mut self, choice: Choice, played: &mut impl FnMut(Action)) {
         match choice {
             Choice::Slide { from, to } => self.prefix = Some(SlidePrefix { from, to }),
@@ -110,14 +110,14 @@ impl Decision {
         }
         for &action in legal {
             let choice = first_step(action);
-            // The completions of one slide stand next to each other in the legal list.
+            // The completions of one slide are adjacent in the list of legal actions.
             if !matches!(choice, Choice::Slide { .. }) || self.choices.last() != Some(&choice) {
                 self.choices.push(choice);
             }
         }
     }
 
-    /// The choices, in the order of the legal actions; none when the game is over, else at least two.
+    /// Returns the choices in legal-action order. There are at least two, or none if the game is over.
     pub fn choices(&self) -> &[Choice] {
         &self.choices
     }
@@ -133,7 +133,7 @@ impl Decision {
     /// The choice of the heuristic player; `rng` breaks ties.
     ///
     /// # Panics
-    /// When the game is over.
+    /// Panics if the game is over.
     pub fn heuristic_choice(&self, rng: &mut impl Rng) -> Choice {
         let mut actions = Vec::new();
         self.position.legal(&mut actions);
@@ -143,7 +143,7 @@ impl Decision {
         self.choice_toward(heuristic_action(&self.position, &actions, rng))
     }
 
-    /// The position; within a split slide, the one before it.
+    /// Returns the position. Between the two steps of a slide, this is the position before the slide.
     pub fn position(&self) -> &Position {
         &self.position
     }
@@ -153,12 +153,12 @@ impl Decision {
         self.prefix
     }
 
-    /// The player who decides; none when the game is over.
+    /// The player who decides, or `None` when the game is over.
     pub fn decider(&self) -> Option<Seat> {
         self.position.to_move()
     }
 
-    /// A number that is equal for equal decisions, for caching evaluations within one process.
+    /// Returns a hash of the decision, for caching evaluations within one process.
     pub fn key(&self) -> u64 {
         let prefix = self.prefix.map_or(0, |prefix| {
             1 + u64::from(prefix.from) + (u64::from(prefix.to) << 16)

@@ -1,5 +1,4 @@
-//! The devices that networks run on. They are chosen at run time, and one that was asked for is never replaced by
-//! another.
+//! Selects the device that networks run on, at run time. An explicitly requested device has no fallback.
 
 use std::any::Any;
 use std::fmt;
@@ -13,23 +12,23 @@ use crate::gradient::GradientEngine;
 use crate::infer::Inference;
 use crate::weights::Weights;
 
-/// The numbers that the wide layers of a network compute with on a GPU. Weights, sums over a board, the heads' logits
-/// and the losses are `f32` in any case, which is what is called mixed precision.
+/// The float type of a network's convolutions on a GPU. Weights, sums over the board, logits and losses are always
+/// `f32` (mixed precision).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Precision {
-    /// 32 bits.
+    /// 32-bit floats.
     #[default]
     F32,
-    /// 16 bits with the range of 32, so that gradients need no scaling; GPUs multiply it many times faster.
+    /// bfloat16. It has the range of `f32`, so gradients need no scaling, and GPUs multiply it many times faster.
     Bf16,
 }
 
-/// A GPU, and how it computes: `cuda:0`, or `cuda:0:bf16`.
+/// A GPU and its precision, such as `cuda:0` or `cuda:0:bf16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct CudaDevice {
-    /// As CUDA counts those that it shows to this process, the fastest first. The driver's own tools count otherwise.
+    /// The CUDA ordinal among the devices visible to this process, fastest first. The driver's tools use another order.
     pub number: u16,
-    /// Precision of the wide layers.
+    /// The precision of the convolutions.
     pub precision: Precision,
 }
 
@@ -46,16 +45,16 @@ impl fmt::Display for CudaDevice {
 /// A device as users name it: `cpu`, `cuda`, `cuda:1`, `cuda:1:bf16` or `auto`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum DeviceChoice {
-    /// The first CUDA device if this build and machine have one, else the CPU. What it became is shown.
+    /// The first CUDA device if this build and machine have one, otherwise the CPU. The result is shown to the user.
     #[default]
     Auto,
     /// The CPU.
     Cpu,
-    /// A CUDA device by number; an error if it is not there.
+    /// A specific CUDA device. It is an error if the device is missing.
     Cuda(CudaDevice),
 }
 
-/// A text that names no device.
+/// The error for an invalid device name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a device: expected auto, cpu, cuda, cuda:<number> or cuda:<number>:bf16")]
 pub struct UnknownDevice(pub String);
@@ -114,7 +113,7 @@ impl<'de> Deserialize<'de> for DeviceChoice {
     }
 }
 
-/// Why a device cannot be had. The user or the machine is at fault, never the work that was to run there; nothing was
+/// The reason that a device is unavailable. The cause is the settings or the machine, never the job, which has not
 /// started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeviceError {
@@ -129,23 +128,23 @@ pub enum DeviceError {
     Missing {
         /// The device that was asked for.
         wanted: DeviceChoice,
-        /// Devices found.
+        /// The number of CUDA devices found.
         found: usize,
     },
-    /// The device is there and computes nothing, or nonsense.
+    /// The device exists but fails or returns wrong results.
     #[error("{device} is there, but does not compute: {reason}")]
     Broken {
-        /// The device.
+        /// The device that failed.
         device: Backend,
         /// Description of the failure.
         reason: String,
     },
 }
 
-/// A device that is there.
+/// A device that exists on this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Backend {
-    /// Our own code for evaluation and training.
+    /// The CPU, using this crate's native inference and training code.
     Cpu,
     /// A CUDA device.
     Cuda(CudaDevice),
@@ -167,10 +166,10 @@ impl Serialize for Backend {
 }
 
 impl Backend {
-    /// Resolves what the user asked for.
+    /// Resolves the user's choice to a device.
     ///
     /// # Errors
-    /// [`DeviceError`] when a CUDA device was asked for by name and cannot be had.
+    /// [`DeviceError`] if an explicitly requested CUDA device is unavailable.
     pub fn resolve(choice: DeviceChoice) -> Result<Self, DeviceError> {
         match choice {
             DeviceChoice::Cpu => Ok(Self::Cpu),
@@ -189,8 +188,7 @@ impl Backend {
         }
     }
 
-    /// Lets a GPU compute something small: one that is listed and broken is found out here, not in the middle of the
-    /// work.
+    /// Runs a small self-test on a GPU, to detect a broken device before a job starts.
     ///
     /// # Errors
     /// [`DeviceError::Broken`].
@@ -201,8 +199,8 @@ impl Backend {
         }
     }
 
-    /// The PCI address of the GPU, such as `0000:07:00.0`: what every tool calls it, where numbers differ. None for the
-    /// CPU, and if the driver does not tell.
+    /// Returns the GPU's PCI address, such as `0000:07:00.0`. Unlike the device number, it is the same in every tool.
+    /// Returns `None` for the CPU, or if the driver does not report it.
     pub fn pci_address(self) -> Option<String> {
         match self {
             Self::Cpu => None,
@@ -210,7 +208,7 @@ impl Backend {
         }
     }
 
-    /// Precision of the wide layers. Our own code on the CPU has 32 bits only.
+    /// Returns the precision of the convolutions. The CPU always uses 32 bits.
     pub fn precision(self) -> Precision {
         match self {
             Self::Cpu => Precision::F32,
@@ -219,10 +217,10 @@ impl Backend {
     }
 }
 
-/// Rows and columns of the matrices that a device is tried with.
+/// The side length of the matrices in the self-test.
 pub(crate) const SIDE: usize = 16;
 
-/// The device, if `product` is that of two matrices of ones. Drivers that fail end in a panic.
+/// Checks that `product` returns the product of two all-ones matrices. Catches panics, because driver failures panic.
 pub(crate) fn tried(
     device: Backend,
     product: impl FnOnce() -> Vec<f32>,
@@ -242,34 +240,34 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("a panic without words").to_owned()
 }
 
-/// How many CUDA devices this machine shows; none if the build cannot use them.
+/// Returns the number of visible CUDA devices, or `None` if this build has no CUDA support.
 pub fn cuda_devices() -> Option<usize> {
     CUDA.map(GpuRuntime::devices)
 }
 
-/// Runs networks on GPUs. It knows its devices by the numbers that CUDA gives them.
+/// Runs networks on GPUs, identified by their CUDA ordinals.
 pub(crate) trait GpuRuntime: Sync {
-    /// How many devices there are.
+    /// Returns the number of devices.
     fn devices(&self) -> usize;
 
-    /// The PCI address of a device, if its driver tells.
+    /// Returns the PCI address of a device, if the driver reports it.
     fn pci_address(&self, device: CudaDevice) -> Option<String>;
 
-    /// Every number of the product of two matrices of ones with `side` rows and columns.
+    /// Returns the elements of the product of two `side` by `side` all-ones matrices.
     fn product_of_ones(&self, device: CudaDevice, side: usize) -> Vec<f32>;
 
-    /// Prepares `length` products of matrices with `side` rows and columns; each call computes all of them and waits.
+    /// Returns a closure that runs `length` multiplications of `side` by `side` matrices and waits for the result.
     fn products(&self, device: CudaDevice, side: usize, length: usize) -> Box<dyn FnMut()>;
 
-    /// Loads a network that evaluates positions on boards lying on `frame`.
+    /// Loads a network for inference on `frame`.
     fn inference(&self, device: CudaDevice, weights: &Weights, frame: &Frame)
     -> Box<dyn Inference>;
 
-    /// Prepares training for boards lying on `frame`.
+    /// Creates a gradient engine for `frame`.
     fn gradient_engine(&self, device: CudaDevice, frame: &Frame) -> Box<dyn GradientEngine>;
 }
 
-/// The runtime for CUDA, which only builds with the feature `cuda` have.
+/// The CUDA runtime, or `None` without the `cuda` feature.
 #[cfg(feature = "cuda")]
 const CUDA: Option<&dyn GpuRuntime> = Some(&crate::burn::BurnCuda);
 #[cfg(not(feature = "cuda"))]
@@ -308,7 +306,7 @@ mod tests {
         }
     }
 
-    /// A device that fails or computes nonsense is told from one that works.
+    /// The self-test detects both a panic and a wrong result.
     #[test]
     fn a_broken_device_is_found_out() {
         let device = Backend::Cuda(CudaDevice {
@@ -324,7 +322,7 @@ mod tests {
         assert_eq!(gone.to_string(), said);
     }
 
-    /// A device asked for by name is given or refused, never replaced.
+    /// An explicitly requested GPU never falls back to the CPU.
     #[cfg(not(feature = "cuda"))]
     #[test]
     fn no_silent_fallback() {

@@ -1,7 +1,7 @@
 //! Encodes a decision as the network's input: planes over the square frame of the board, and a row of globals.
 //!
-//! Players are seen from the decider: slot 0 decides, slot `i` sits `i` places later; absent slots are zero. Nothing
-//! but the decision enters, so equal decisions look equal whatever happened before.
+//! Players are numbered relative to the decider (the player to move): slot 0 is the decider and slot `i` sits `i`
+//! places later. Empty slots are zero. The encoding depends only on the decision, not on the game's history.
 //!
 //! Planes, in order (cell-wise, zero off the board):
 //!
@@ -37,13 +37,13 @@ use riftmesh_rules::{
 use crate::decision::Decision;
 use crate::frame::Frame;
 
-/// Changes whenever a number changes its place or meaning. Stored with weights; games do not depend on it.
+/// Changes whenever an input feature moves or changes its meaning. Stored with weights; games do not depend on it.
 pub const ENCODER_VERSION: u16 = 1;
 
-/// Number of planes.
+/// The number of input planes.
 pub const PLANES: usize = 36;
 
-/// Number of globals.
+/// The number of global (non-spatial) input features.
 pub const GLOBALS: usize = 66;
 
 const ON_BOARD: usize = 0;
@@ -63,10 +63,10 @@ const PREFIX: usize = 33;
 const REGIONS: usize = 34;
 const LINES: usize = 35;
 
-/// Phases in which somebody decides, in the order of the globals.
+/// The number of phases in which a player can have a decision.
 const PHASES: usize = 7;
 
-/// Buried rings of one colour in one stack that give a value of 1.
+/// The number of buried rings of one colour in a stack that is encoded as 1.0.
 const BURIED_UNIT: f32 = 4.0;
 
 static ENCODERS: LazyLock<[Encoder; 4]> = LazyLock::new(|| Board::ALL.map(Encoder::new));
@@ -89,16 +89,16 @@ impl Encoder {
         }
     }
 
-    /// Numbers in the planes of one decision: `PLANES * side * side`.
+    /// Returns the number of plane values per decision: `PLANES * side * side`.
     pub fn planes_len(&self) -> usize {
         PLANES * self.frame.area()
     }
 
-    /// Writes what the decider sees: `planes` as `[PLANES, side, side]`, row-major, and `globals` as `[GLOBALS]`.
-    /// Both are overwritten completely.
+    /// Encodes `decision` from the decider's perspective: `planes` as `[PLANES, side, side]`, row-major, and `globals`
+    /// as `[GLOBALS]`. Both are overwritten completely.
     ///
     /// # Panics
-    /// When a slice has another length, or the game is over.
+    /// Panics if a slice has the wrong length or the game is over.
     pub fn encode_into(&self, decision: &Decision, planes: &mut [f32], globals: &mut [f32]) {
         assert_eq!(
             (planes.len(), globals.len()),
@@ -149,7 +149,7 @@ impl View<'_> {
         (seat.index() + self.players() - self.decider.index()) % self.players()
     }
 
-    /// The present seats in slot order.
+    /// Returns the occupied seats in slot order.
     fn seats(self) -> impl Iterator<Item = Seat> {
         let players = self.players();
         (0..players).map(move |slot| Seat(((slot + self.decider.index()) % players) as u8))

@@ -1,4 +1,4 @@
-//! The engines that make a player's decisions: one search for all of them, or a random engine for each.
+//! Selects the engine for each of a player's decisions: either one fixed search, or a random draw from a mix.
 
 use rand::{Rng, RngExt};
 use riftmesh_base::{Engine, EngineMix};
@@ -11,23 +11,23 @@ use crate::decision::{Choice, Decision};
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Play {
-    /// All of them by one search.
+    /// Every decision uses the same search.
     Search(SearchSettings),
-    /// Each by an engine drawn anew, with its default settings.
+    /// Each decision uses a randomly drawn engine with its default settings.
     Mix {
         /// The engines and their shares.
         engines: EngineMix,
-        /// Simulations per decision of those that search.
+        /// The simulations per decision, for engines that search.
         simulations: u32,
     },
 }
 
-/// A player's way to a decision.
+/// An engine's response to a decision: an immediate choice, or a search to run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Turn {
-    /// It is made.
+    /// The engine chose without a search.
     Made(Choice),
-    /// It is searched for; without simulations the bare policy plays.
+    /// The caller must run this search. With zero simulations the raw policy plays.
     Search(SearchSettings),
 }
 
@@ -37,7 +37,7 @@ impl From<SearchSettings> for Play {
     }
 }
 
-/// The settings of engines that do not search.
+/// For engines that do not search: the budget is zero.
 impl From<Engine> for Play {
     fn from(engine: Engine) -> Self {
         Self::Mix {
@@ -56,10 +56,11 @@ impl Play {
         }
     }
 
-    /// Makes a decision, or says how it is searched for. Draws from `rng` only where there is something to choose.
+    /// Returns a choice, or the settings of the search to run. Uses `rng` only for a mix of several engines and for the
+    /// random and heuristic engines.
     ///
     /// # Panics
-    /// When the game is over.
+    /// Panics if the game is over.
     pub fn turn(&self, decision: &Decision, rng: &mut impl Rng) -> Turn {
         let (engines, simulations) = match self {
             Self::Search(search) => return Turn::Search(*search),
@@ -95,7 +96,7 @@ fn draw(engines: &EngineMix, rng: &mut impl Rng) -> Engine {
     unreachable!("the draw is below the sum of the shares")
 }
 
-/// The same search without noise at its root, for matches.
+/// Returns `settings` with root noise disabled, for matches.
 pub fn without_noise(mut settings: SearchSettings) -> SearchSettings {
     match &mut settings.algorithm {
         Algorithm::Gumbel(gumbel) => gumbel.noise_scale = 0.0,
@@ -111,7 +112,6 @@ mod tests {
     use rand_xoshiro::Xoshiro256PlusPlus;
     use rand_xoshiro::rand_core::SeedableRng;
 
-    /// Decisions are shared out as the mix says.
     #[test]
     fn engines_are_drawn_by_their_shares() {
         let engines = "gumbel=9,random=1".parse().unwrap();

@@ -1,4 +1,4 @@
-//! A network as the search's evaluator: encodes decisions, batches them, remembers what it has seen.
+//! Uses a network as the search's evaluator: encodes decisions, batches them and caches the results.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -16,7 +16,7 @@ use crate::frame::Frame;
 use crate::infer::{Inference, NetEvaluation, PositionInput, load};
 use crate::weights::{NetDims, NetShape, SEATS, Weights};
 
-/// Sizes of the network called `shape` for `configuration`.
+/// Returns the dimensions of a network of `shape` for `configuration`.
 pub fn dims_of(shape: NetShape, configuration: Configuration) -> NetDims {
     NetDims {
         channels: shape.channels(),
@@ -31,11 +31,11 @@ pub fn dims_of(shape: NetShape, configuration: Configuration) -> NetDims {
 /// Counters of an evaluator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EvaluatorCounts {
-    /// Positions the network computed.
+    /// The number of positions evaluated by the network.
     pub evaluations: u64,
-    /// Calls of the network.
+    /// The number of batches sent to the network.
     pub batches: u64,
-    /// Positions answered from memory.
+    /// The number of positions answered from the cache.
     pub cache_hits: u64,
 }
 
@@ -49,13 +49,13 @@ impl Sum for EvaluatorCounts {
     }
 }
 
-/// An evaluator that says how much it has done.
+/// An evaluator that counts its work.
 pub trait CountingEvaluator: Evaluator<Decision> {
     /// Counters since the evaluator was made.
     fn counts(&self) -> EvaluatorCounts;
 }
 
-/// Positions remembered per generation; two generations are kept.
+/// The capacity of each of the two cache maps. When `young` is full, it replaces `old`.
 const CACHE_POSITIONS: usize = 8_192;
 
 /// A network that plays one configuration.
@@ -80,7 +80,7 @@ impl NetEvaluator {
         )
     }
 
-    /// An evaluator over any inference.
+    /// Creates an evaluator from any [`Inference`] implementation.
     pub fn with_inference(inference: Box<dyn Inference>, configuration: Configuration) -> Self {
         Self {
             inference,
@@ -119,7 +119,7 @@ impl NetEvaluator {
         self.young.insert(key, evaluation);
     }
 
-    /// Evaluates what is not remembered.
+    /// Evaluates the cache misses with the network.
     fn compute(&mut self, leaves: &[&Leaf<'_, Decision>]) -> Vec<Evaluation> {
         let planes_len = self.encoder.planes_len();
         self.planes.resize(leaves.len() * planes_len, 0.0);
@@ -197,7 +197,7 @@ impl CountingEvaluator for NetEvaluator {
     }
 }
 
-/// Refuses a checkpoint that was made for something else.
+/// Checks that a checkpoint matches `configuration` and this build's codec, encoder and network dimensions.
 ///
 /// # Errors
 /// [`CheckpointError::Mismatch`].

@@ -4,11 +4,11 @@ use std::sync::LazyLock;
 
 use riftmesh_rules::Board;
 
-/// Taps of a 3x3 kernel in row-major order: tap `3 * (dy + 1) + (dx + 1)`.
+/// The number of taps (positions) in a 3x3 kernel. In row-major order, a tap's index is `3 * (dy + 1) + (dx + 1)`.
 pub const TAPS: usize = 9;
 
-/// The square a board is drawn on: a square board as it is, a hexagon of radius R at column `x + R` and row `y + R`
-/// of a square of side `2R + 1`.
+/// The square grid that a board is embedded in. A square board fills it. Cell (x, y) of a hexagon of radius R is at
+/// column `x + R` and row `y + R` of a grid of side `2R + 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     side: usize,
@@ -19,7 +19,7 @@ pub struct Frame {
 static FRAMES: LazyLock<[Frame; 4]> = LazyLock::new(|| Board::ALL.map(Frame::new));
 
 impl Frame {
-    /// The square of `board`.
+    /// Returns the frame for `board`.
     pub fn of(board: Board) -> &'static Self {
         &FRAMES[board as usize]
     }
@@ -28,7 +28,7 @@ impl Frame {
         match board {
             Board::Square8 => Self::square(8),
             Board::Square19 => Self::square(19),
-            // Its rules let the border of a region spread over (1, 1) and (-1, -1).
+            // On hex8 the border of a region also spreads along (1, 1) and (-1, -1).
             Board::Hex8 => Self::hexagon(4, true),
             Board::Hexagonal => Self::hexagon(12, false),
         }
@@ -44,9 +44,9 @@ impl Frame {
         }
     }
 
-    /// A hexagon of radius `radius`. On the square its six neighbours are the 3x3 window without (1, 1) and (-1, -1);
-    /// `diagonal` keeps those two taps, for boards whose rules use them as neighbours somewhere: on hex8 the border of
-    /// a region spreads over them.
+    /// Creates the frame of a hexagon. A cell's six neighbours are its 3x3 window without (1, 1) and (-1, -1).
+    /// `diagonal` keeps those two taps, for boards whose rules use them: on hex8 the border of a region spreads along
+    /// them.
     pub fn hexagon(radius: usize, diagonal: bool) -> Self {
         let side = 2 * radius + 1;
         let on_board = |square: &usize| {
@@ -64,17 +64,17 @@ impl Frame {
         }
     }
 
-    /// Columns, and rows, of the square.
+    /// Returns the side length of the frame.
     pub fn side(&self) -> usize {
         self.side
     }
 
-    /// Squares in all, on the board or not.
+    /// Returns the number of squares, including off-board squares.
     pub fn area(&self) -> usize {
         self.side * self.side
     }
 
-    /// Cells of the board.
+    /// Returns the number of board cells.
     pub fn cells(&self) -> usize {
         self.squares.len()
     }
@@ -89,7 +89,7 @@ impl Frame {
         self.taps
     }
 
-    /// 1 on squares that are cells, 0 elsewhere; `area` values.
+    /// Returns one value per square: 1 on the board and 0 elsewhere.
     pub fn mask(&self) -> Vec<f32> {
         let mut mask = vec![0.0; self.area()];
         for &square in &self.squares {

@@ -1,5 +1,5 @@
-//! Checks games before they are trained on. A game whose record contradicts the rules is refused with a reason; one
-//! that is only unusual is counted.
+//! Validates games before training. A game whose record contradicts the rules is rejected with a reason. An unusual
+//! game is accepted and counted.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::record::{GameRecord, RULES_VERSION, SegmentHeader, game_id};
 use crate::replay::{Reject, ReplayedGame, entropy, replay};
 use crate::weights::SEATS;
 
-/// A reason to look at a game that may be trained on nevertheless.
+/// An anomaly that is reported but does not exclude a game from training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GameFlag {
@@ -35,7 +35,7 @@ impl fmt::Display for GameFlag {
 /// A seat that wins more often than this multiple of its fair share is reported.
 const SHARES_MAX: f64 = 1.3;
 
-/// Finds what is unusual about a game.
+/// Returns the anomalies of a game.
 pub fn flags(game: &GameRecord) -> Vec<GameFlag> {
     const DECISIONS_FEW: usize = 10;
     const ENTROPY_LOW: f64 = 0.05;
@@ -54,39 +54,39 @@ pub fn flags(game: &GameRecord) -> Vec<GameFlag> {
     flags
 }
 
-/// Checks every game once before it is trained on, and counts what it finds.
+/// Validates each game once before training and counts the results.
 #[derive(Debug, Default)]
 pub struct DataGate {
     seen: HashSet<BlobHash>,
-    /// Games let through.
+    /// The number of accepted games.
     pub accepted: u64,
-    /// Games and segments refused, by reason.
+    /// The number of rejected games and segments, by reason.
     pub rejected: BTreeMap<Reject, u64>,
-    /// Games let through with something odd about them.
+    /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
-    /// Games let through that each seat won.
+    /// The number of accepted games won by each seat.
     pub wins: [u64; SEATS],
-    /// The first refused game of each reason, for a person to look at.
+    /// The job and number of the first game rejected for each reason, for debugging.
     pub samples: BTreeMap<Reject, (JobId, u64)>,
 }
 
-/// Summary of a gate's findings. It is stored with the outcome of the training.
+/// A summary of game validation, stored with the training outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GateReport {
-    /// Games let through.
+    /// The number of accepted games.
     pub accepted: u64,
-    /// Games and segments refused, by reason.
+    /// The number of rejected games and segments, by reason.
     pub rejected: BTreeMap<Reject, u64>,
-    /// The first refused game of each reason: its job and its number there.
+    /// The job and number of the first game rejected for each reason.
     pub samples: BTreeMap<Reject, (JobId, u64)>,
-    /// Games let through with something odd about them.
+    /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
-    /// See [`DataGate::favoured_seat`].
+    /// A seat that wins suspiciously often. See [`DataGate::favoured_seat`].
     pub favoured_seat: Option<usize>,
 }
 
 impl GateReport {
-    /// True if no game was refused and no seat wins too often. Unusual games alone need nobody's attention.
+    /// True if nothing was rejected and no seat wins too often. Flagged games do not count.
     pub fn is_clean(&self) -> bool {
         self.rejected.is_empty() && self.favoured_seat.is_none()
     }
@@ -112,7 +112,7 @@ impl fmt::Display for GateReport {
 }
 
 impl DataGate {
-    /// A gate that nothing has gone through.
+    /// Creates a validator with all counts at zero.
     pub fn new() -> Self {
         Self::default()
     }
@@ -152,10 +152,10 @@ impl DataGate {
         })
     }
 
-    /// Plays a game again by the rules and compares the outcome with its record.
+    /// Replays a game and compares the outcome with its record.
     ///
     /// # Errors
-    /// The reason for refusing it, which is also counted. The first game of each reason is remembered.
+    /// Returns the rejection reason and counts it. The first game rejected for each reason is kept as a sample.
     pub fn admit_game(
         &mut self,
         header: &SegmentHeader,
@@ -186,7 +186,8 @@ impl DataGate {
         result
     }
 
-    /// The seat that wins over 1.3 times its share, once there are 500 games: a rule or a search is likely wrong.
+    /// Returns a seat that wins more than 1.3 times its fair share of at least 500 games. This suggests a bug in the
+    /// rules or the search.
     pub fn favoured_seat(&self, players: usize) -> Option<usize> {
         const GAMES_MIN: u64 = 500;
         let bound = SHARES_MAX * self.accepted as f64 / players as f64;
@@ -194,7 +195,7 @@ impl DataGate {
         favoured.filter(|_| self.accepted >= GAMES_MIN)
     }
 
-    /// Counts a refusal found elsewhere, such as a damaged file.
+    /// Counts a rejection detected elsewhere, such as a corrupt file.
     pub fn count(&mut self, reject: Reject) {
         *self.rejected.entry(reject).or_default() += 1;
     }
@@ -215,7 +216,7 @@ mod tests {
         assert_eq!(gate.favoured_seat(2), None);
     }
 
-    /// One line with everything that a person should look at, by name.
+    /// The report is a single line that names every finding.
     #[test]
     fn a_report_reads_like_a_sentence() {
         let mut gate = DataGate::new();

@@ -7,8 +7,8 @@ use crate::loss::{HeadLosses, LossWeights};
 use crate::rows::TrainingRow;
 use crate::weights::Weights;
 
-/// Something that measures and differentiates the losses of [`crate::loss`]. On one machine the same weights and rows
-/// give the same bits every time.
+/// Computes and differentiates the losses of [`crate::loss`]. On one machine, the same weights and rows give
+/// bit-identical results.
 pub trait GradientEngine {
     /// The engine's name in logs.
     fn name(&self) -> &'static str;
@@ -27,7 +27,7 @@ pub trait GradientEngine {
     -> HeadLosses;
 }
 
-/// The engine for `backend`, for boards lying on `frame`: our own code on the CPU, the runtime of the GPU elsewhere.
+/// Creates the gradient engine for `backend` and `frame`.
 pub fn engine(backend: Backend, frame: &Frame) -> Box<dyn GradientEngine> {
     match backend {
         Backend::Cpu => Box::new(CpuGradient::new(frame)),

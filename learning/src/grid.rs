@@ -1,5 +1,5 @@
-//! The padded grid on which our own CPU code computes: the board's square with an empty border, one after the other for
-//! the positions of a chunk, so that a 3x3 window never has to ask whether it hangs over the edge.
+//! The zero-padded grid of the CPU kernels. Each position of a chunk is stored as its frame plus an empty border, so a
+//! 3x3 window needs no edge checks.
 
 use crate::frame::Frame;
 use crate::kernels::Windows;
@@ -28,22 +28,22 @@ impl Grid {
         &self.frame
     }
 
-    /// Grid cells of one position, border included.
+    /// Returns the number of grid cells per position, including the border.
     pub(crate) fn area(&self) -> usize {
         self.side * self.side
     }
 
-    /// Real cells of one position.
+    /// Returns the number of board cells per position.
     pub(crate) fn cells(&self) -> usize {
         self.frame.cells()
     }
 
-    /// From a 3x3 window's first cell to its centre.
+    /// Returns the offset from a 3x3 window's top-left cell to its centre.
     pub(crate) fn corner(&self) -> usize {
         self.side + 1
     }
 
-    /// The windows around every real cell of the first `positions` positions.
+    /// Returns the windows around every board cell of the first `positions` positions.
     pub(crate) fn windows(&self, positions: usize) -> Windows<'_> {
         Windows {
             centres: &self.centres[..positions * self.cells()],

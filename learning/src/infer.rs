@@ -1,4 +1,4 @@
-//! Evaluates positions with a network, many at once and at the legal actions only.
+//! Batched network inference. Only the logits of legal actions are returned.
 
 use crate::cpu::CpuNet;
 use crate::device::Backend;
@@ -10,11 +10,11 @@ use crate::weights::{SEATS, Weights};
 pub struct PositionInput<'a> {
     /// `[planes][side * side]`, zero off the board.
     pub planes: &'a [f32],
-    /// The globals.
+    /// The global (non-spatial) input features.
     pub globals: &'a [f32],
     /// Dense indices of the legal actions: `plane * cells + cell`, then the specials.
     pub actions: &'a [u32],
-    /// Players present.
+    /// The number of players.
     pub players: usize,
 }
 
@@ -23,7 +23,7 @@ pub struct PositionInput<'a> {
 pub struct NetEvaluation {
     /// One logit per legal action, in their order.
     pub logits: Vec<f32>,
-    /// The chance to win of each player, relative to the decider; sums to 1, zero for absent players.
+    /// Each player's win probability, relative to the decider. Sums to 1 and is zero for empty seats.
     pub values: [f32; SEATS],
 }
 
@@ -32,7 +32,7 @@ pub trait Inference {
     /// One evaluation per position, in order.
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation>;
 
-    /// Number of positions computed for a batch of `positions`. It is larger where batches have fixed sizes.
+    /// Returns the size of a batch of `positions` after padding to the device's fixed batch sizes.
     fn places(&self, positions: usize) -> usize {
         positions
     }
@@ -42,7 +42,7 @@ pub trait Inference {
     fn warm_up(&mut self, _positions: usize) {}
 }
 
-/// Loads `weights` where `backend` says: our own code on the CPU, the runtime of the GPU elsewhere.
+/// Loads `weights` on `backend` for inference.
 pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
     match backend {
         Backend::Cpu => Box::new(CpuNet::new(weights, frame)),

@@ -1,11 +1,9 @@
-//! The arithmetic of [`crate::cpu`] and [`crate::cpu_train`]: convolutions over a padded grid, with the widest vectors
-//! that the processor has.
+//! The SIMD kernels of [`crate::cpu`] and [`crate::cpu_train`]: convolutions over a padded grid.
 //!
-//! Activations lie channels-last, `[cell of the padded grid][stride]`, and a convolution reads only the windows of real
-//! cells. One tile holds [`TILE`] cells by two vectors of output channels in registers; the weights of a block of
-//! output channels are packed in the order they are read and stay in the first-level cache. Everything is
-//! `inline(always)` because code is compiled for a processor's features only where it is inlined into `pulp`'s
-//! dispatch.
+//! Activations are stored channels-last, `[cell of the padded grid][stride]`, and a convolution reads only the windows
+//! of board cells. One tile holds [`TILE`] cells by two vectors of output channels in registers. The weights of a block
+//! of output channels are packed in read order and stay in the L1 cache. Everything is `inline(always)` because code
+//! gets the SIMD target features only if it is inlined into `pulp`'s dispatch.
 
 use pulp::{Simd, WithSimd};
 
@@ -16,11 +14,11 @@ const TILE: usize = 6;
 
 /// A convolution with its weights packed for vectors of `lanes` numbers.
 pub(crate) struct PackedConv {
-    /// For each live tap, how many grid cells behind the window's corner it lies.
+    /// The offset of each used tap from the window's corner, in grid cells.
     offsets: Vec<usize>,
-    /// Input channels.
+    /// The number of input channels.
     inputs: usize,
-    /// Numbers from one grid cell to the next in the input.
+    /// The number of input elements per grid cell.
     stride: usize,
     /// `[block][tap][input][2 * lanes]`.
     weights: Vec<f32>,
@@ -28,7 +26,7 @@ pub(crate) struct PackedConv {
     pub(crate) bias: Vec<f32>,
 }
 
-/// Asks [`dispatch`] how many numbers a vector holds.
+/// An operation for [`dispatch`] that returns the number of `f32` lanes in a SIMD vector.
 pub(crate) struct Lanes;
 
 impl WithSimd for Lanes {
@@ -42,15 +40,15 @@ impl WithSimd for Lanes {
 
 /// The last operation on the sums of a convolution, before they are stored.
 pub(crate) trait Finish {
-    /// The number to store, from the sum and what is stored now.
+    /// Combines the new sum and the currently stored value into the value to store.
     fn finish<S: Simd>(simd: S, sum: S::f32s, stored: S::f32s) -> S::f32s;
 }
 
-/// Sums are stored as they are.
+/// Stores the sums unchanged.
 pub(crate) struct Plain;
-/// Negative sums become zero.
+/// Applies ReLU to the sums.
 pub(crate) struct Rectified;
-/// Sums are added to what is stored.
+/// Adds the sums to the stored values.
 pub(crate) struct Added;
 
 impl Finish for Plain {
@@ -76,7 +74,8 @@ impl Finish for Added {
 
 /// Runs `operation` with the widest vectors this processor has.
 pub(crate) fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
-    // Named here because `pulp::Arch` knows AVX2 only with a feature that would change the build of burn's kernels.
+    // Select AVX2 explicitly, because `pulp::Arch` detects it only with a Cargo feature that would also change burn's
+    // kernels.
     #[cfg(target_arch = "x86_64")]
     if let Some(simd) = pulp::x86::V3::try_new() {
         return Simd::vectorize(simd, operation);
@@ -90,8 +89,8 @@ pub(crate) fn padded(channels: usize, lanes: usize) -> usize {
 }
 
 impl PackedConv {
-    /// Packs a `[out, in, 3, 3]` or `[out, in]` weight. `taps` lists the kernel positions to use and their offsets;
-    /// `stride` is that of the input.
+    /// Packs a `[out, in, 3, 3]` or `[out, in]` weight. `taps` lists the kernel positions to use and their offsets.
+    /// `stride` is the input stride.
     pub(crate) fn new(
         spec: &TensorSpec,
         weight: &[f32],
@@ -108,9 +107,9 @@ impl PackedConv {
         Self::pack(value, inputs, bias, taps, stride, lanes)
     }
 
-    /// Packs the convolution that takes the gradient of `new`'s output to that of its input: inputs and outputs change
-    /// places and every tap reaches to the other side of the window. `corner` is that of the grid, `stride` that of the
-    /// output's gradient, which has to be zero off the board.
+    /// Packs the transposed convolution, which maps the output gradient to the input gradient: input and output
+    /// channels are swapped and the taps are mirrored. `corner` is the grid's corner offset. `stride` is the stride of
+    /// the output gradient, which must be zero off the board.
     pub(crate) fn transposed(
         spec: &TensorSpec,
         weight: &[f32],
@@ -131,15 +130,15 @@ impl PackedConv {
         Self::pack(value, out, &vec![0.0; inputs], &mirrored, stride, lanes)
     }
 
-    /// Packs a square matrix, `[row][column]`, to be multiplied with rows from the left: a convolution of single cells,
-    /// whose input has as many numbers per cell as its output.
+    /// Packs a square matrix, `[row][column]`, as the right operand of a matrix product. This is a 1x1 convolution with
+    /// equal input and output strides.
     pub(crate) fn matrix(values: &[f32], side: usize, lanes: usize) -> Self {
         let value = |column: usize, row: usize, _tap: usize| values[row * side + column];
         let bias = vec![0.0; side];
         Self::pack(value, side, &bias, &[(0, 0)], padded(side, lanes), lanes)
     }
 
-    /// `value` gives the weight of an output, an input and a tap; there are as many outputs as biases.
+    /// Packs the weights given by `value(output, input, tap)`. There is one output per bias.
     fn pack(
         value: impl Fn(usize, usize, usize) -> f32,
         inputs: usize,
@@ -172,22 +171,22 @@ impl PackedConv {
         }
     }
 
-    /// For each live tap, how many grid cells behind the window's corner it lies.
+    /// Returns the offset of each used tap from the window's corner, in grid cells.
     pub(crate) fn offsets(&self) -> &[usize] {
         &self.offsets
     }
 
-    /// Input channels.
+    /// Returns the number of input channels.
     pub(crate) fn inputs(&self) -> usize {
         self.inputs
     }
 
-    /// Numbers from one grid cell to the next in the input.
+    /// Returns the number of input elements per grid cell.
     pub(crate) fn stride(&self) -> usize {
         self.stride
     }
 
-    /// Output channels, padding included.
+    /// Returns the number of output channels, including padding.
     pub(crate) fn outputs(&self) -> usize {
         self.bias.len()
     }
@@ -197,9 +196,9 @@ impl PackedConv {
 pub(crate) struct Windows<'a> {
     /// The grid cell each window is centred on.
     pub(crate) centres: &'a [usize],
-    /// From a window's corner to its centre, in grid cells.
+    /// The offset from a window's corner to its centre, in grid cells.
     pub(crate) corner: usize,
-    /// Real cells of one position: window `i` belongs to position `i / cells`.
+    /// The number of board cells per position. Window `i` belongs to position `i / cells`.
     pub(crate) cells: usize,
 }
 
@@ -221,8 +220,8 @@ pub(crate) fn convolve<S: Simd, F: Finish>(
         let packed = S::as_simd_f32s(packed).0;
         let mut first = 0;
         while first < windows.centres.len() {
-            // The last tile repeats its last cell and stores it once. Loops, because the closures of `array::map` are
-            // not always inlined, and then run without the processor's features.
+            // A partial last tile repeats its last cell and stores it once. Use loops, because `array::map` closures
+            // may not be inlined and would then lose the SIMD target features.
             let mut corners = [0; TILE];
             let mut sums = [[simd.splat_f32s(0.0); 2]; TILE];
             for (n, (corner, sum)) in corners.iter_mut().zip(&mut sums).enumerate() {
@@ -269,7 +268,7 @@ fn tile<S: Simd>(
         let first = a.iter().zip(b).zip(c);
         let second = d.iter().zip(e).zip(f);
         let weights = &packed[tap * inputs * 2..][..inputs * 2];
-        // Zipped, not indexed: the loop then holds no check of bounds and all six rows stay in registers.
+        // Zipping avoids bounds checks in the loop and keeps all six rows in registers.
         let columns = weights.as_chunks::<2>().0.iter().zip(first.zip(second));
         for (pair, (((a, b), c), ((d, e), f))) in columns {
             for (value, sum) in [a, b, c, d, e, f].into_iter().zip(&mut sums) {
@@ -306,7 +305,7 @@ impl PackedAffine {
         }
     }
 
-    /// Outputs, padding included.
+    /// Returns the number of outputs, including padding.
     pub(crate) fn width(&self) -> usize {
         self.bias.len()
     }

@@ -1,6 +1,5 @@
-//! Learning RingRift by self-play: encoders, networks, batched evaluation, self-play, replay, training, matches and
-//! ratings. Everything here runs when called and is told when to stop; who runs what, where and when is the caller's
-//! business.
+//! Learns RingRift by self-play: encoders, networks, batched evaluation, self-play, replay, training, matches and
+//! ratings. All calls block, and long-running calls take a stop flag. Scheduling is left to the caller.
 
 pub mod arena;
 #[cfg(feature = "burn")]

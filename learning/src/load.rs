@@ -11,40 +11,39 @@ use crate::infer::{Inference, NetEvaluation, PositionInput};
 /// Counters of a device's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DeviceLoad {
-    /// Batches computed.
+    /// The number of batches computed.
     pub batches: u64,
-    /// Requests in them.
+    /// The number of requests in all batches.
     pub requests: u64,
-    /// Positions in them.
+    /// The number of positions in all batches, excluding padding.
     pub positions: u64,
-    /// Positions that were computed, with what fills up batches of fixed sizes.
+    /// The number of positions in all batches, including padding.
     pub places: u64,
     /// Time spent computing.
     pub busy: Duration,
-    /// Time that requests waited for the device, added up.
+    /// The total time that requests waited for the device.
     pub waited: Duration,
 }
 
-/// Figures about an evaluator's work.
+/// Throughput and utilisation statistics of an evaluator.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct EvaluatorFigures {
-    /// Positions that the network computed.
+    /// The number of positions evaluated.
     pub evaluations: u64,
-    /// The same per second.
+    /// The number of positions evaluated per second.
     pub evaluations_per_second: f64,
-    /// Positions in a batch, on average.
+    /// The mean batch size.
     pub batch: f64,
-    /// Share of the computed positions that somebody had asked about, 0 to 1; the others filled up batches of fixed
-    /// sizes.
+    /// The fraction of computed positions that were not padding, from 0 to 1.
     pub batch_fill: f64,
     /// Mean time that a request waited for the device, in milliseconds.
     pub queue_wait_ms: f64,
-    /// Share of the time that the device computed, 0 to 1.
+    /// The fraction of time that the device was busy, from 0 to 1.
     pub busy: f64,
 }
 
 impl DeviceLoad {
-    /// The load as figures, `time` after the first of it; zeros if there was none.
+    /// Computes rates and averages over a period of `time`. They are zero if there was no load.
     pub fn figures(&self, time: Duration) -> EvaluatorFigures {
         let per = |amount: f64, whole: f64| if whole > 0.0 { amount / whole } else { 0.0 };
         let (positions, seconds) = (self.positions as f64, time.as_secs_f64());
@@ -60,7 +59,8 @@ impl DeviceLoad {
 }
 
 impl EvaluatorFigures {
-    /// Several evaluators that worked at the same time, each on a device of its own; none if there are none.
+    /// Combines the statistics of evaluators that ran concurrently on separate devices. Returns `None` if `all` is
+    /// empty.
     pub fn together(all: &[Self]) -> Option<Self> {
         let sum = |figure: fn(&Self) -> f64| all.iter().map(figure).sum::<f64>();
         let mean = |figure| sum(figure) / all.len() as f64;
@@ -89,23 +89,23 @@ impl fmt::Display for EvaluatorFigures {
     }
 }
 
-/// Counts what networks compute; its clones count together.
+/// Records device load. Clones share the same counters.
 #[derive(Debug, Clone, Default)]
 pub struct LoadMeter(Arc<Mutex<DeviceLoad>>);
 
 impl LoadMeter {
-    /// Everything so far.
+    /// Returns the totals so far.
     pub fn load(&self) -> DeviceLoad {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same network, counted.
+    /// Wraps `net` so that this meter records its load.
     pub fn on(&self, net: Box<dyn Inference>) -> Box<dyn Inference> {
         let meter = self.clone();
         Box::new(MeteredNet { net, meter })
     }
 
-    /// Lets `net` answer requests that were made at these times.
+    /// Runs `net` on `batch` and records the load. `made` holds the submission time of each request in the batch.
     pub(crate) fn infer(
         &self,
         net: &mut dyn Inference,
@@ -128,7 +128,7 @@ impl LoadMeter {
     }
 }
 
-/// A network that one thread has to itself, and so never waits for.
+/// A metered network owned by one thread, so requests never queue.
 struct MeteredNet {
     net: Box<dyn Inference>,
     meter: LoadMeter,
@@ -153,7 +153,6 @@ impl Inference for MeteredNet {
 mod tests {
     use super::*;
 
-    /// The figures are what their names say.
     #[test]
     fn figures_follow_from_the_load() {
         let load = DeviceLoad {

@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::table::PROBABILITY_MIN;
 
-/// Weight of each head beside policy and value, which have 1.
+/// The loss weights of the auxiliary heads. Policy and value have weight 1.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LossWeights {
-    /// Final owner of each cell.
+    /// The weight of the head that predicts each cell's final owner.
     pub owner: f32,
-    /// Final rank.
+    /// The weight of the head that predicts the final ranks.
     pub rank: f32,
-    /// Eliminated rings and territory.
+    /// The weight of the head that predicts eliminated rings and territory.
     pub scores: f32,
-    /// The softened policy.
+    /// The weight of the softened policy head.
     pub soft: f32,
 }
 
@@ -32,7 +32,7 @@ impl Default for LossWeights {
 /// Temperature of the softened policy.
 const SOFT_TEMPERATURE: f32 = 4.0;
 
-/// The heads whose losses are reported, in the order of the fields of [`HeadLosses`].
+/// The number of heads with a loss in [`HeadLosses`].
 pub const HEADS: usize = 6;
 
 /// Mean losses over rows, in nats (scores: mean squared error).
@@ -50,7 +50,7 @@ pub struct HeadLosses {
     pub scores: f32,
     /// Cross-entropy of the softened policy.
     pub soft: f32,
-    /// Entropy of the policy targets: the least the policy's cross-entropy can be.
+    /// The entropy of the policy targets, which is the lower bound of the policy loss.
     pub policy_entropy: f32,
 }
 
@@ -65,7 +65,7 @@ impl HeadLosses {
             + weights.soft * self.soft
     }
 
-    /// Every figure with its name.
+    /// Returns every field with its name.
     pub fn named(&self) -> [(&'static str, f32); HEADS + 1] {
         let Self {
             policy,
@@ -87,7 +87,7 @@ impl HeadLosses {
         ]
     }
 
-    /// Adds `share` of `other`, for means over batches.
+    /// Adds `other` scaled by `share`, to average over batches.
     pub fn add(&mut self, other: &Self, share: f32) {
         self.policy += share * other.policy;
         self.value += share * other.value;
@@ -99,8 +99,8 @@ impl HeadLosses {
     }
 }
 
-/// The target of the softened policy: probabilities to the power of one over the temperature, rescaled to sum 1. Those
-/// that were too small to be kept count as the smallest that are: together they may be most of it.
+/// Returns the softened policy target: each probability to the power `1 / temperature`, renormalised. Probabilities too
+/// small to be recorded count as `PROBABILITY_MIN`, because together they can be most of the softened target.
 pub(crate) fn softened(policy: &[(u32, f32)]) -> Vec<f32> {
     let softened = |entry: &(u32, f32)| entry.1.max(PROBABILITY_MIN).powf(1.0 / SOFT_TEMPERATURE);
     let sum: f32 = policy.iter().map(softened).sum();
@@ -114,7 +114,7 @@ pub(crate) fn softened(policy: &[(u32, f32)]) -> Vec<f32> {
 mod tests {
     use super::*;
 
-    /// A hundred moves that were each too unlikely to be kept are most of the softened target.
+    /// A hundred moves that were each too unlikely to be recorded make up most of the softened target.
     #[test]
     fn the_softened_target_has_a_tail() {
         let mut policy = vec![(0, 0.0); 101];

@@ -31,7 +31,7 @@ use crate::shared::share;
 use crate::weights::{Layout, NetShape, SEATS, Weights};
 use crate::{CpuGradient, CpuNet};
 
-/// A network for a configuration on a device, with positions to ask it about.
+/// A benchmark fixture: a network, a device and sample positions.
 pub struct MeasuredNet {
     configuration: Configuration,
     frame: &'static Frame,
@@ -42,30 +42,30 @@ pub struct MeasuredNet {
     actions: Vec<Vec<u32>>,
 }
 
-/// The largest differences between two computations of one network.
+/// The differences between two implementations of the same network.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Disagreement {
-    /// Largest difference of two logits, as a share of the largest logit.
+    /// The largest logit difference, relative to the largest logit magnitude.
     pub logits: f32,
-    /// Largest difference of two chances to win.
+    /// The largest difference in win probability.
     pub values: f32,
-    /// Length of the difference of the gradients, as a share of their length.
+    /// The norm of the gradient difference, relative to the norm of the gradient.
     pub gradient: f32,
 }
 
-/// Self-play as a whole.
+/// End-to-end self-play throughput.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct SelfPlayRate {
     /// Decisions per second.
     pub decisions: f64,
-    /// Games per second, from the mean length of those that ended; none if none did.
+    /// Games per second, estimated from the mean length of finished games. `None` if no game finished.
     pub games: Option<f64>,
-    /// Figures about the device's work.
+    /// The device's throughput and utilisation.
     pub evaluator: EvaluatorFigures,
 }
 
 impl MeasuredNet {
-    /// An untrained network and `positions` positions of random games.
+    /// Creates an untrained network and samples `positions` positions from random games.
     pub fn new(
         configuration: Configuration,
         shape: NetShape,
@@ -89,9 +89,8 @@ impl MeasuredNet {
         operations(&self.weights.layout, self.frame)
     }
 
-    /// Compares the device with a second computation of the same network, on at most `positions` positions. For a GPU
-    /// that is our own code on the CPU; for the CPU it is the plain definition of the network, which uses none of that
-    /// code.
+    /// Compares the device with an independent implementation on at most `positions` positions. A GPU is compared with
+    /// the CPU code, and the CPU code with [`ReferenceNet`].
     pub fn disagreement(&self, positions: usize) -> Disagreement {
         let rows = &self.rows[..positions.min(self.rows.len())];
         let inputs = self.inputs(rows.len());
@@ -124,9 +123,8 @@ impl MeasuredNet {
         }
     }
 
-    /// How far `gradient` is from the true one, estimated from how fast the loss rises in random directions. In a
-    /// direction of ones and minus ones, the product of the difference with the direction has the difference's length
-    /// on average.
+    /// Estimates the distance between `gradient` and the true gradient from directional derivatives. For a random
+    /// direction of +1 and -1 entries, the expected squared dot product with the error equals the error's squared norm.
     fn distance_from_slopes(
         &self,
         gradient: &[f32],
@@ -188,7 +186,7 @@ impl MeasuredNet {
             seed: Seed(1),
             model: None,
             settings: SelfPlaySettings {
-                // More than any device finishes; the clock ends it.
+                // More games than any device can finish, so the time limit ends the run.
                 games: 1 << 20,
                 concurrent,
                 play: SearchSettings::gumbel(simulations).into(),
@@ -244,10 +242,10 @@ impl MeasuredNet {
     }
 }
 
-/// Floating-point operations per second of the device's matrix product in its precision, with `side` rows and columns.
-/// On the CPU it is computed by one thread, with the kernel that networks use there.
+/// Returns the FLOP/s of multiplying `side` by `side` matrices on the device, in its precision. The CPU uses one thread
+/// and the network's convolution kernel.
 pub fn matrix_product(backend: Backend, side: usize, time: Duration) -> f64 {
-    /// Products between two readings, so that launching and reading do not count.
+    /// The number of multiplications per read-back, to amortise launch and read overhead.
     const CHAIN: usize = 8;
     let products: Box<dyn FnMut()> = match backend {
         Backend::Cpu => Box::new(product::chain(side, CHAIN)),
@@ -257,7 +255,7 @@ pub fn matrix_product(backend: Backend, side: usize, time: Duration) -> f64 {
     operations * per_second(time, products)
 }
 
-/// Calls `act` again and again for `time` and gives the calls per second. The first call is not counted.
+/// Calls `act` repeatedly for `time` and returns the calls per second. The first call is an uncounted warm-up.
 fn per_second(time: Duration, mut act: impl FnMut()) -> f64 {
     act();
     let (begin, mut done) = (Instant::now(), 0.0);
@@ -270,7 +268,7 @@ fn per_second(time: Duration, mut act: impl FnMut()) -> f64 {
     }
 }
 
-/// Two per weight that plays, on every square where it is a convolution's.
+/// Counts two operations per weight used in inference, times the number of squares for convolution weights.
 fn operations(layout: &Layout, frame: &Frame) -> f64 {
     let plays = layout
         .tensors()
@@ -294,7 +292,7 @@ fn norm(values: impl IntoIterator<Item = f32>) -> f64 {
     squares.sum::<f64>().sqrt()
 }
 
-/// Decisions of random games, with targets that are only there to be computed with.
+/// Samples rows from random games, with dummy targets.
 fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("measure", 0).0);
     let start = Decision::start(configuration, RuleOptions::default());
@@ -304,7 +302,7 @@ fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
         if decision.choices().is_empty() {
             decision = start.clone();
         }
-        // Some of each game, so that they are of many.
+        // Take only some positions of each game, so that the rows cover many games.
         if rng.random_ratio(1, 8) {
             rows.push(row(&decision));
         }
@@ -342,7 +340,7 @@ fn row(decision: &Decision) -> TrainingRow {
 mod tests {
     use super::*;
 
-    /// About the operations that the sizes of the networks promise, in millions.
+    /// The operation counts, in millions, are within 10 % of the nominal values.
     #[test]
     fn operations_are_counted() {
         for (name, shape, expected) in [

@@ -1,7 +1,7 @@
-//! numpy archives: a zip of plain `.npy` arrays that loads with pickling forbidden, and a list of what is in it.
+//! Writes numpy archives: a zip of plain `.npy` arrays that loads with `allow_pickle=False`, plus a manifest.
 //!
-//! The last member, `manifest.json`, has the writer's description and, for every array, its dtype, its shape and the
-//! CRC-32 of its numbers (`zlib.crc32(array.tobytes())` in Python).
+//! The last member, `manifest.json`, holds the caller's description and each array's dtype, shape and CRC-32
+//! (`zlib.crc32(array.tobytes())` in Python).
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -12,15 +12,15 @@ use flate2::write::DeflateEncoder;
 use rawzip::{CompressionMethod, ZipArchiveWriter};
 use serde::Serialize;
 
-/// Name of the list in the archive.
+/// The file name of the manifest in the archive.
 pub const MANIFEST_NAME: &str = "manifest.json";
 
-/// A number that numpy knows.
+/// A numeric type with a numpy dtype.
 pub trait Element: Copy {
     /// numpy's name of the type, little-endian.
     const DTYPE: &'static str;
 
-    /// Appends its bytes.
+    /// Appends the value's little-endian bytes.
     fn put(self, bytes: &mut Vec<u8>);
 }
 
@@ -40,17 +40,17 @@ elements!(f32 = "<f4", u8 = "|u1", u32 = "<u4", u64 = "<u8");
 /// An array that was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ArraySummary {
-    /// Its name.
+    /// The array's key in the archive.
     pub name: String,
     /// numpy's name of the type.
     pub dtype: String,
     /// Its shape, row-major.
     pub shape: Vec<usize>,
-    /// CRC-32 of its numbers' bytes.
+    /// The CRC-32 of the array's data.
     pub crc32: u32,
 }
 
-/// The list in the archive.
+/// The contents of `manifest.json`.
 #[derive(Serialize)]
 struct List<'a, T> {
     #[serde(flatten)]
@@ -67,10 +67,10 @@ pub struct NpzWriter {
 }
 
 impl NpzWriter {
-    /// Starts the archive that will be at `path`.
+    /// Starts an archive whose final path is `path`.
     ///
     /// # Errors
-    /// The file cannot be made.
+    /// Fails if the temporary file cannot be created.
     pub fn create(path: &Path) -> io::Result<Self> {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".part");
@@ -84,10 +84,11 @@ impl NpzWriter {
         })
     }
 
-    /// Writes the array `name`, whose numbers come in pieces: `fill` hands each to its argument, row-major.
+    /// Writes the array `name`. `fill` passes the elements to its callback in row-major chunks.
     ///
     /// # Errors
-    /// What writing or `fill` failed with; [`io::ErrorKind::InvalidData`] when the numbers do not fill `shape`.
+    /// Returns any error from writing or from `fill`, or [`io::ErrorKind::InvalidData`] if the length does not match
+    /// `shape`.
     pub fn array<T: Element>(
         &mut self,
         name: &str,
@@ -104,11 +105,12 @@ impl NpzWriter {
         })
     }
 
-    /// Writes the array `name` from its bytes, which `fill` writes to its argument. `dtype` is numpy's name of the
-    /// type, such as `<f4` or `|S12`, and `width` the number of bytes of one entry.
+    /// Writes the array `name` from the raw bytes that `fill` writes. `dtype` is a numpy type such as `<f4` or `|S12`,
+    /// and `width` is the size of one element in bytes.
     ///
     /// # Errors
-    /// What writing or `fill` failed with; [`io::ErrorKind::InvalidData`] when the bytes do not fill `shape`.
+    /// Returns any error from writing or from `fill`, or [`io::ErrorKind::InvalidData`] if the length does not match
+    /// `shape`.
     pub fn bytes(
         &mut self,
         name: &str,
@@ -142,10 +144,11 @@ impl NpzWriter {
         Ok(())
     }
 
-    /// Writes the list, syncs, and gives the file its name; what was written and how long it is.
+    /// Writes the manifest, fsyncs, and renames the file to its final path. Returns the array summaries and the file
+    /// size.
     ///
     /// # Errors
-    /// Writing failed; the file keeps its temporary name.
+    /// If writing fails, the file keeps its temporary name.
     pub fn finish<T: Serialize>(mut self, description: &T) -> io::Result<(Vec<ArraySummary>, u64)> {
         let arrays = &self.arrays;
         let list = serde_json::to_vec_pretty(&List {
@@ -160,17 +163,17 @@ impl NpzWriter {
         Ok((self.arrays, file.metadata()?.len()))
     }
 
-    /// Removes what was written so far.
+    /// Deletes the partial archive.
     ///
     /// # Errors
-    /// The temporary file cannot be removed.
+    /// Fails if the temporary file cannot be removed.
     pub fn abandon(self) -> io::Result<()> {
         drop(self.archive);
         fs::remove_file(&self.temporary)
     }
 }
 
-/// Passes bytes on, and keeps their checksum and their number.
+/// A writer that tracks the checksum and length of the bytes written through it.
 struct Summed<'a> {
     out: &'a mut dyn Write,
     hasher: crc32fast::Hasher,
@@ -219,7 +222,7 @@ fn header(dtype: &str, shape: &[usize]) -> Vec<u8> {
     );
     let length = (PREFIX + literal.len() + 1).next_multiple_of(ALIGN) - PREFIX;
     let mut bytes = b"\x93NUMPY\x01\x00".to_vec();
-    // A name and a handful of sizes stay far below the 64 KiB that the field can say.
+    // A dtype and a few dimensions stay far below the 64 KiB limit of the length field.
     bytes.extend_from_slice(&(length as u16).to_le_bytes());
     bytes.extend_from_slice(literal.as_bytes());
     bytes.resize(PREFIX + length - 1, b' ');
@@ -231,7 +234,7 @@ fn header(dtype: &str, shape: &[usize]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// As `numpy.lib.format` writes it, but for the comma behind the last size, which Python does not mind.
+    /// The header matches `numpy.lib.format`, except for a harmless trailing comma in the shape.
     #[test]
     fn headers_are_those_of_numpy() {
         let bytes = header("<f4", &[3, 36, 9, 9]);

@@ -1,7 +1,8 @@
-//! AdamW with a schedule, clipping and an average of the weights, over the flat parameters of [`crate::weights`].
+//! AdamW with a learning-rate schedule, gradient clipping and weight averaging, over the flat parameters of
+//! [`crate::weights`].
 //!
-//! burn has an AdamW; this one exists because decay must spare biases, the state must resume bit by bit from a
-//! safetensors file, and all of it is a pass over one slice that costs nothing beside a training step.
+//! burn's AdamW is not used because weight decay must skip biases and the state must resume bit-exactly from a
+//! safetensors file. The update is one pass over a slice, so its cost is negligible next to a training step.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,14 +16,14 @@ pub struct OptimizerSettings {
     pub rate: f32,
     /// Steps over which the rate rises from zero.
     pub warmup_steps: u64,
-    /// Steps that a network has had, its parents' included, when the rate begins to fall: with the square root of the
-    /// steps from there on, so that no run has to know which will be the last.
+    /// The total step count, including ancestor models, after which the learning rate decays with the inverse square
+    /// root of the step. This schedule does not need to know the final step.
     pub hold_steps: u64,
     /// Weight decay of convolution and linear weights, per unit of learning rate.
     pub decay: f32,
-    /// Largest norm of the whole gradient; longer ones are shortened to it.
+    /// The maximum norm of the whole gradient. Larger gradients are scaled down.
     pub clip: f32,
-    /// Share of the old average that stays at each step. The average starts faster than this while there are few steps.
+    /// The decay of the weights' exponential moving average. Early steps use a smaller decay.
     pub average: f32,
 }
 
@@ -41,7 +42,7 @@ impl Default for OptimizerSettings {
 }
 
 impl OptimizerSettings {
-    /// Settings for networks of this shape. The defaults are those of the tiny one.
+    /// Returns the settings for networks of `shape`. The tiny shape uses the defaults.
     pub fn of(shape: NetShape) -> Self {
         match shape {
             NetShape::Tiny => Self::default(),
@@ -53,8 +54,8 @@ impl OptimizerSettings {
         }
     }
 
-    /// The settings for the step with this number in the network's life, its parents' included: with the rate as far as
-    /// it has fallen by then. The warm-up is another matter, which follows the optimiser's own steps.
+    /// Returns the settings with the decayed learning rate for `step`, which includes the steps of ancestor models.
+    /// Warm-up is applied separately, by the optimiser's own step count.
     #[must_use]
     pub fn at(&self, step: u64) -> Self {
         let fall = match step > self.hold_steps {
@@ -68,16 +69,16 @@ impl OptimizerSettings {
     }
 }
 
-/// The optimiser's state between steps. The averaged network, which plays, is in the checkpoint.
+/// The optimiser's state between steps. The averaged weights used for play are stored in the checkpoint.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OptimizerState {
     /// The parameters being trained.
     pub live: Vec<f32>,
-    /// Mean of the gradients.
+    /// The moving average of the gradients.
     pub first_moment: Vec<f32>,
-    /// Mean of their squares.
+    /// The moving average of the squared gradients.
     pub second_moment: Vec<f32>,
-    /// Steps taken.
+    /// The number of steps taken.
     pub steps: u64,
 }
 
@@ -92,10 +93,10 @@ impl OptimizerState {
         }
     }
 
-    /// One step along `gradient`, and the average moved after it. Returns the gradient's norm before clipping.
+    /// Takes one optimiser step and updates the moving `average`. Returns the gradient's norm before clipping.
     ///
     /// # Panics
-    /// When the lengths differ.
+    /// Panics if the lengths differ.
     pub fn step(
         &mut self,
         settings: &OptimizerSettings,
@@ -170,8 +171,8 @@ fn warmup(step: u64, steps: u64) -> f32 {
     step as f32 / steps as f32
 }
 
-/// The share of the old average kept at `step`: a plain mean of about the last tenth of all steps until that is slower
-/// than `limit`.
+/// Returns the moving average's decay at `step`, at most `limit`. Below the limit, the average covers about the last
+/// tenth of all steps.
 fn average_share(step: u64, limit: f32) -> f32 {
     let step = step as f32;
     limit.min((step + 1.0) / (step + 10.0))
@@ -196,7 +197,7 @@ mod tests {
         Weights::fresh(dims, Seed(3))
     }
 
-    /// Minimises the squared distance to 1: every parameter arrives, and so does the average.
+    /// When minimising the squared distance to 1, the parameters and their averages converge to 1.
     #[test]
     fn descends_to_the_minimum() {
         let mut weights = small();
@@ -215,7 +216,7 @@ mod tests {
         assert!(weights.values.iter().all(|value| (value - 1.0).abs() < 0.2));
     }
 
-    /// The rate stays for as long as it is to be held, and then falls steadily, to a half in four times the steps.
+    /// The rate is constant until `hold_steps`, then falls monotonically, to half at four times that step.
     #[test]
     fn the_rate_is_held_and_then_falls() {
         let settings = OptimizerSettings::of(NetShape::Parity);
@@ -229,7 +230,7 @@ mod tests {
         assert_eq!(tiny, OptimizerSettings::default());
     }
 
-    /// Clipping bounds the step's norm, and decay spares biases.
+    /// With a zero gradient, only weight decay changes the parameters.
     #[test]
     fn decays_weights_and_not_biases() {
         let mut weights = small();

@@ -1,14 +1,14 @@
-//! Products of matrices on one thread, with the kernel that the networks on the CPU spend their time in. What it
-//! reaches on large matrices is what the networks are measured by.
+//! Single-threaded matrix multiplication with the CPU convolution kernel. Its speed on large matrices is the peak that
+//! network throughput is compared with.
 
 use pulp::{Simd, WithSimd};
 
 use crate::kernels::{Lanes, PackedConv, Plain, Windows, convolve, dispatch};
 
-/// A square matrix, packed as the right side of products.
+/// A square matrix, packed as the right operand of a multiplication.
 struct PackedMatrix {
     weights: PackedConv,
-    /// The numbers of the rows of a left side.
+    /// The row indices of the left operand.
     rows: Vec<usize>,
 }
 
@@ -21,7 +21,7 @@ impl PackedMatrix {
         }
     }
 
-    /// From one row to the next in the left sides and the products: a row is padded to whole vectors.
+    /// Returns the row stride of the left operand and the result. Rows are padded to whole SIMD vectors.
     fn stride(&self) -> usize {
         self.weights.outputs()
     }
@@ -47,7 +47,7 @@ impl WithSimd for Product<'_> {
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
         let weights = &self.right.weights;
-        // A row is a cell whose window is that cell alone.
+        // Treat each row as a cell of a 1x1 convolution.
         let rows = Windows {
             centres: &self.right.rows,
             corner: 0,
@@ -58,7 +58,7 @@ impl WithSimd for Product<'_> {
     }
 }
 
-/// Computes `length` products of matrices with `side` rows and columns, each of the one before, whenever it is called.
+/// Returns a closure that runs a chain of `length` multiplications of `side` by `side` matrices.
 pub(crate) fn chain(side: usize, length: usize) -> impl FnMut() {
     // Each column sums to one, so that the products stay matrices of ones.
     let mean = PackedMatrix::new(&vec![1.0 / side as f32; side * side], side);
@@ -76,7 +76,7 @@ pub(crate) fn chain(side: usize, length: usize) -> impl FnMut() {
 mod tests {
     use super::*;
 
-    /// Sides that fill whole vectors and tiles, and sides that do not.
+    /// Covers sizes that fill whole vectors and tiles, and sizes that do not.
     #[test]
     fn products_are_those_of_the_definition() {
         for side in [1, 7, 48] {

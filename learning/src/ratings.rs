@@ -1,10 +1,9 @@
-//! Bradley-Terry ratings over every game ever played: the order of the games does not matter, the same games always
-//! give the same ratings, and every rating has a standard error.
+//! Fits Bradley-Terry ratings to all games played. The result is deterministic and independent of game order, and every
+//! rating has a standard error.
 //!
-//! With more than two players the model fits as long as whoever plays always comes in the same company. Who is `t`
-//! times as strong as another wins `t / (t + k)` of its games alone against `k` of them: what Bradley-Terry says of one
-//! opponent `k` times as strong. So an opponent that is only ever met in copies has the rating of all its copies
-//! together.
+//! With more than two players, the model holds if each player always appears with the same number of copies. A player
+//! `t` times as strong as an opponent wins `t / (t + k)` of its games against `k` copies, the same as against one
+//! opponent `k` times as strong. So an opponent that always plays in copies gets the rating of all its copies combined.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::stats::{ELO_PER_LOGIT, MatchScore};
 pub struct Pairing<P> {
     /// The player whose wins are counted.
     pub player: P,
-    /// Against whom.
+    /// The other player.
     pub opponent: P,
     /// Wins and losses of `player`.
     pub score: MatchScore,
@@ -26,24 +25,24 @@ pub struct Pairing<P> {
 pub struct FittedRating {
     /// Elo points; the anchor has 0.
     pub elo: f64,
-    /// Standard error in Elo points; infinite when no chain of games leads to the anchor.
+    /// The standard error in Elo points; infinite if the fit is singular.
     pub standard_error: f64,
-    /// Games behind it, without the prior.
+    /// The number of games played, excluding the prior.
     pub games: u32,
 }
 
-/// Drawn games against its parent that every player is taken to have played: without them a player that never lost
-/// would have no finite rating.
+/// The prior: the number of virtual draws between each player and its parent. It keeps the rating of an unbeaten player
+/// finite.
 const PRIOR_DRAWS: f64 = 2.0;
 const ITERATIONS_MAX: usize = 100;
-/// Convergence, in natural-logarithm odds.
+/// The convergence threshold, in log-odds.
 const TOLERANCE: f64 = 1e-9;
 
-/// Rates every player of `pairings` and `parents`. `parents` lists, for players that were trained from another one,
-/// that other one; a player without an entry has its prior games against the anchor.
+/// Rates every player in `pairings` and `parents`. `parents` maps a player to the player it was trained from. A player
+/// without a parent has its prior games against the anchor.
 ///
-/// The anchor's rating is 0 by definition. Players whose games never connect them to the anchor are tied to it by the
-/// prior alone, which their standard errors show.
+/// The anchor's rating is 0 by definition. Players that no games connect to the anchor are tied to it only by the
+/// prior, so their standard errors are large.
 pub fn rate<P: Ord + Clone>(
     anchor: &P,
     pairings: &[Pairing<P>],
@@ -79,7 +78,7 @@ pub fn rate<P: Ord + Clone>(
     players.iter().cloned().zip((0..).map(rating)).collect()
 }
 
-/// Every player once, the anchor first.
+/// Returns the distinct players, with the anchor first.
 fn players<P: Ord + Clone>(
     anchor: &P,
     pairings: &[Pairing<P>],
@@ -100,8 +99,8 @@ fn players<P: Ord + Clone>(
     others
 }
 
-/// The most likely strengths in natural-logarithm odds with player 0 at zero, and their standard errors, by Newton's
-/// method: the log-likelihood is concave, and the prior makes it strictly so.
+/// Returns the maximum-likelihood strengths in log-odds, with player 0 at zero, and their standard errors. Uses
+/// Newton's method: the log-likelihood is concave, and the prior makes it strictly concave.
 fn fit(wins: &[Vec<f64>]) -> (Vec<f64>, Vec<f64>) {
     let mut strengths = vec![0.0; wins.len()];
     for _ in 0..ITERATIONS_MAX {
@@ -113,7 +112,7 @@ fn fit(wins: &[Vec<f64>]) -> (Vec<f64>, Vec<f64>) {
         let longest = step
             .iter()
             .fold(0.0_f64, |longest, part| longest.max(part.abs()));
-        // A full Newton step may overshoot where everything is won; a bounded one never leaves the basin.
+        // Limit the step size, because a full Newton step can overshoot if a player won every game.
         let scale = (1.0 / longest.max(1e-300)).min(1.0);
         for (strength, part) in strengths[1..].iter_mut().zip(&step) {
             *strength += scale * part;
@@ -137,7 +136,7 @@ fn fit(wins: &[Vec<f64>]) -> (Vec<f64>, Vec<f64>) {
     (strengths, errors)
 }
 
-/// Gradient and negative Hessian of the log-likelihood over the players but the anchor.
+/// Returns the gradient and negative Hessian of the log-likelihood for all players except the anchor.
 fn derivatives(wins: &[Vec<f64>], strengths: &[f64]) -> (Vec<f64>, Vec<Vec<f64>>) {
     let free = wins.len() - 1;
     let mut gradient = vec![0.0; free];
@@ -227,7 +226,7 @@ mod tests {
         assert_eq!(ratings["net"].games, 100);
     }
 
-    /// Order and grouping of games do not matter, and lost-only players stay finite.
+    /// Reordering and mirroring pairings changes nothing, and one-sided scores give finite ratings.
     #[test]
     fn the_order_of_games_does_not_matter() {
         let parents = BTreeMap::from([("b", "a"), ("c", "b")]);
@@ -248,8 +247,9 @@ mod tests {
         }
     }
 
-    /// Three players: two networks, each alone against two random players and against two heuristic ones. The networks
-    /// are 4 and 2 times as strong as one random player, the heuristic 1.5 times; the wins are what that makes.
+    /// In three-player games, each network plays alone against two random players and against two heuristic players.
+    /// The scores are the expected results if the networks are 4 and 2 times as strong as a random player and the
+    /// heuristic 1.5 times.
     #[test]
     fn games_against_copies_agree_with_each_other() {
         let games = [
@@ -260,7 +260,7 @@ mod tests {
         ];
         let ratings = rate(&"random", &games, &BTreeMap::new());
         let elo = |times: f64| ELO_PER_LOGIT * times.ln();
-        // Each as strong as two random players together is 0.
+        // A rating of 0 equals the combined strength of two random players.
         for (player, expected) in [
             ("strong", elo(4.0 / 2.0)),
             ("weak", 0.0),

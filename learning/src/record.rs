@@ -10,19 +10,19 @@ use crate::weights::SEATS;
 /// Version of the rules that recorded games were played by. Raised when a rule changes.
 pub const RULES_VERSION: u16 = 1;
 
-/// Decisions in one game at most: several times the longest seen on the largest board.
+/// The maximum number of decisions in a game: several times the longest game seen on the largest board.
 pub const DECISIONS_MAX: usize = 20_000;
-/// Moves in one game at most.
+/// The maximum number of moves in a game.
 pub const MOVES_MAX: usize = 40_000;
-/// Entries in one policy target at most: more than any position has legal actions.
+/// The maximum length of a policy target. No position has this many legal actions.
 pub const POLICY_MAX: usize = 8_192;
 
 /// The properties that all games of a segment share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentHeader {
-    /// [`RULES_VERSION`] when they were played.
+    /// The [`RULES_VERSION`] that the games were played with.
     pub rules: u16,
-    /// Version of the action codec that numbered their actions.
+    /// The version of the codec that produced the action indices.
     pub codec: u16,
     /// Version of the input encoder of the network that played.
     pub encoder: u16,
@@ -30,9 +30,9 @@ pub struct SegmentHeader {
     pub configuration: ConfigurationName,
     /// True if the second player could swap seats (pie rule).
     pub swap: bool,
-    /// The model that played, none for an untrained one.
+    /// The model that played, or `None` for an untrained network or the heuristic.
     pub model: Option<BlobHash>,
-    /// The job they were played for.
+    /// The job that produced the games.
     pub job: JobId,
     /// The job's seed: game `n` is played from `seed.derive("game", n)`.
     pub seed: Seed,
@@ -43,7 +43,7 @@ pub struct SegmentHeader {
 /// A finished game.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GameRecord {
-    /// Its number in the job, from 0.
+    /// The zero-based index of the game within its job.
     pub number: u64,
     /// Every move, forced ones included.
     pub moves: Vec<Action>,
@@ -55,17 +55,17 @@ pub struct GameRecord {
     pub end: u64,
 }
 
-/// One decision. The default is one made without a search.
+/// The record of one decision. The default value describes a decision made without a search.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DecisionRecord {
     /// Dense index of the action played.
     pub chosen: u32,
-    /// The search's improved policy: dense indices, ascending, with probabilities. Empty when the decision is no
+    /// The search's improved policy as (action index, probability), sorted by index. Empty unless the decision is a
     /// training row.
     pub policy: Vec<(u32, f32)>,
-    /// The search's value of each seat, from 0; zero for absent seats.
+    /// The search's value estimate for each seat; zero for empty seats.
     pub values: [f32; SEATS],
-    /// Simulations spent.
+    /// The number of simulations run.
     pub simulations: u32,
     /// A combination of the `FLAG_` constants.
     pub flags: u8,
@@ -84,7 +84,7 @@ impl DecisionRecord {
 }
 
 impl GameRecord {
-    /// Training rows in it.
+    /// Returns the number of training rows.
     pub fn rows(&self) -> usize {
         self.decisions
             .iter()
@@ -103,7 +103,7 @@ impl GameRecord {
     }
 }
 
-/// The identity of game `number` of `job`: the same for a retried job, so that no game counts twice.
+/// Returns the id of game `number` of `job`. A retried job produces the same ids, so games can be deduplicated.
 pub fn game_id(job: JobId, number: u64) -> BlobHash {
     let mut hasher = blake3::Hasher::new();
     hasher.update(b"riftmesh game");

@@ -1,4 +1,4 @@
-//! Recorded games, played again by the rules and compared with everything their records say.
+//! Replays recorded games and checks their records against the rules.
 
 use riftmesh_rules::{Configuration, Outcome, Position, RuleOptions};
 use serde::{Deserialize, Serialize};
@@ -7,21 +7,21 @@ use crate::codec::Codec;
 use crate::decision::Decision;
 use crate::record::{DecisionRecord, GameRecord};
 
-/// Why a game or a segment may not train.
+/// The reason that a game or segment is excluded from training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reject {
-    /// The segment is damaged or no segment.
+    /// The file is corrupt or is not a segment.
     Damaged,
-    /// It was recorded by other rules.
+    /// The segment has a different rules version.
     RulesVersion,
-    /// Its actions are numbered differently.
+    /// The segment has a different action codec version.
     CodecVersion,
-    /// It is of another board or number of players.
+    /// The segment is for a different board or number of players.
     WrongConfiguration,
     /// A move is not legal in replay.
     IllegalMove,
-    /// The recorded moves are not those the decisions lead to.
+    /// The recorded moves do not match the recorded decisions.
     MovesDiffer,
     /// The game does not end where its record ends.
     Unfinished,
@@ -29,18 +29,18 @@ pub enum Reject {
     WinnerDiffers,
     /// The final position differs from replay.
     EndDiffers,
-    /// A policy target names an action that is not legal, or one twice.
+    /// A policy target has an illegal, repeated or unsorted action.
     PolicyIllegal,
     /// A policy target is negative somewhere or does not sum to 1.
     PolicySum,
-    /// A number is not finite or a value is no probability.
+    /// A number is not finite, or a value is outside 0 to 1.
     NotANumber,
-    /// The game was counted before.
+    /// The game was already seen.
     Duplicate,
 }
 
 impl Reject {
-    /// Its name in metrics.
+    /// Returns the label used in metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Damaged => "damaged",
@@ -68,27 +68,27 @@ impl std::fmt::Display for Reject {
 
 impl std::error::Error for Reject {}
 
-/// A game as replay saw it.
+/// The result of replaying a game.
 #[derive(Debug, Clone)]
 pub struct ReplayedGame {
     /// The position of each recorded decision.
     pub decisions: Vec<Decision>,
     /// The final position.
     pub end: Position,
-    /// The final position.
+    /// The result of the game.
     pub outcome: Outcome,
-    /// How many of the first decisions were made before the persons of seats 0 and 1 changed places (pie rule): their
-    /// targets follow the person.
+    /// The number of decisions up to and including a seat swap (pie rule), or 0 without a swap. Their targets follow
+    /// the player to the new seat.
     pub before_swap: usize,
 }
 
 /// The tolerance on the sum of a policy target.
 const POLICY_SUM_TOLERANCE: f32 = 1e-3;
 
-/// Plays a recorded game again and compares everything its record says.
+/// Replays a game and checks its record.
 ///
 /// # Errors
-/// The first thing that differs.
+/// Returns the first mismatch.
 pub fn replay(
     configuration: Configuration,
     options: RuleOptions,

@@ -1,7 +1,7 @@
-//! The state of an interrupted training run, as a file from which another run of the same job continues.
+//! Saves the state of an interrupted training run, so that another attempt of the same job can resume it.
 //!
-//! The order of rows follows from the job's seed, so a run that goes on draws the same rows as one that was never
-//! stopped, and on the CPU ends with the same network, bit by bit.
+//! The job's seed determines the row order. A resumed run therefore sees the same rows as an uninterrupted run, and on
+//! the CPU it produces a bit-identical network.
 
 use riftmesh_base::{BlobHash, Seed, codec, decode, encode};
 use serde::{Deserialize, Serialize};
@@ -18,30 +18,28 @@ const VERSION: u16 = 2;
 /// Tensors of `f32`, each with one number per parameter.
 const TENSORS: [&str; 5] = ["average", "best", "live", "first_moment", "second_moment"];
 const NOTES: &str = "notes";
-/// Largest notes that are read: a few numbers and the losses of a few steps.
+/// The size limit of the metadata, which holds only a few counters and recent losses.
 const NOTES_BYTES_MAX: usize = 64 << 10;
 
-/// A training run between two of its steps.
+/// The saved state of a training run between two steps.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrainPause {
     /// The averaged parameters.
     pub(crate) average: Vec<f32>,
-    /// Those with the least losses on the validation games.
+    /// The parameters with the lowest validation loss so far.
     pub(crate) best: Vec<f32>,
-    /// The optimiser.
     pub(crate) optimizer: OptimizerState,
-    /// Everything else.
     pub(crate) notes: PauseNotes,
 }
 
-/// Everything but the tensors. The first fields must agree with the run that continues.
+/// The metadata of a saved run. The fields up to `first_step` must match the run that resumes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PauseNotes {
     /// Seed of the job.
     pub seed: Seed,
-    /// The network it started from.
+    /// The model that the run started from.
     pub parent: Option<BlobHash>,
-    /// Hash of the data it trains on.
+    /// The size of the training window.
     pub data: DataRange,
     /// Rows in one step.
     pub batch: u64,
@@ -49,9 +47,9 @@ pub(crate) struct PauseNotes {
     pub first_step: u64,
     /// Steps of the optimiser so far.
     pub steps: u64,
-    /// The least losses on the validation games.
+    /// The lowest validation losses so far.
     pub best: Option<HeadLosses>,
-    /// Measurements since then.
+    /// The number of validations since the last improvement.
     pub misses: u32,
     /// Losses of the steps since the last report.
     pub recent: Vec<HeadLosses>,
@@ -65,7 +63,7 @@ impl TrainPause {
         self.notes.steps.saturating_sub(self.notes.first_step)
     }
 
-    /// Its file.
+    /// Serialises the state as a safetensors file.
     pub fn to_bytes(&self) -> Vec<u8> {
         let optimizer = &self.optimizer;
         let values = [
@@ -84,10 +82,10 @@ impl TrainPause {
         serialize(views.chain([(NOTES.to_owned(), u8_view(&notes))]))
     }
 
-    /// Reads what [`TrainPause::to_bytes`] wrote, for a network of `parameters` values.
+    /// Parses the output of [`TrainPause::to_bytes`] for a network with `parameters` values.
     ///
     /// # Errors
-    /// [`CheckpointError`]; the run has to start anew.
+    /// [`CheckpointError`] if the file is invalid. The run must then start from the beginning.
     pub fn from_bytes(bytes: &[u8], parameters: usize) -> Result<Self, CheckpointError> {
         bounded("the paused run", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
         let file = parse(bytes)?;

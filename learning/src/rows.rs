@@ -1,4 +1,4 @@
-//! Training rows: an encoded decision with everything the network is asked to predict about it.
+//! Builds training rows: encoded decisions with their prediction targets.
 
 use rand::{Rng, RngExt};
 use riftmesh_rules::{Configuration, Seat, Symmetry};
@@ -14,32 +14,32 @@ use crate::weights::{SCORES_PER_SEAT, SEATS};
 /// A training row. Players are relative to the decider.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrainingRow {
-    /// `[PLANES][side * side]`.
+    /// The input planes, `[PLANES][side * side]`.
     pub planes: Vec<f32>,
-    /// `[GLOBALS]`.
+    /// The global input features, `[GLOBALS]`.
     pub globals: Vec<f32>,
     /// Every legal action's dense index with its probability in the target.
     pub policy: Vec<(u32, f32)>,
-    /// The winner, or a mixture of the winner with what the search expected; sums to 1.
+    /// The value target: the one-hot winner, optionally blended with the search value. Sums to 1.
     pub value: [f32; SEATS],
-    /// For every square: 0 nobody, 1 + slot of the final owner; 255 off the board.
+    /// The final owner of each square: 0 for none, 1 + the owner's slot, or 255 off the board.
     pub owner: Vec<u8>,
-    /// Final rank of each slot from 0; 255 where absent.
+    /// The zero-based final rank of each slot; 255 for empty seats.
     pub rank: [u8; SEATS],
-    /// Eliminated rings and territory at the end, over their thresholds.
+    /// Final eliminated rings and territory, divided by their victory thresholds.
     pub scores: [[f32; SCORES_PER_SEAT]; SEATS],
-    /// Players present.
+    /// The number of players.
     pub players: usize,
 }
 
 /// Marks squares off the board and absent players.
 pub const ABSENT: u8 = u8::MAX;
 
-/// The training rows of a game, all turned by the same symmetry drawn from `rng`.
+/// Returns the training rows of a game, all transformed by one random symmetry.
 ///
-/// `search_share` (0 to 1) is the share of the search's root value in the value target; the rest is the winner. All
-/// rows of a game have the same winner, so with few games a network can learn the games by heart; the search's opinion
-/// differs from row to row and is less noisy, but only as good as the network that searched.
+/// `search_share` (0 to 1) is the weight of the search's root value in the value target; the rest is the winner. All
+/// rows of a game have the same winner, so a network can memorise a small set of games. The search value varies between
+/// rows and is less noisy, but is only as good as the network that searched.
 pub fn rows(
     game: &GameRecord,
     replayed: &ReplayedGame,
@@ -68,8 +68,7 @@ pub fn rows(
     records.filter_map(row).collect()
 }
 
-/// The rows of a game as it was played, neither turned nor mixed with the search's opinion, each with the number of its
-/// decision.
+/// Returns the rows of a game with their decision indices, without applying a symmetry or blending in the search value.
 pub fn rows_as_played(game: &GameRecord, replayed: &ReplayedGame) -> Vec<(usize, TrainingRow)> {
     let identity = &Symmetry::of(replayed.end.configuration().board())[0];
     let row = |(number, record): (usize, &DecisionRecord)| {
@@ -96,8 +95,8 @@ pub fn expected_values(decision: &Decision, record: &DecisionRecord) -> Option<[
     Some(values)
 }
 
-/// The row turned by `symmetry`; none where a rule that is not symmetric (recovery's first axis) offers other choices
-/// after turning.
+/// Returns the row transformed by `symmetry`, or `None` if an asymmetric rule (recovery uses the first axis) gives the
+/// transformed position different choices.
 fn turned_row(
     decision: &Decision,
     record: &DecisionRecord,
@@ -131,7 +130,7 @@ fn turned_row(
     })
 }
 
-/// The decision in the turned position; none when the rules offer something else there.
+/// Returns the decision transformed by `symmetry`, or `None` if its choices differ from the original's.
 fn turn(decision: &Decision, symmetry: &Symmetry) -> Option<Decision> {
     let position = symmetry.position(decision.position());
     let mut forced = false;
@@ -176,7 +175,7 @@ fn turned_policy(
     decision.choices().iter().map(entry).collect()
 }
 
-/// The end of the game as one decider will see it.
+/// The game's result from one decider's perspective.
 struct EndView<'a> {
     replayed: &'a ReplayedGame,
     configuration: Configuration,
@@ -185,7 +184,7 @@ struct EndView<'a> {
 }
 
 impl EndView<'_> {
-    /// The seat at the end of the person who sits `slot` places after the decider now.
+    /// Returns the final seat of the player who is now `slot` places after the decider.
     fn seat(&self, slot: usize) -> Seat {
         let players = self.configuration.players();
         let now = (self.decider.index() + slot) % players;

@@ -4,10 +4,10 @@
 //! sealed header | sealed game | sealed game | ... | sealed footer | trailer
 //! ```
 //!
-//! Every part is sealed with magic, version, length and CRC-32 ([`riftmesh_base::codec`]). The footer has the places of
-//! the games and the BLAKE3 hash of everything before it; the trailer says where the footer starts. A file without
-//! trailer was not finished: its torn last record is cut and the games before it are good. Anything else out of place
-//! is damage, and no game of a damaged segment is used.
+//! Every part is sealed, that is, framed with magic, version, length and CRC-32 ([`riftmesh_base::codec`]). The footer
+//! holds the offsets of the games and the BLAKE3 hash of all preceding bytes. The trailer holds the offset of the
+//! footer. A file without a trailer is unfinished: its torn last record is dropped and the earlier games are valid. Any
+//! other inconsistency is corruption, and no game of a corrupt segment is used.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -32,35 +32,35 @@ const TRAILER_BYTES: usize = 14;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Footer {
-    /// Position of each game's seal in the file.
+    /// The byte offset of each game record.
     starts: Vec<u64>,
     rows: u64,
     hash: BlobHash,
 }
 
-/// Why a segment was refused.
+/// An error from reading or writing a segment.
 #[derive(Debug, thiserror::Error)]
 pub enum SegmentError {
-    /// A file could not be read or written; the machine is at fault and nothing is said about the data.
+    /// A file could not be read or written. This does not imply that the data is corrupt.
     #[error("cannot {act} {}: {reason}", path.display())]
     Io {
         /// `read`, `write` or `finish`.
         act: &'static str,
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The error of the operating system.
         reason: std::io::Error,
     },
-    /// Larger than any segment can be; refused unread.
+    /// The file exceeds the size limit and was not read.
     #[error("the segment has {0} bytes, more than the {BLOB_BYTES_MAX} allowed")]
     TooLarge(u64),
-    /// No segment, or of another format version.
+    /// The file is not a segment, or has a different format version.
     #[error("not a segment of version {SEGMENT_VERSION}: {0}")]
     Foreign(DecodeError),
-    /// Damaged where a torn write cannot explain it: quarantine it.
+    /// The file has corruption that a torn write cannot explain. It should be quarantined.
     #[error("damaged at byte {at}: {what}")]
     Damaged {
-        /// Position of the damage in the file.
+        /// The byte offset of the corruption.
         at: u64,
         /// Description of the damage.
         what: String,
@@ -68,7 +68,7 @@ pub enum SegmentError {
 }
 
 impl SegmentError {
-    /// True if the bytes themselves are bad, so that the segment belongs in quarantine.
+    /// True if the file's contents are invalid, so the segment should be quarantined.
     pub fn is_damage(&self) -> bool {
         !matches!(self, Self::Io { .. })
     }
@@ -79,15 +79,15 @@ impl SegmentError {
 pub struct SegmentSummary {
     /// BLAKE3 hash of the file.
     pub hash: BlobHash,
-    /// Length.
+    /// The file size in bytes.
     pub bytes: u64,
-    /// Games.
+    /// The number of games.
     pub games: u32,
-    /// Training rows.
+    /// The number of training rows.
     pub rows: u64,
 }
 
-/// Writes a segment game by game under a temporary name (`.part`) and gives it its own when it is finished.
+/// Writes a segment game by game to a temporary `.part` file, and renames the file when finished.
 #[derive(Debug)]
 pub struct SegmentWriter {
     path: PathBuf,
@@ -129,22 +129,22 @@ impl SegmentWriter {
     /// Appends a game.
     ///
     /// # Errors
-    /// [`SegmentError::Io`]; what was written before stays readable.
+    /// [`SegmentError::Io`]. Earlier games stay readable.
     pub fn push(&mut self, game: &GameRecord) -> Result<(), SegmentError> {
         self.starts.push(self.length);
         self.rows += game.rows() as u64;
         self.append(&seal(GAME, SEGMENT_VERSION, &encode(game)))
     }
 
-    /// Games so far.
+    /// Returns the number of games written so far.
     pub fn games(&self) -> usize {
         self.starts.len()
     }
 
-    /// Writes footer and trailer, syncs, and gives the file its name.
+    /// Writes the footer and trailer, fsyncs, and renames the file to its final path.
     ///
     /// # Errors
-    /// [`SegmentError::Io`]; the file keeps its temporary name.
+    /// [`SegmentError::Io`]. The file keeps its temporary name.
     pub fn finish(mut self) -> Result<SegmentSummary, SegmentError> {
         let footer = Footer {
             starts: std::mem::take(&mut self.starts),
@@ -188,7 +188,7 @@ impl SegmentWriter {
     }
 }
 
-/// A segment that was read.
+/// The parsed contents of a segment file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Segment {
     /// The properties that all its games share.
@@ -286,7 +286,7 @@ impl Segment {
 
     fn torn(header: SegmentHeader, bytes: &[u8], start: usize) -> Result<Self, SegmentError> {
         let (games, stop) = read_games(bytes, start, bytes.len());
-        // A write that was cut off leaves nothing whole behind the cut.
+        // A torn write cannot leave a valid record after the tear.
         let later = (stop + 1..bytes.len()).find(|&at| {
             open(GAME, SEGMENT_VERSION, &bytes[at..]).is_ok()
                 || open(FOOTER, SEGMENT_VERSION, &bytes[at..]).is_ok()
@@ -304,13 +304,13 @@ impl Segment {
         })
     }
 
-    /// Training rows of all games.
+    /// Returns the total number of training rows.
     pub fn rows(&self) -> usize {
         self.games.iter().map(GameRecord::rows).sum()
     }
 }
 
-/// Reads from the trailer where the footer starts; none if there is no trailer.
+/// Returns the footer's offset from the trailer, or `None` if there is no trailer.
 fn footer_start(bytes: &[u8]) -> Option<usize> {
     let trailer = bytes.last_chunk::<TRAILER_BYTES>()?;
     let (magic, rest) = trailer.split_first_chunk::<4>()?;
@@ -320,7 +320,8 @@ fn footer_start(bytes: &[u8]) -> Option<usize> {
     known.then(|| usize::try_from(start).unwrap_or(usize::MAX))
 }
 
-/// Games from `start` on, with their places, until `end` or the first that cannot be read; where reading stopped.
+/// Reads games from `start` until `end` or the first invalid record. Returns the games with their offsets, and the
+/// offset where reading stopped.
 fn read_games(bytes: &[u8], start: usize, end: usize) -> (Vec<(usize, GameRecord)>, usize) {
     let mut games = Vec::new();
     let mut at = start;
@@ -403,7 +404,7 @@ mod tests {
         }
     }
 
-    /// A crash while writing leaves a prefix: whatever its length, the whole games in it are kept.
+    /// A crash while writing leaves a prefix. The complete games in any prefix are kept.
     #[test]
     fn a_torn_tail_is_cut() {
         let bytes = segment(4);
@@ -427,7 +428,7 @@ mod tests {
         }
     }
 
-    /// One flipped bit anywhere in a finished segment: it is refused, or (in its trailer) read without loss.
+    /// A finished segment with one flipped bit is rejected, or read without loss if the bit is in the trailer.
     #[test]
     fn damage_is_never_read_as_data() {
         let bytes = segment(3);
@@ -445,7 +446,6 @@ mod tests {
     }
 
     proptest! {
-        /// No bytes make the reader panic.
         #[test]
         fn reading_never_panics(noise: Vec<u8>, cut in 0usize..200) {
             let mut bytes = segment(1);

@@ -1,8 +1,8 @@
 //! Self-play: each thread plays many games at once and evaluates their positions in one batch.
 //!
-//! Each game draws from a random stream of its own, derived from the job's seed and the game's number, and the CPU
-//! evaluator gives a position the same numbers whatever else is in the batch. So a game is bit-equal however many
-//! others run beside it, and a job's games come out in the same order every time.
+//! Each game has its own random stream, derived from the job's seed and the game's number, and CPU evaluations do not
+//! depend on the rest of the batch. So a game is bit-identical at any concurrency, and a single thread always finishes
+//! a job's games in the same order.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -28,10 +28,9 @@ use crate::table::{Table, evaluate};
 pub struct SelfPlaySettings {
     /// Games to play.
     pub games: u64,
-    /// Games in play at the same time.
+    /// The number of games played concurrently on each thread.
     pub concurrent: usize,
-    /// The engines that play, with the simulations of a full search. Decisions made without a search are no training
-    /// rows.
+    /// The engines and the budget of a full search. Decisions made without a search do not become training rows.
     pub play: Play,
     /// Share of decisions that get a full search and become training rows; the others get a quarter of the simulations
     /// and no row. 1 searches every decision fully.
@@ -67,9 +66,11 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
     TemperatureSchedule::Step { value: 1.0, until }
 }
 
-/// The same job with its games spread over enough threads to keep a GPU busy, and how many threads that are. Threads
-/// wait for the device most of the time, so that a few more than `cores` do no harm, and fewer than three leave nothing
-/// to compute while one batch is looked at.
+/// Chooses a thread count and per-thread concurrency that keep a GPU busy. Returns the adjusted job and the thread
+/// count.
+///
+/// Threads mostly wait for the device, so slightly exceeding `cores` is harmless. With fewer than three threads, the
+/// GPU idles while a batch's results are processed.
 pub fn spread_for_gpu(mut job: SelfPlayJob, cores: usize) -> (SelfPlayJob, usize) {
     const THREADS_MIN: usize = 3;
     const GAMES_WORTH_A_THREAD: usize = 8;
@@ -83,8 +84,8 @@ pub fn spread_for_gpu(mut job: SelfPlayJob, cores: usize) -> (SelfPlayJob, usize
     (job, threads)
 }
 
-/// Games at once on each thread that plays for a GPU. A tree on the largest board takes some 40 kB per simulation, so
-/// that 16 threads stay below 6 GB.
+/// Returns the number of concurrent games per thread that feeds a GPU. A tree on the largest board takes about 40 kB
+/// per simulation, so 16 threads stay below 6 GB.
 pub fn games_per_gpu_thread(simulations: u32) -> usize {
     const SIMULATIONS: u32 = 8_192;
     (SIMULATIONS / simulations.max(1)).clamp(8, 128) as usize
@@ -99,14 +100,14 @@ pub struct SelfPlayJob {
     pub job: JobId,
     /// Seed of the job.
     pub seed: Seed,
-    /// The model that plays, none for an untrained one or the heuristic.
+    /// The model that plays, or `None` for an untrained network or the heuristic.
     pub model: Option<BlobHash>,
-    /// Settings.
+    /// The number of games and their search settings.
     pub settings: SelfPlaySettings,
 }
 
 impl SelfPlayJob {
-    /// The header of the segment its games go into.
+    /// Returns the header for the job's segment.
     pub fn header(&self) -> SegmentHeader {
         SegmentHeader {
             rules: RULES_VERSION,
@@ -122,10 +123,10 @@ impl SelfPlayJob {
     }
 }
 
-/// Counters of a running job. Rates follow from two of these and the time between them.
+/// The cumulative counters of a running job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SelfPlayProgress {
-    /// Games finished.
+    /// The number of finished games.
     pub games: u64,
     /// Games to play.
     pub games_planned: u64,
@@ -152,11 +153,11 @@ pub fn play(
     play_rest(job, Vec::new(), evaluator, finished, progress, stop)
 }
 
-/// Like [`play`], with games that an earlier run of the same job has finished. They are handed out first, and counted,
-/// and not played again. Games that are not the job's are left out.
+/// Like [`play`], but resumes after the games that an earlier attempt finished. These are counted and passed to
+/// `finished` first. Games with a duplicate or out-of-range number are ignored.
 ///
 /// # Errors
-/// Passes on the error of `finished`.
+/// Returns any error from `finished`.
 pub fn play_rest(
     job: &SelfPlayJob,
     earlier: Vec<GameRecord>,
@@ -173,11 +174,11 @@ pub fn play_rest(
     tally.result()
 }
 
-/// Like [`play_rest`], on several threads with an evaluator each, between which the games are shared out. They are the
-/// games that one thread would have played, handed out in the order in which they end.
+/// Like [`play_rest`], but splits the games across threads, each with its own evaluator. The games are the same as on
+/// one thread, and are passed to `finished` in order of completion.
 ///
 /// # Errors
-/// Passes on the error of `finished`.
+/// Returns any error from `finished`.
 pub fn play_on_threads<E: CountingEvaluator>(
     job: &SelfPlayJob,
     earlier: Vec<GameRecord>,
@@ -216,22 +217,22 @@ pub fn play_on_threads<E: CountingEvaluator>(
     tally.result()
 }
 
-/// Messages that may wait in the channel.
+/// The capacity of the event channel.
 const NEWS_MAX: usize = 64;
 
-/// A message from a thread that plays.
+/// An event from a self-play thread.
 enum News {
     /// A game is over.
     Game(GameRecord),
     /// A batch was evaluated.
     Batch {
-        /// Decisions made since the last one.
+        /// The number of decisions made since the previous batch.
         decisions: u64,
         evaluator: EvaluatorCounts,
     },
 }
 
-/// Plays these games of the job until all are over, `stop` is set or `tell` has heard enough.
+/// Plays the games with these `numbers` until all are over, `stop` is set or `emit` returns `Break`.
 fn play_numbers(
     job: &SelfPlayJob,
     numbers: Vec<u64>,
@@ -266,7 +267,7 @@ fn play_numbers(
     }
 }
 
-/// Adds up the messages of all threads and calls the callbacks.
+/// Aggregates the events of all threads and calls the callbacks.
 struct Tally<'a> {
     done: SelfPlayProgress,
     /// Counters of each thread's evaluator.
@@ -295,7 +296,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Hands out the games that are there already; the numbers of those that are not.
+    /// Passes the already finished games to `finished`. Returns the numbers of the games left to play.
     fn take_earlier(&mut self, earlier: Vec<GameRecord>) -> Vec<u64> {
         let planned = self.done.games_planned;
         let mut played = BTreeSet::new();
@@ -340,9 +341,8 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Plays game `number` of the job by itself; none if `stop` was set before its end. With a fresh evaluator on the CPU
-/// and the same model it is the game that [`play`] handed out under that number, bit by bit, or something is wrong with
-/// the machine.
+/// Plays only game `number` of the job. Returns `None` if `stop` is set first. With a new CPU evaluator and the same
+/// model, the result is bit-identical to the game from [`play`], unless the machine is faulty.
 pub fn play_again(
     job: &SelfPlayJob,
     number: u64,
@@ -364,8 +364,8 @@ pub fn play_again(
 mod tests {
     use super::*;
 
-    /// A job of 32 games, as the learning loop orders them, was played on one thread: the GPU waited for it and it for
-    /// the GPU.
+    /// The learning loop's jobs of 32 games need several threads. With one thread, CPU and GPU would wait for each
+    /// other.
     #[test]
     fn a_small_job_has_threads_enough_for_a_gpu() {
         let spread = |games, cores| {

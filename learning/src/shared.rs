@@ -1,5 +1,5 @@
-//! One network on one device for several threads that play. While the device computes one batch the threads fill the
-//! next.
+//! Shares one network on one device between self-play threads. The threads fill the next batch while the device
+//! computes.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
@@ -7,18 +7,18 @@ use std::time::Instant;
 use crate::infer::{Inference, NetEvaluation, PositionInput};
 use crate::load::LoadMeter;
 
-/// Positions computed together at most.
+/// A batch takes no further requests once it has this many positions.
 const POSITIONS_MAX: usize = 2_048;
-/// Requests that may wait: each thread has one at a time, so that more threads than this only queue earlier.
+/// The capacity of the request channel. Each thread has at most one request pending; any further threads block on send.
 const REQUESTS_MAX: usize = 256;
 
-/// A thread's access to the network. It answers as the network itself would.
+/// A handle to the shared network. It returns the same results as the network itself.
 #[derive(Clone)]
 pub struct SharedNet {
     requests: SyncSender<Request>,
 }
 
-/// A request's positions, one after the other in each vector.
+/// The positions of a request, concatenated in each vector.
 #[derive(Default)]
 struct Positions {
     planes: Vec<f32>,
@@ -34,14 +34,14 @@ struct Request {
     answer: SyncSender<Vec<NetEvaluation>>,
 }
 
-/// Requests of `threads` threads that are computed together at most. With all of them in one batch the threads would
-/// wait for the device, and then the device for the threads; so what is under way is at least two and a half batches.
+/// Returns the maximum number of requests per batch for `threads` threads. It keeps at least 2.5 batches in flight,
+/// because with all requests in one batch the threads and the device would take turns waiting.
 pub fn requests_together(threads: usize) -> usize {
     (threads * 2 / 5).max(1)
 }
 
-/// Runs `work`, in which `threads` threads ask, beside a thread that has the network which `load` makes. Ends when
-/// `work` has returned and every [`SharedNet`] is dropped, which `work` must see to.
+/// Runs `work` while a background thread serves the network created by `load`. `threads` is the number of threads that
+/// `work` sends requests from. Returns only after every [`SharedNet`] is dropped, so `work` must not keep any.
 pub fn share<T>(
     threads: usize,
     meter: &LoadMeter,
@@ -76,7 +76,7 @@ fn serve(
         let mut results = meter.infer(net, &inputs, made).into_iter();
         for request in together {
             let count = request.positions.shapes.len();
-            // Whoever asked may have been stopped meanwhile.
+            // The requesting thread may have stopped.
             drop(request.answer.send(results.by_ref().take(count).collect()));
         }
     }
@@ -84,7 +84,7 @@ fn serve(
 
 impl Inference for SharedNet {
     /// # Panics
-    /// When the device's thread has: a broken device is no error a caller could handle.
+    /// Panics if the device thread has panicked, because a caller cannot recover from a broken device.
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
         let (answer, answered) = sync_channel(1);
         let request = Request {
@@ -141,7 +141,7 @@ impl Positions {
 mod tests {
     use super::*;
 
-    /// Answers with what it was asked, so that a mix-up shows.
+    /// Echoes its input, so that tests detect misrouted responses.
     struct Echo;
 
     impl Inference for Echo {
@@ -159,7 +159,7 @@ mod tests {
         }
     }
 
-    /// Everybody gets the answers to its own questions, whoever asks beside it.
+    /// With concurrent requests, each thread gets its own responses.
     #[test]
     fn answers_go_to_those_who_asked() {
         let meter = LoadMeter::default();
@@ -189,8 +189,7 @@ mod tests {
         assert_eq!(load.requests, 8 * 50);
     }
 
-    /// However many threads wait, the device does not take them all at once: the next batch is filled while it
-    /// computes.
+    /// The device never takes the requests of all threads at once, so the next batch fills while it computes.
     #[test]
     fn two_and_a_half_batches_are_under_way() {
         for threads in 3..100 {

@@ -1,26 +1,26 @@
-//! Estimates from numbers of won and lost games: winning rates with their intervals, and Elo differences.
+//! Match statistics: win rates with confidence intervals, and Elo differences.
 
 use serde::{Deserialize, Serialize};
 
-/// Two-sided 95 % of the normal distribution.
+/// The z-score of a two-sided 95 % confidence interval.
 pub const Z_95: f64 = 1.959_963_984_540_054;
 
 /// Wins and losses. There are no draws.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MatchScore {
-    /// Games won.
+    /// The number of games won.
     pub wins: u32,
-    /// Games lost.
+    /// The number of games lost.
     pub losses: u32,
 }
 
 impl MatchScore {
-    /// Games played.
+    /// Returns the number of games played.
     pub fn games(self) -> u32 {
         self.wins + self.losses
     }
 
-    /// Both taken together.
+    /// Returns the sum of both scores.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {
@@ -29,7 +29,7 @@ impl MatchScore {
         }
     }
 
-    /// Share of games won; one half before the first game.
+    /// Returns the win rate, or 0.5 if no games were played.
     pub fn rate(self) -> f64 {
         if self.games() == 0 {
             return 0.5;
@@ -37,7 +37,7 @@ impl MatchScore {
         f64::from(self.wins) / f64::from(self.games())
     }
 
-    /// Wilson's 95 % interval of the true winning rate; 0 to 1 before the first game.
+    /// Returns the 95 % Wilson interval of the win rate, or (0, 1) if no games were played.
     pub fn wilson(self) -> (f64, f64) {
         let games = f64::from(self.games());
         if games == 0.0 {
@@ -88,7 +88,7 @@ mod tests {
         }
     }
 
-    /// The least wins of so many games whose interval lies above 85 % and above 60 %, by Wilson's formula.
+    /// Checks the minimum number of wins that puts the Wilson lower bound above 85 % and above 60 %.
     #[test]
     fn wilson_floors_are_those_of_the_literature() {
         for (bar, table) in [

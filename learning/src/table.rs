@@ -14,7 +14,7 @@ use crate::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
 use crate::selfplay::{SelfPlayJob, SelfPlaySettings};
 use crate::weights::SEATS;
 
-/// Evaluates the positions that all searches wait for in one batch.
+/// Evaluates the pending leaves of all searches in one batch.
 pub(crate) fn evaluate(tables: &mut [Table], evaluator: &mut dyn CountingEvaluator) {
     let leaves: Vec<Leaf<'_, Decision>> = tables
         .iter()
@@ -32,7 +32,6 @@ pub(crate) fn evaluate(tables: &mut [Table], evaluator: &mut dyn CountingEvaluat
     }
 }
 
-/// A running game.
 pub(crate) struct Table {
     number: u64,
     decision: Decision,
@@ -68,7 +67,7 @@ impl Table {
         self.decision.decider().is_none()
     }
 
-    /// Goes on until an evaluation is needed or the game is over; the decisions made.
+    /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
     pub(crate) fn advance(&mut self, job: &SelfPlayJob) -> u64 {
         let mut decisions = 0;
         while !self.is_over() {
@@ -88,7 +87,7 @@ impl Table {
         decisions
     }
 
-    /// Begins the search for the next decision, or makes it, which is true then, if it needs none.
+    /// Starts the search for the next decision. If the engine needs no search, makes the decision and returns true.
     fn begin(&mut self, settings: &SelfPlaySettings) -> bool {
         let mut search = match settings.play.turn(&self.decision, &mut self.rng) {
             Turn::Search(search) => search,
@@ -100,7 +99,8 @@ impl Table {
         self.full = search.simulations > 0
             && (settings.full_share >= 1.0 || self.rng.random::<f64>() < settings.full_share);
         if !self.full && search.simulations > 0 {
-            // Nothing is learned from this search but who wins, and noise says less of that.
+            // A reduced search affects training only through the game's result, which noise would make less
+            // informative.
             search = without_noise(search);
             search.simulations = search.simulations.div_ceil(4);
         }
@@ -124,7 +124,7 @@ impl Table {
         self.choose(outcome.actions[index], record);
     }
 
-    /// Makes a choice and keeps `record` of it.
+    /// Plays `choice` and stores its `record`.
     fn choose(&mut self, choice: Choice, record: DecisionRecord) {
         let codec = Codec::of(self.decision.position().configuration().board());
         let chosen = codec.encode(&self.decision, choice);
@@ -134,7 +134,7 @@ impl Table {
             .choose(choice, &mut |action| moves.push(action));
     }
 
-    /// The record of a search, without the choice that was made.
+    /// Builds the record of a search, leaving `chosen` unset.
     fn record(&self, outcome: &SearchOutcome<Choice>, sampled: bool) -> DecisionRecord {
         let codec = Codec::of(self.decision.position().configuration().board());
         let index = |choice: &Choice| codec.encode(&self.decision, *choice);
@@ -172,6 +172,6 @@ impl Table {
     }
 }
 
-/// Entries of a policy target below this are not stored: a game becomes several times smaller, and all of them together
-/// stay far below the tolerance on the target's sum.
+/// Policy target entries below this probability are not stored. This makes a game several times smaller, and the
+/// dropped mass stays far below the tolerance on the target's sum.
 pub(crate) const PROBABILITY_MIN: f32 = 1e-7;

@@ -1,9 +1,8 @@
-//! Search with the heuristic instead of a network. It plays the first games of a run.
+//! A search evaluator that uses the heuristic instead of a network. It plays the first games of a run.
 //!
-//! An untrained network's values are noise, and a network trained on a few hundred games that noise has led learns the
-//! noise: it lost 10 of 40 games and more to the untrained one. Games led by the heuristic's features are real contests
-//! from the first one on, so that the first trained network already knows what rings and territory are worth (decision
-//! 0008).
+//! An untrained network's values are noise, and a network trained on a few hundred of its games learns that noise: in
+//! measurements it still lost 10 or more of 40 games to the untrained network. Games guided by the heuristic are
+//! meaningful from the start, so the first trained network already learns the value of rings and territory (ADR 0008).
 
 use riftmesh_rules::{Action, Seat};
 use riftmesh_search::{Evaluation, Evaluator, Leaf, heuristic_values};
@@ -11,14 +10,14 @@ use riftmesh_search::{Evaluation, Evaluator, Leaf, heuristic_values};
 use crate::decision::{Choice, Decision};
 use crate::evaluator::{CountingEvaluator, EvaluatorCounts};
 
-/// Standings over this become chances.
+/// The softmax temperature that converts heuristic scores to win probabilities.
 const TEMPERATURE: f64 = 3.0;
-/// Factor from the log-odds of winning after a choice to the logit of its prior.
+/// The factor that converts the log-odds of winning after a choice to the choice's prior logit.
 const PRIOR_SCALE: f64 = 2.0;
-/// Log-odds of a decided game.
+/// The limit on log-odds, which would be infinite for a finished game.
 const DECIDED: f64 = 6.0;
 
-/// Values from the features of the position, priors from those one choice ahead.
+/// Computes values with the heuristic, and priors from a one-ply lookahead.
 #[derive(Debug, Clone, Default)]
 pub struct HeuristicEvaluator {
     counts: EvaluatorCounts,
@@ -53,7 +52,7 @@ fn log_odds(decision: &Decision, choice: Choice) -> f64 {
     };
     let mut after = decision.clone();
     after.choose(choice, &mut |_| {});
-    // The pie rule exchanges the persons: the decider goes on with the other seat.
+    // After a swap (pie rule), the decider continues in the other seat.
     let seat = if choice == Choice::Act(Action::Swap) {
         Seat(1 - decider.0)
     } else {

@@ -1,8 +1,8 @@
-//! From one number of players to another: a network that learned to play with two starts three and four from there.
+//! Transfers a network to a different number of players, so that three- and four-player training can start from a
+//! two-player network.
 //!
-//! All seats share one network, so everything it knows of the board, the rules and the fight is copied. What it has
-//! never been told about are players that were absent: the outputs for their slots start from the mean of those it
-//! knows, so that no player starts with an opinion against it.
+//! All seats share one network, so its weights are copied. Only the outputs for previously empty seats are untrained.
+//! They are set to the mean of the trained outputs, so that the network starts without a bias against any player.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
 use crate::evaluator::{check_fits, dims_of};
 use crate::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS, Weights};
 
-/// Why a network was not transferred; it is unchanged.
+/// The reason that a transfer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// The network's configuration is unknown to this build.
@@ -22,18 +22,18 @@ pub enum TransferError {
     /// The network was made for another codec or encoder.
     #[error("{0}")]
     Checkpoint(#[from] CheckpointError),
-    /// Actions and inputs of another board have other meanings.
+    /// The boards differ, so actions and inputs are incompatible.
     #[error("a network for {from} cannot play {to}: only the number of players may change")]
     OtherBoard {
         /// The configuration that the network plays.
         from: Configuration,
-        /// The configuration that was wanted.
+        /// The requested configuration.
         to: Configuration,
     },
 }
 
-/// The network of `parent` for the number of players of `configuration`. It has not been trained: it counts its
-/// parent's steps and rows as its own, and starts with no data of its own and no figures.
+/// Adapts `parent` to the number of players of `configuration`, without training. The result inherits the parent's step
+/// and row counts, and has an empty data range and no metrics.
 ///
 /// # Errors
 /// [`TransferError`].
@@ -72,7 +72,7 @@ pub fn transfer(
     Ok(child)
 }
 
-/// Fills the outputs of slots `known..players` from those below.
+/// Initialises the outputs of slots `known..players` from slots `0..known`.
 fn introduce_seats(weights: &mut Weights, known: usize, players: usize) {
     let new = known..players.max(known);
     // Value and scores: one group of outputs per slot.
@@ -83,12 +83,12 @@ fn introduce_seats(weights: &mut Weights, known: usize, players: usize) {
                 .then(|| (0..known).map(|known| known * group + part).collect())
         });
     }
-    // Owners: nobody, then the slots. This one is a 1x1 convolution, whose outputs are rows.
+    // Owner classes are "unowned", then the slots. This layer is a 1x1 convolution, so each output is a row.
     fill(weights, "aux.owner", OWNER_CLASSES, |class| {
         new.contains(&class.wrapping_sub(1))
             .then(|| (1..=known).collect())
     });
-    // Ranks: slots by ranks, and both are new.
+    // Rank outputs are a slot-by-rank matrix that gains both slots and ranks.
     fill(weights, "aux.rank", SEATS * SEATS, |output| {
         let (slot, rank) = (output / SEATS, output % SEATS);
         let slots = if new.contains(&slot) {
@@ -109,8 +109,8 @@ fn introduce_seats(weights: &mut Weights, known: usize, players: usize) {
     });
 }
 
-/// Sets the outputs of a layer for which `sources` names others to the means of those. Means are of the layer as it
-/// was.
+/// Sets each output of `layer` to the mean of the outputs that `sources` returns for it, if any. The means use the
+/// original weights.
 fn fill(
     weights: &mut Weights,
     layer: &str,

@@ -1,4 +1,5 @@
-//! The parameters of a network as named, flat numbers: what is stored, averaged, optimised and loaded on a device.
+//! A network's parameters as one flat vector with named ranges. Storage, averaging, the optimiser and all devices use
+//! this form.
 
 use std::ops::Range;
 
@@ -8,29 +9,29 @@ pub use riftmesh_base::NetShape;
 use riftmesh_base::Seed;
 use serde::{Deserialize, Serialize};
 
-/// Seats a network knows.
+/// The maximum number of players that a network supports.
 pub const SEATS: usize = 4;
 /// Width of the hidden layer of the value head.
 pub const VALUE_HIDDEN: usize = 64;
-/// Classes of the owner head: nobody, then the players relative to the decider.
+/// The number of classes of the owner head: unowned, then the players relative to the decider.
 pub const OWNER_CLASSES: usize = 1 + SEATS;
-/// Scores predicted per seat: eliminated rings and territory, each over its threshold.
+/// The number of scores predicted per seat: eliminated rings and territory, each divided by its victory threshold.
 pub const SCORES_PER_SEAT: usize = 2;
 
-/// Everything the sizes of the parameters depend on.
+/// The dimensions that determine the shapes of all parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetDims {
-    /// Channels of the trunk.
+    /// The number of trunk channels.
     pub channels: usize,
-    /// Residual blocks.
+    /// The number of residual blocks.
     pub blocks: usize,
-    /// Input planes.
+    /// The number of input planes.
     pub planes: usize,
-    /// Input globals.
+    /// The number of global input features.
     pub globals: usize,
-    /// Action planes.
+    /// The number of policy output planes.
     pub action_planes: usize,
-    /// Actions that belong to no cell.
+    /// The number of actions without a cell.
     pub specials: usize,
 }
 
@@ -49,13 +50,13 @@ impl NetDims {
 /// The initial distribution of a parameter.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Init {
-    /// Zero: biases.
+    /// All zeros, used for biases.
     Zero,
     /// Normal with deviation `gain * sqrt(2 / fan_in)`.
     Normal { fan_in: usize, gain: f32 },
 }
 
-/// One parameter tensor: where it lies among the flat values and how it is treated.
+/// Describes one parameter tensor and its range in the flat vector.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TensorSpec {
     /// Its name in checkpoints, such as `block.0.conv1.weight`.
@@ -97,7 +98,7 @@ impl Layout {
         &self.tensors
     }
 
-    /// Values in all.
+    /// Returns the total number of parameter values.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -123,7 +124,7 @@ impl Layout {
         let squeeze = self.dims.squeeze();
         self.conv("stem.conv", channels, planes, 3, 1.0);
         self.push("stem.globals.weight", &[globals, channels], globals, 0.5);
-        // Without normalisation a residual branch starts small, or activations grow with depth.
+        // There is no normalisation, so residual branches start small to keep activations from growing with depth.
         let branch = 0.5 / (blocks as f32).sqrt();
         for block in 0..blocks {
             self.conv(&format!("block.{block}.conv1"), channels, channels, 3, 1.0);
@@ -208,14 +209,14 @@ impl Layout {
 /// A network's parameters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Weights {
-    /// Names, shapes and places.
+    /// The names, shapes and ranges of the tensors.
     pub layout: Layout,
     /// All values, as [`Layout`] orders them.
     pub values: Vec<f32>,
 }
 
 impl Weights {
-    /// A fresh network: the untrained player of matches. The same seed gives the same network.
+    /// Returns randomly initialised weights. The same seed gives the same weights.
     pub fn fresh(dims: NetDims, seed: Seed) -> Self {
         let layout = Layout::new(dims);
         let mut values = vec![0.0; layout.len()];
@@ -235,7 +236,7 @@ impl Weights {
     /// The values of the tensor called `name`.
     ///
     /// # Panics
-    /// When the layout has no such tensor: callers name tensors of the architecture only.
+    /// Panics if the layout has no such tensor: callers name tensors of the architecture only.
     pub fn tensor(&self, name: &str) -> &[f32] {
         let found = self.layout.get(name);
         assert!(found.is_some(), "no parameter is called {name}");
@@ -243,7 +244,7 @@ impl Weights {
     }
 }
 
-/// A standard normal number, by Box and Muller.
+/// Samples a standard normal value with the Box-Muller transform.
 fn normal(rng: &mut impl Rng) -> f32 {
     let u: f64 = 1.0 - rng.random::<f64>();
     let v: f64 = rng.random();
@@ -265,7 +266,7 @@ mod tests {
         }
     }
 
-    /// Parameters in millions, as the networks' sizes are given to people.
+    /// The parameter counts, in millions, are close to the documented values.
     #[test]
     fn shapes_have_the_sizes_their_names_promise() {
         let millions = NetShape::ALL.map(|shape| Layout::new(dims(shape)).len() as f64 / 1e6);

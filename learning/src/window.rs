@@ -17,7 +17,7 @@ use crate::rows::{TrainingRow, rows};
 pub struct WindowSettings {
     /// The window holds everything until there are this many rows.
     pub floor_rows: u64,
-    /// Beyond the floor the window grows with the rows there are to this power.
+    /// Above `floor_rows`, the window grows as the total row count to this power.
     pub power: f64,
 }
 
@@ -40,7 +40,7 @@ impl WindowSettings {
         ((self.floor_rows as f64 * grown) as u64).min(total)
     }
 
-    /// Number of the newest segments that cover the window; `sizes` are their rows, oldest first.
+    /// Returns the number of newest segments needed to cover the window. `sizes` holds their row counts, oldest first.
     pub fn segments(&self, sizes: &[u64]) -> usize {
         let wanted = self.rows(sizes.iter().sum());
         let mut covered = 0;
@@ -53,19 +53,19 @@ impl WindowSettings {
     }
 }
 
-/// A game that passed the gates, with what is needed to play it again.
+/// A validated game, with the options needed to replay it.
 #[derive(Debug, Clone)]
 pub struct WindowGame {
     /// Rule options it was played with.
     pub options: RuleOptions,
-    /// Its identity.
+    /// The id from [`game_id`].
     pub id: BlobHash,
-    /// Its record.
+    /// The game's moves and search results.
     pub record: GameRecord,
 }
 
 impl WindowGame {
-    /// A game of the segment with this header.
+    /// Wraps a `record` from the segment with this `header`.
     pub fn new(header: &SegmentHeader, record: GameRecord) -> Self {
         Self {
             options: RuleOptions { swap: header.swap },
@@ -74,7 +74,7 @@ impl WindowGame {
         }
     }
 
-    /// True if the game is used for validation and not for training: about `share` of all games, always the same ones.
+    /// True if the game is held out for validation. The split is deterministic and selects about `share` of all games.
     pub fn validates(&self, share: f64) -> bool {
         let [a, b, c, d, ..] = self.id.0;
         let number = u32::from_le_bytes([a, b, c, d]);
@@ -82,13 +82,13 @@ impl WindowGame {
     }
 }
 
-/// Rows waiting to be drawn: more of them mix games better and cost memory.
+/// The size of the shuffle buffer in rows. A larger buffer mixes games better but uses more memory.
 const POOL_ROWS: usize = 4_096;
 
-/// An endless stream of training rows from a set of games, in an order that depends on the seed alone.
+/// An endless stream of training rows from a set of games, in an order that depends only on the seed.
 ///
-/// Games are visited in shuffled rounds; at each visit a game is played again, turned by a random symmetry and its rows
-/// thrown into a pool, from which rows are drawn at random. So a batch has few rows of any one game.
+/// Each pass visits the games in shuffled order. A game is replayed and transformed by a random symmetry, and its rows
+/// go into a shuffle buffer. Rows are drawn from the buffer at random, so a batch has few rows of any one game.
 #[derive(Debug)]
 pub struct RowStream<'a> {
     configuration: Configuration,
@@ -100,7 +100,7 @@ pub struct RowStream<'a> {
 }
 
 impl<'a> RowStream<'a> {
-    /// A stream over `games`, which must have been let through by the gate.
+    /// Creates a stream over `games`, which must have passed validation.
     pub fn new(configuration: Configuration, games: &'a [WindowGame], seed: Seed) -> Self {
         Self {
             configuration,
@@ -112,27 +112,27 @@ impl<'a> RowStream<'a> {
         }
     }
 
-    /// The stream with this share of the search's opinion in the value targets; see [`rows`].
+    /// Sets the weight of the search value in the value targets; see [`rows`].
     #[must_use]
     pub fn with_search_share(mut self, share: f32) -> Self {
         self.search_share = share;
         self
     }
 
-    /// Begins again, as a stream of this seed would.
+    /// Resets the stream as if it had been created with `seed`.
     pub(crate) fn restart(&mut self, seed: Seed) {
         self.order.clear();
         self.pool.clear();
         self.rng = Self::new(self.configuration, self.games, seed).rng;
     }
 
-    /// The next `count` rows; fewer (none) only when the games have no rows at all.
+    /// Returns the next `count` rows, or an empty vector if the games have no rows.
     pub fn draw(&mut self, count: usize) -> Vec<TrainingRow> {
         let all: usize = self.games.iter().map(|game| game.record.rows()).sum();
         if all == 0 {
             return Vec::new();
         }
-        // At the start of the stream the pool fills to its full size once, but never beyond what one round offers.
+        // Keep the buffer full, but limit it to one pass over the games unless `count` needs more.
         let target = POOL_ROWS.min(all).max(count);
         (0..count)
             .map(|_| {
@@ -154,7 +154,7 @@ impl<'a> RowStream<'a> {
             return;
         };
         let game = &self.games[index];
-        // The gate replayed every game before; one that fails now was changed in memory.
+        // Validation already replayed every game, so a failure here means that memory was corrupted.
         match replay(self.configuration, game.options, &game.record) {
             Ok(replayed) => {
                 let share = self.search_share;

@@ -1,4 +1,4 @@
-//! Decisions, their numbering and their encoding, over random play of every configuration.
+//! Tests decisions, action indices and input encoding on random games of every configuration.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -14,12 +14,12 @@ use riftmesh_learning::frame::Frame;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, Symmetry};
 use riftmesh_search::Game;
 
-/// Artificial positions near the rare rules.
+/// Synthetic positions that exercise rare rules.
 const POSITIONS: &str = include_str!("data/positions.txt");
 
 const PLAIN: RuleOptions = RuleOptions { swap: false };
 
-/// Starts of games of `configuration`, standard and artificial in turn, for ever.
+/// Returns an endless mix of standard and synthetic starting positions for `configuration`.
 fn starts(configuration: Configuration) -> impl Iterator<Item = Decision> {
     let parse = |text: &str| Position::parse(text, PLAIN).expect("a valid position");
     let ours = move |position: &Position| position.configuration() == configuration;
@@ -36,7 +36,7 @@ fn starts(configuration: Configuration) -> impl Iterator<Item = Decision> {
     })
 }
 
-/// Visits `count` decisions of random games; `visit` is told the choice made.
+/// Calls `visit` with `count` decisions of random games and the choice made in each.
 fn walk(configuration: Configuration, count: usize, mut visit: impl FnMut(&Decision, Choice)) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(count as u64);
     let mut starts = starts(configuration);
@@ -52,15 +52,15 @@ fn walk(configuration: Configuration, count: usize, mut visit: impl FnMut(&Decis
     }
 }
 
-/// What an action is called, without its cells.
+/// Returns the variant name of a choice.
 fn kind(choice: Choice) -> String {
     let text = format!("{choice:?}");
     let name = text.trim_start_matches("Act(");
     name.split([' ', ')']).next().expect("a name").to_owned()
 }
 
-/// A merged or unnumbered choice would train on a wrong move. Ten thousand decisions of every configuration: each
-/// choice has an index, no two share one, each index leads back to its choice. Every kind of choice was met.
+/// A shared or missing index would train on a wrong move. In 10,000 decisions per configuration, every choice has a
+/// unique index that decodes back to it, and every kind of choice occurs.
 #[test]
 fn choices_are_numbered_without_collision() {
     let mut kinds = BTreeMap::<String, usize>::new();
@@ -140,7 +140,7 @@ fn recorded_actions_lead_through_the_same_decisions() {
                 replayed.choose(choice, &mut |played| assert_eq!(ahead.next(), Some(played)));
             }
             assert_eq!(visited, keys[..visited.len()]);
-            // At most the first step of a slide is missing, which plays nothing.
+            // Only the first step of a slide can be missing, because it plays no action.
             assert!(keys.len() - visited.len() <= 1);
         }
     }
@@ -187,8 +187,7 @@ fn encoded(decision: &Decision) -> (Vec<f32>, Vec<f32>) {
     (planes, globals)
 }
 
-/// The input depends on nothing but the position: read back from its text it looks the same. Every number of the
-/// slot is written, and is finite and small.
+/// A position parsed from its own text encodes identically. Every input value is written, finite and small.
 #[test]
 fn encoding_is_a_function_of_the_position() {
     for configuration in Configuration::ALL {
@@ -213,8 +212,8 @@ fn encoding_is_a_function_of_the_position() {
     }
 }
 
-/// Turning a position turns its planes and nothing else, and playing commutes with turning: training may use every
-/// allowed symmetry. Recovery slides are left out, for which the rules are not symmetric.
+/// A symmetry permutes the planes, leaves the globals unchanged and commutes with playing, so training may use it for
+/// augmentation. Recovery slides are skipped because their rules are not symmetric.
 #[test]
 fn allowed_symmetries_commute_with_playing_and_encoding() {
     for configuration in Configuration::ALL {
@@ -264,8 +263,7 @@ fn allowed_symmetries_commute_with_playing_and_encoding() {
     }
 }
 
-/// Fields that no piece on the board shows must show in the input; a network blind to one of them cannot learn what
-/// depends on it.
+/// State that is not visible on the board must still affect the input, or the network could not learn from it.
 #[test]
 fn hidden_fields_are_visible() {
     let look = |text: &str| {

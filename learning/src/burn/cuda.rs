@@ -1,4 +1,4 @@
-//! The GPUs of this machine, through burn's backend for CUDA.
+//! GPU support through burn's CUDA backend.
 
 use burn::tensor::{Device, DeviceType};
 
@@ -9,7 +9,7 @@ use crate::gradient::GradientEngine;
 use crate::infer::Inference;
 use crate::weights::Weights;
 
-/// Runs networks on the devices that CUDA shows to this process.
+/// Runs networks on the CUDA devices visible to this process.
 pub(crate) struct BurnCuda;
 
 fn device(cuda: CudaDevice) -> Device {

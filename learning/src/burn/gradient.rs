@@ -1,4 +1,4 @@
-//! The gradient by burn's automatic differentiation.
+//! Computes gradients with burn's automatic differentiation.
 
 use burn::tensor::Device;
 
@@ -11,7 +11,7 @@ use crate::loss::{HeadLosses, LossWeights};
 use crate::rows::TrainingRow;
 use crate::weights::Weights;
 
-/// burn's automatic differentiation, on any of its devices.
+/// A [`GradientEngine`] that runs on any burn device.
 pub struct BurnGradient {
     frame: Frame,
     device: Device,
@@ -19,7 +19,7 @@ pub struct BurnGradient {
 }
 
 impl BurnGradient {
-    /// An engine for boards lying on `frame`. `device` is a plain one; differentiation is this engine's business.
+    /// Creates an engine for `frame`. Pass a device without autodiff: the engine enables it when needed.
     pub fn new(frame: &Frame, device: &Device, precision: Precision) -> Self {
         Self {
             frame: frame.clone(),

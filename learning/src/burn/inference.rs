@@ -8,14 +8,14 @@ use crate::frame::Frame;
 use crate::infer::{Inference, NetEvaluation, PositionInput, place_of};
 use crate::weights::{SEATS, Weights};
 
-/// Batch sizes the device ever sees: kernels are tuned per size, and a new one stalls. From 128 on, where a batch takes
-/// longer than its launch, at most half of one is padding.
+/// Batches are padded to these sizes, because kernels are autotuned per size and each new size causes a stall. Above
+/// 128, where computation outweighs launch overhead, at most half of a batch is padding.
 const BATCH_SIZES: [usize; 8] = [1, 8, 32, 128, 256, 512, 1024, 2048];
 const LARGEST: usize = BATCH_SIZES[BATCH_SIZES.len() - 1];
-/// Numbers of legal actions gathered per position the device ever sees; the largest exceeds every board's most.
+/// Lists of legal actions are padded to these lengths. The largest exceeds the maximum of every board.
 const ACTION_SIZES: [usize; 4] = [64, 256, 1024, 4096];
 
-/// The network through burn, on any of its devices.
+/// An [`Inference`] implementation that runs on any burn device.
 pub struct BurnNet {
     net: Net,
     frame: Frame,
@@ -132,7 +132,7 @@ impl Inference for BurnNet {
     }
 }
 
-/// All that is computed for so many positions: whole batches of the largest size and a padded one.
+/// Returns the number of positions computed, padding included: full batches of the largest size plus one padded batch.
 fn places(positions: usize) -> usize {
     let rest = match positions % LARGEST {
         0 => 0,
@@ -141,7 +141,7 @@ fn places(positions: usize) -> usize {
     positions / LARGEST * LARGEST + rest
 }
 
-/// The sizes that batches of up to `positions` have.
+/// Returns the padded sizes that batches of up to `positions` can have.
 fn warm_sizes(positions: usize) -> impl Iterator<Item = usize> {
     let largest = fixed_size(&BATCH_SIZES, positions.min(LARGEST));
     BATCH_SIZES.into_iter().filter(move |size| *size <= largest)
@@ -163,7 +163,7 @@ fn padded<'a>(rows: impl Iterator<Item = &'a [f32]>, length: usize) -> Vec<f32> 
 mod tests {
     use super::*;
 
-    /// Batches of 129 to 511 positions were all computed as 512.
+    /// Above 128 positions, less than half of the computation is padding.
     #[test]
     fn padding_is_bounded() {
         for positions in 1..=3 * LARGEST {
@@ -180,7 +180,7 @@ mod tests {
         );
     }
 
-    /// Whatever size comes was there before, and no larger one was tuned for nothing.
+    /// Warm-up covers every batch size that can occur, and no larger size.
     #[test]
     fn sizes_that_come_are_warm() {
         for positions in [1, 9, 128, 300, 5_000] {

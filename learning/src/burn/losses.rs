@@ -1,4 +1,4 @@
-//! The losses of [`crate::loss`] as tensors, from which burn finds the gradient.
+//! The losses of [`crate::loss`] as tensor operations that burn can differentiate.
 
 use burn::tensor::activation::log_softmax;
 use burn::tensor::{Device, Int, Tensor, TensorData};
@@ -10,39 +10,39 @@ use crate::loss::{HEADS, HeadLosses, LossWeights, softened};
 use crate::rows::{ABSENT, TrainingRow};
 use crate::weights::{NetDims, OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
 
-/// Rows as tensors.
+/// A batch of training rows as tensors.
 pub struct TrainingBatch {
     input: NetInput,
-    /// `[batch, most]`: where each legal action's logit lies.
+    /// `[batch, most]`: the index of each legal action's logit.
     places: Tensor<2, Int>,
-    /// `[batch, most]`: 0 at legal actions, very negative behind them.
+    /// `[batch, most]`: 0 for legal actions, a large negative value for padding.
     legal: Tensor<2>,
     policy: Tensor<2>,
     soft: Tensor<2>,
     value: Tensor<2>,
     present: Tensor<2>,
-    /// `[batch, OWNER_CLASSES, squares]`: one-hot over the cell count, zero off the board.
+    /// `[batch, OWNER_CLASSES, squares]`: one-hot divided by the cell count, zero off the board.
     owner: Tensor<3>,
-    /// `[batch, SEATS, SEATS]`: one-hot over the player count, zero where absent.
+    /// `[batch, SEATS, SEATS]`: one-hot divided by the player count, zero for empty seats.
     rank: Tensor<3>,
     scores: Tensor<3>,
-    /// `[batch, SEATS, 2]`: over the number of scores, zero where absent.
+    /// `[batch, SEATS, 2]`: one divided by the number of scores, zero for empty seats.
     score_share: Tensor<3>,
     policy_entropy: f32,
     rows: usize,
 }
 
-/// Losses of a batch as tensors, connected to the network.
+/// The losses of a batch, as tensors in the autodiff graph.
 pub struct BatchLoss {
     /// The weighted sum that training minimises.
     pub total: Tensor<1>,
-    /// One number per head.
+    /// The loss of each head.
     heads: Tensor<1>,
     policy_entropy: f32,
 }
 
 impl BatchLoss {
-    /// Reads the numbers from the device.
+    /// Copies the losses from the device.
     pub fn read(&self) -> HeadLosses {
         let heads = numbers(self.heads.clone());
         HeadLosses {
@@ -57,15 +57,15 @@ impl BatchLoss {
     }
 }
 
-/// Logits of illegal actions are moved here.
+/// The offset added to logits to mask illegal actions.
 const ILLEGAL: f32 = -1e4;
 
 impl TrainingBatch {
-    /// Puts `rows` on `device`.
+    /// Uploads `rows` to `device`.
     pub fn new(rows: &[TrainingRow], dims: &NetDims, frame: &Frame, device: &Device) -> Self {
         let (batch, side, area) = (rows.len(), frame.side(), frame.area());
         let most = rows.iter().map(|row| row.policy.len()).max().unwrap_or(1);
-        // A multiple keeps the number of shapes, and so of tuned kernels, small.
+        // Round up to limit the number of tensor shapes, and so of autotuned kernels.
         let most = most.next_multiple_of(64);
         let actions = Actions::new(rows, dims, frame, most);
         let flat = |pick: fn(&TrainingRow) -> &[f32]| {
@@ -154,7 +154,7 @@ impl TrainingBatch {
         self.mean(log_softmax(logits, 1) * target.clone())
     }
 
-    /// Minus the sum over everything but the batch, averaged over the batch.
+    /// Returns the negated sum of all elements, divided by the batch size.
     fn mean<const D: usize>(&self, weighted: Tensor<D>) -> Tensor<1> {
         weighted.sum().div_scalar(-(self.rows as f32))
     }

@@ -1,7 +1,7 @@
-//! Networks through the library burn. It runs them on GPUs, for which this project has no code of its own; on the CPU
-//! it is the second opinion that tests compare our own code with.
+//! The network implemented with the burn library. This is the only GPU implementation. On the CPU, tests compare our
+//! native code against it.
 //!
-//! Nothing outside this folder names burn. Builds without the feature `cuda` do not compile it, except for this crate's
+//! No code outside this folder uses the burn crate. Without the `cuda` feature, it is compiled only for this crate's
 //! tests and examples.
 
 #[cfg(feature = "cuda")]

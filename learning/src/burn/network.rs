@@ -1,11 +1,11 @@
-//! The network in burn: residual trunk with squeeze-excitation, a spatial policy head, a value head over the seats, and
-//! heads that only train the trunk.
+//! The network in burn: a residual trunk with squeeze-excitation, a spatial policy head, a value head over the seats,
+//! and auxiliary heads used only in training.
 //!
-//! There is no normalisation: residual branches start small instead ([`crate::weights`]), so that nothing has to be
-//! folded and a batch never changes what a position evaluates to.
+//! There are no normalisation layers; residual branches start with small weights instead ([`crate::weights`]). So
+//! nothing has to be folded for inference, and a position's evaluation does not depend on the rest of the batch.
 //!
-//! Where the device is asked for 16 bits, convolutions and everything between them have them. What is summed over a
-//! board and what leaves the network has 32.
+//! In 16-bit mode, convolutions and the activations between them use 16 bits. Sums over the board and all outputs use
+//! 32 bits.
 
 use burn::tensor::activation::{log_softmax, relu, sigmoid};
 use burn::tensor::module::conv2d;
@@ -37,7 +37,7 @@ pub struct PlayOutput {
 /// The outputs that training needs.
 #[derive(Debug, Clone)]
 pub struct TrainOutput {
-    /// The playing heads.
+    /// The policy and value outputs.
     pub play: PlayOutput,
     /// Logits of the policy softened with temperature 4, shaped as the policy.
     pub soft: Tensor<2>,
@@ -45,7 +45,7 @@ pub struct TrainOutput {
     pub owner: Tensor<3>,
     /// Logits `[batch, SEATS, SEATS]`: per player, over the final ranks.
     pub rank: Tensor<3>,
-    /// `[batch, SEATS, 2]`: eliminated rings and territory at the end, over their thresholds.
+    /// `[batch, SEATS, 2]`: final eliminated rings and territory, divided by their victory thresholds.
     pub scores: Tensor<3>,
 }
 
@@ -66,10 +66,10 @@ struct Block {
     excite: Affine,
 }
 
-/// A network on a device. The leaves hold the parameters in the layout's order, for reading gradients.
+/// A network on a device. `leaves` holds the parameters (the autodiff leaves) in layout order, for reading gradients.
 pub struct Net {
     leaves: Vec<Tensor<1>>,
-    /// Type of the numbers in convolutions and between them.
+    /// The float type of convolutions and the activations between them.
     wide: FloatDType,
     mask: Tensor<4>,
     cells: usize,
@@ -89,7 +89,7 @@ pub struct Net {
     soft_special: Affine,
 }
 
-/// Turns leaves into shaped parameters, by name.
+/// Looks up flat parameter tensors by name and reshapes them.
 struct Loader<'a> {
     weights: &'a Weights,
     leaves: &'a [Tensor<1>],
@@ -125,14 +125,14 @@ impl Loader<'_> {
         }
     }
 
-    /// A 3x3 convolution, without the taps that connect no neighbours.
+    /// Loads a 3x3 convolution, masking the kernel taps that are not neighbours on this board.
     fn wide(&self, name: &str) -> Convolution {
         let (leaf, shape) = self.find(&format!("{name}.weight"));
         let weight = leaf.reshape([shape[0], shape[1], 3, 3]) * self.taps.clone();
         self.convolution(weight, name)
     }
 
-    /// A 1x1 convolution.
+    /// Loads a 1x1 convolution.
     fn point(&self, name: &str) -> Convolution {
         let (leaf, shape) = self.find(&format!("{name}.weight"));
         self.convolution(leaf.reshape([shape[0], shape[1], 1, 1]), name)
@@ -157,7 +157,7 @@ impl Loader<'_> {
 }
 
 impl Net {
-    /// Loads `weights` for boards lying on `frame`. On an autodiff device the parameters require gradients.
+    /// Loads `weights` for `frame`. On an autodiff device the parameters require gradients.
     pub fn load(weights: &Weights, frame: &Frame, device: &Device, precision: Precision) -> Self {
         let wide = float_type(precision);
         let leaves = load_leaves(weights, device);
@@ -195,13 +195,13 @@ impl Net {
         }
     }
 
-    /// Policy and value.
+    /// Computes the policy and value heads.
     pub fn play(&self, input: NetInput) -> PlayOutput {
         let body = self.body(input);
         self.play_heads(&body)
     }
 
-    /// Every head.
+    /// Computes all heads, including the auxiliary heads.
     pub fn train(&self, input: NetInput) -> TrainOutput {
         let body = self.body(input);
         let [batch, _, height, width] = body.trunk.dims();
@@ -224,7 +224,7 @@ impl Net {
         }
     }
 
-    /// The gradients of every parameter in the layout's order, zeros where the loss does not reach.
+    /// Returns the gradients of all parameters in layout order. Parameters that do not affect the loss get zero.
     pub fn gradients(&self, gradients: &Gradients) -> Vec<f32> {
         let mut all = Vec::new();
         for leaf in &self.leaves {
@@ -318,13 +318,13 @@ impl Affine {
     }
 }
 
-/// Spatial logits `[batch, planes, side, side]` and special logits as one row.
+/// Concatenates spatial logits `[batch, planes, side, side]` and special logits into one row per position.
 fn join(spatial: Tensor<4>, special: Tensor<2>) -> Tensor<2> {
     let batch = spatial.dims()[0] as i32;
     Tensor::cat(vec![full(spatial).reshape([batch, -1]), special], 1)
 }
 
-/// The type of the numbers in the wide layers.
+/// Returns burn's float type for `precision`.
 pub fn float_type(precision: Precision) -> FloatDType {
     match precision {
         Precision::F32 => FloatDType::F32,
@@ -356,11 +356,11 @@ fn load_leaves(weights: &Weights, device: &Device) -> Vec<Tensor<1>> {
         .collect()
 }
 
-/// The numbers of a float tensor, row-major.
+/// Returns the elements of a float tensor in row-major order.
 ///
 /// # Panics
-/// When the device fails or the tensor is not `f32`: a broken device is no error a caller could handle, the worker
-/// process dies and its job goes elsewhere.
+/// Panics if the device fails or the tensor is not `f32`. A caller cannot recover from a broken device, so the process
+/// exits and its job is retried elsewhere.
 pub fn numbers<const D: usize>(tensor: Tensor<D>) -> Vec<f32> {
     #[expect(
         clippy::expect_used,
@@ -372,8 +372,8 @@ pub fn numbers<const D: usize>(tensor: Tensor<D>) -> Vec<f32> {
         .expect("an f32 tensor")
 }
 
-/// The softmax of value logits over the seats that are present (`present[slot]`, 1 or 0), zero elsewhere;
-/// as logarithms, very negative where absent.
+/// Returns the log-softmax of the value logits over the occupied seats. `present[slot]` is 1 for an occupied seat and 0
+/// for an empty seat, whose result is a large negative value.
 pub fn log_values(logits: Tensor<2>, present: Tensor<2>) -> Tensor<2> {
     // Far below any logit, and far from overflowing.
     const ABSENT: f32 = -1e4;

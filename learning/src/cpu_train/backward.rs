@@ -1,7 +1,7 @@
-//! Goes from the slopes of the heads back to every weight of the trunk.
+//! The backward pass: propagates the gradients of the heads to every weight of the trunk.
 //!
-//! The formulas are the chain rule over the network as [`crate::reference`] defines it. A rectifier lets a slope
-//! through where its output is positive, and not where it is zero.
+//! The formulas apply the chain rule to the network defined in [`crate::reference`]. A ReLU passes a gradient only
+//! where its output is positive.
 
 use pulp::Simd;
 
@@ -11,7 +11,8 @@ use crate::kernels::{Plain, Windows};
 use crate::rows::TrainingRow;
 
 impl TrainNet<'_> {
-    /// Adds the gradient of everything but the pooled heads to `sums`. The heads have left their slopes in `work`.
+    /// Adds the gradients of all layers except the pooled heads to `sums`. `work` must hold the gradients from the
+    /// heads.
     #[inline(always)]
     pub(super) fn backward<S: Simd>(
         &self,
@@ -123,8 +124,9 @@ impl TrainNet<'_> {
             .back_add(simd, windows, &slopes.inner, &mut slopes.trunk);
     }
 
-    /// Through `after = before + gain * branch + shift` and the layers that make gain and shift, to the branch. `total`
-    /// is the slope of `after` summed over the cells; the slope of `before` is that of `after` itself.
+    /// Backpropagates to the branch through `after = before + gain * branch + shift` and the squeeze-excitation layers.
+    /// `total` is the gradient of `after` summed over the cells. The gradient of `before` equals the gradient of
+    /// `after`.
     #[inline(always)]
     fn gates_back<S: Simd>(
         &self,
@@ -159,8 +161,7 @@ impl TrainNet<'_> {
         block
             .squeeze
             .back(simd, &gates.means[..channels], &squeezed, sums, &mut mean);
-        // Summed over the cells, the branch's slope is `gain * total + mean`: the bias's gradient needs no pass of its
-        // own.
+        // Summed over the cells, the branch's gradient is `gain * total + mean`, so the bias needs no separate pass.
         let bias: Vec<f32> = (0..width)
             .map(|channel| gates.gain[channel] * total[channel] + mean[channel])
             .collect();
@@ -177,7 +178,8 @@ impl TrainNet<'_> {
         }
     }
 
-    /// Closes the slopes where the rectifier's output is not positive. Their sum over the position's cells, `[width]`.
+    /// Zeroes the gradients where the ReLU output is not positive. Returns their sum over the position's cells,
+    /// `[width]`.
     #[inline(always)]
     fn rectifier_back(&self, slot: usize, output: &[f32], slopes: &mut [f32]) -> Vec<f32> {
         let width = self.width;
@@ -194,7 +196,7 @@ impl TrainNet<'_> {
     }
 }
 
-/// Zeroes the slopes of a rectifier's outputs that are not positive.
+/// Zeroes the gradients where the ReLU output is not positive.
 #[inline(always)]
 pub(super) fn close(outputs: &[f32], slopes: &mut [f32]) {
     for (output, slope) in outputs.iter().zip(slopes) {

@@ -1,4 +1,4 @@
-//! From rows to the last activations of the trunk, keeping what the way back needs.
+//! The forward pass through the trunk. It stores the activations that the backward pass needs.
 
 use pulp::Simd;
 
@@ -7,7 +7,7 @@ use crate::kernels::{Plain, Rectified, Windows, convolve};
 use crate::rows::TrainingRow;
 
 impl TrainNet<'_> {
-    /// Trunk, policy's hidden layer and owner logits of `rows`, at most a chunk.
+    /// Computes the trunk, the policy's hidden layer and the owner logits for at most one chunk of `rows`.
     #[inline(always)]
     pub(super) fn forward<S: Simd>(&self, simd: S, rows: &[TrainingRow], work: &mut Workspace) {
         self.fill(rows, work);

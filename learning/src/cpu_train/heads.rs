@@ -1,4 +1,4 @@
-//! The heads of one position: outputs, and from the slopes of the outputs back to the trunk.
+//! The forward and backward passes of the heads, for one position.
 
 use pulp::Simd;
 
@@ -11,11 +11,11 @@ use crate::loss::{HeadLosses, LossWeights};
 use crate::rows::{ABSENT, TrainingRow};
 use crate::weights::OWNER_CLASSES;
 
-/// Outputs of one position; after [`losses`], their slopes.
+/// The head outputs of one position. [`losses`] overwrites them with their gradients.
 pub(super) struct HeadOutputs {
-    /// One per legal action.
+    /// One policy logit per legal action.
     pub(super) policy: Vec<f32>,
-    /// One per legal action.
+    /// One softened-policy logit per legal action.
     pub(super) soft: Vec<f32>,
     pub(super) value: Vec<f32>,
     pub(super) rank: Vec<f32>,
@@ -32,7 +32,7 @@ struct Pooled {
     hidden: Vec<f32>,
 }
 
-/// The weights of the losses. Each row counts `share` in the mean that is minimised.
+/// The training objective: the weight of each loss, and the weight (`share`) of each row in the batch mean.
 #[derive(Clone, Copy)]
 pub(super) struct Objective<'a> {
     pub(super) weights: &'a LossWeights,
@@ -40,8 +40,9 @@ pub(super) struct Objective<'a> {
 }
 
 impl TrainNet<'_> {
-    /// The losses of the row in `slot`, whose trunk is in `work`. With `sums`, also adds the gradient of the heads to
-    /// them and leaves the slopes of trunk, policy's hidden layer and owner logits in `work`.
+    /// Returns the losses of the row in `slot`, whose trunk activations are in `work`. If `sums` is given, also adds
+    /// the heads' weight gradients to it, and stores the gradients of the trunk, the policy's hidden layer and the
+    /// owner logits in `work`.
     #[inline(always)]
     pub(super) fn heads<S: Simd>(
         &self,
@@ -73,7 +74,7 @@ impl TrainNet<'_> {
         for &centre in cells {
             let row = &trunk[centre * width..][..channels];
             for ((largest, at), value) in largest.iter_mut().zip(&mut largest_at).zip(row) {
-                // The first of equals; every one of them is as good.
+                // On a tie, keep the first cell. Any would be valid.
                 if *value > *largest {
                     (*largest, *at) = (*value, centre);
                 }
@@ -134,7 +135,7 @@ impl TrainNet<'_> {
         }
     }
 
-    /// The owner's cross-entropy, the mean over the cells. Its logits become slopes.
+    /// Returns the owner head's cross-entropy, averaged over the cells. Overwrites its logits with their gradients.
     #[inline(always)]
     fn owner_loss(
         &self,
@@ -159,7 +160,7 @@ impl TrainNet<'_> {
         loss
     }
 
-    /// From the slopes of the legal actions' logits to the policy's hidden layer and its last weights.
+    /// Backpropagates from the logits of the legal actions to the policy's output weights and hidden layer.
     #[inline(always)]
     fn actions_back(
         &self,
@@ -192,7 +193,8 @@ impl TrainNet<'_> {
         }
     }
 
-    /// From the slopes of the pooled heads' outputs to their weights and to the trunk, whose slopes it writes.
+    /// Backpropagates from the pooled heads' outputs to their weights and to the trunk. Overwrites the trunk's
+    /// gradients.
     #[inline(always)]
     fn pooled_back<S: Simd>(
         &self,
@@ -236,7 +238,7 @@ impl TrainNet<'_> {
         }
     }
 
-    /// The slopes of the special actions, zero where one is not legal.
+    /// Returns the gradients of the special actions' logits, with zero for illegal actions.
     fn specials(&self, row: &TrainingRow, slopes: &[f32]) -> Vec<f32> {
         let mut specials = vec![0.0; self.dims.specials];
         for ((action, _), slope) in row.policy.iter().zip(slopes) {

@@ -1,8 +1,7 @@
-//! Layers with what their two directions need, and where the gradient of each gathers.
+//! Layers with forward and backward passes, and the location of each layer's gradient.
 //!
-//! Every chunk of rows gathers its gradient in one flat slice, the sums. Convolutions gather in the order in which
-//! their weights are packed; [`Place`] brings them back into the order of [`Layout`](crate::weights::Layout) once per
-//! batch.
+//! Every chunk of rows accumulates its gradient in one flat slice, `sums`. Convolutions accumulate in the order of
+//! their packed weights. [`Place`] converts that to [`Layout`](crate::weights::Layout) order once per batch.
 
 use std::ops::Range;
 
@@ -13,18 +12,18 @@ use crate::grid::Grid;
 use crate::kernels::{Added, PackedConv, Windows, convolve, dot, padded};
 use crate::weights::{TensorSpec, Weights};
 
-/// From where in the sums to where in the gradient one tensor goes.
+/// Maps one tensor's range in `sums` to its range in the final gradient.
 pub(super) enum Place {
-    /// The order is the same.
+    /// Both ranges have the same element order.
     Same {
         sums: Range<usize>,
         values: Range<usize>,
     },
-    /// From a convolution's packed order.
+    /// The range in `sums` has a convolution's packed order.
     Packed {
         sums: Range<usize>,
         values: Range<usize>,
-        /// Output and input channels and taps of the tensor.
+        /// `[output channels, input channels, taps]`.
         shape: [usize; 3],
         /// The taps that were packed; the others have no gradient.
         live: Vec<usize>,
@@ -34,7 +33,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// Moves the tensor from `sums` to `gradient`.
+    /// Copies the tensor from `sums` to `gradient`.
     pub(super) fn copy(&self, sums: &[f32], gradient: &mut [f32]) {
         match self {
             Self::Same { sums: from, values } => {
@@ -63,10 +62,9 @@ impl Place {
     }
 }
 
-/// A convolution.
 pub(super) struct ConvLayer {
     pub(super) forward: PackedConv,
-    /// Takes the slope of the output to that of the input; none where nobody asks for it.
+    /// The transposed convolution that computes the input gradient, or `None` if that gradient is not needed.
     backward: Option<PackedConv>,
     weight: Range<usize>,
     bias: Range<usize>,
@@ -87,13 +85,13 @@ impl ConvLayer {
         add_weight_gradient(simd, &self.forward, windows, input, slopes, sums);
     }
 
-    /// Adds `slope`, the output's slope summed over cells, to the gradient of the bias.
+    /// Adds `grad`, the output gradient summed over cells, to the gradient of the bias.
     #[inline(always)]
     pub(super) fn add_bias(&self, slope: &[f32], sums: &mut [f32]) {
         add(slope, &mut sums[self.bias.clone()]);
     }
 
-    /// Brings the output's slopes to the input: stored with `Plain`, added with [`Added`].
+    /// Computes the input gradient from the output gradient. `Plain` overwrites `input`; [`Added`] adds to it.
     #[inline(always)]
     pub(super) fn back<S: Simd, F: crate::kernels::Finish>(
         &self,
@@ -107,7 +105,7 @@ impl ConvLayer {
         }
     }
 
-    /// [`Self::back`], adding.
+    /// Like [`Self::back`], but always adds to `input`.
     #[inline(always)]
     pub(super) fn back_add<S: Simd>(
         &self,
@@ -141,7 +139,7 @@ impl MatrixLayer {
         output
     }
 
-    /// Adds the linear layer's gradient, and the input's slope to `back`.
+    /// Adds the weight and bias gradients to `sums`, and the input gradient to `back`.
     #[inline(always)]
     pub(super) fn back<S: Simd>(
         &self,
@@ -163,7 +161,7 @@ impl MatrixLayer {
     }
 }
 
-/// `to += from`, as far as the shorter goes.
+/// `to += from`, up to the length of the shorter slice.
 #[inline(always)]
 pub(super) fn add(from: &[f32], to: &mut [f32]) {
     for (to, from) in to.iter_mut().zip(from) {
@@ -179,12 +177,12 @@ pub(super) fn add_scaled(factor: f32, from: &[f32], to: &mut [f32]) {
     }
 }
 
-/// Makes layers of named parameters and hands out room in the sums.
+/// Builds layers from named parameters and allocates their ranges in `sums`.
 pub(super) struct Loader<'a> {
     pub(super) weights: &'a Weights,
     pub(super) grid: &'a Grid,
     pub(super) lanes: usize,
-    /// Length of the sums so far.
+    /// The length of `sums` allocated so far.
     pub(super) len: usize,
     pub(super) places: Vec<Place>,
 }
@@ -215,7 +213,7 @@ impl<'a> Loader<'a> {
         sums
     }
 
-    /// The convolution called `name` over inputs `stride` apart. `back` says whether the input's slope is wanted.
+    /// Loads the convolution `name` for inputs `stride` apart. `back` is true if the input gradient is needed.
     pub(super) fn conv(&mut self, name: &str, stride: usize, back: bool) -> ConvLayer {
         let (spec, weight) = self.find(&format!("{name}.weight"));
         let (bias_spec, bias) = self.find(&format!("{name}.bias"));

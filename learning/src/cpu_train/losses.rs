@@ -1,12 +1,12 @@
-//! The losses of [`crate::loss`] for one row, with their slopes.
+//! The losses of [`crate::loss`] for one row, with their gradients.
 
 use super::heads::HeadOutputs;
 use crate::loss::{HeadLosses, LossWeights, softened};
 use crate::rows::{ABSENT, TrainingRow};
 use crate::weights::{SCORES_PER_SEAT, SEATS};
 
-/// The cross-entropy of `targets` under the softmax of `logits`, in nats. The logits become slopes of `factor` times
-/// the cross-entropy. Targets need not sum to 1.
+/// Returns the cross-entropy of `targets` under the softmax of `logits`, in nats. Overwrites the logits with their
+/// gradients, scaled by `factor`. Targets need not sum to 1.
 pub(super) fn cross_entropy(logits: &mut [f32], targets: &[f32], factor: f32) -> f32 {
     let largest = logits.iter().copied().fold(f32::MIN, f32::max);
     let sum: f32 = logits.iter().map(|logit| (logit - largest).exp()).sum();
@@ -20,8 +20,8 @@ pub(super) fn cross_entropy(logits: &mut [f32], targets: &[f32], factor: f32) ->
     loss
 }
 
-/// The losses of a row but the owner's, which is taken cell by cell. Every logit in `outputs` becomes the slope of
-/// `share` times the weighted sum of the losses.
+/// Returns the losses of a row, except for the owner loss, which is computed per cell. Overwrites `outputs` with the
+/// gradients of the weighted total loss, scaled by `share`.
 pub(super) fn losses(
     outputs: &mut HeadOutputs,
     row: &TrainingRow,

@@ -1,10 +1,10 @@
-//! Losses and their gradient on the CPU, written for exactly this architecture: the training twin of [`crate::cpu`].
+//! Losses and gradients on the CPU, specialised for this architecture. The training counterpart of [`crate::cpu`].
 //!
-//! A batch is split into chunks of [`ROWS`] rows. A chunk goes forward and back through the network on one thread, in
-//! buffers that stay in the cache, and gathers its gradient alone; the gradients are then added in the order of the
-//! rows. So the result depends on the rows and the weights, and not on how many threads there were or which was faster.
+//! A batch is split into chunks of [`ROWS`] rows. Each chunk runs its forward and backward pass on one thread, in
+//! buffers that fit the cache, and accumulates its own gradient. The gradients are then added in row order, so the
+//! result does not depend on the number of threads or their scheduling.
 //!
-//! Agreement with burn is tested for every parameter tensor.
+//! Tests check agreement with burn for every parameter tensor.
 
 mod backward;
 mod forward;
@@ -29,11 +29,11 @@ use crate::loss::{HeadLosses, LossWeights};
 use crate::rows::TrainingRow;
 use crate::weights::{NetDims, Weights};
 
-/// Rows of a chunk: few enough that its activations stay in the second-level cache, enough to reuse the weights.
+/// The number of rows per chunk: enough to reuse the weights, few enough that the activations fit the L2 cache.
 const ROWS: usize = 8;
-/// Chunks whose gradients are held at once; what bounds the memory, and the threads that can help.
+/// The maximum number of chunk gradients held at once. This limits both memory and parallelism.
 const CHUNKS: usize = 16;
-/// Numbers that one task adds up over the chunks.
+/// The number of gradient elements that one task sums across chunks.
 const PART: usize = 8_192;
 
 /// Losses and gradients on the CPU, on as many threads as rayon's pool has.
@@ -41,14 +41,14 @@ pub struct CpuGradient {
     grid: Grid,
     /// The sizes that the workspaces were made for.
     dims: Option<NetDims>,
-    /// One per thread that was ever busy at the same time.
+    /// A pool of idle workspaces. It grows to the peak number of concurrent threads.
     workspaces: Mutex<Vec<Workspace>>,
-    /// One per chunk, and the first gathers them all.
+    /// One gradient accumulator per chunk.
     sums: Vec<Vec<f32>>,
 }
 
 impl CpuGradient {
-    /// An engine for boards lying on `frame`.
+    /// Creates an engine for `frame`.
     pub fn new(frame: &Frame) -> Self {
         Self {
             grid: Grid::new(frame, ROWS),
@@ -58,7 +58,7 @@ impl CpuGradient {
         }
     }
 
-    /// Forgets buffers made for a network of other sizes.
+    /// Drops the buffers if they were allocated for other network dimensions.
     fn fit(&mut self, dims: NetDims) {
         if self.dims != Some(dims) {
             self.dims = Some(dims);
@@ -68,13 +68,13 @@ impl CpuGradient {
     }
 }
 
-/// A chunk's way through the network.
+/// The forward and optional backward pass of one chunk.
 struct Pass<'a, 'n> {
     net: &'a TrainNet<'n>,
     rows: &'a [TrainingRow],
     objective: Objective<'a>,
     work: &'a mut Workspace,
-    /// The sums that the gradient is added to; none if only the losses are wanted.
+    /// The gradient accumulator, or `None` to compute only the losses.
     sums: Option<&'a mut [f32]>,
 }
 
@@ -128,7 +128,7 @@ fn total(parts: &[HeadLosses]) -> HeadLosses {
     total
 }
 
-/// Adds every chunk's gradient to the first, each number in the order of the chunks.
+/// Adds every chunk's gradient to `into`, in chunk order.
 fn gather(into: &mut [f32], chunks: &[Vec<f32>]) {
     let parts = into.par_chunks_mut(PART).enumerate();
     parts.for_each(|(number, into)| {

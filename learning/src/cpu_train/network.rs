@@ -1,4 +1,4 @@
-//! The whole network in the form that training wants, and the room its activations and slopes take.
+//! The network packed for training, and the buffers for its activations and gradients.
 
 use super::ROWS;
 use super::layers::{ConvLayer, Loader, MatrixLayer, Place};
@@ -18,9 +18,9 @@ pub(super) struct BlockLayers {
 pub(super) struct TrainNet<'a> {
     pub(super) dims: NetDims,
     pub(super) grid: &'a Grid,
-    /// Channels padded to whole vectors.
+    /// The channel count, padded to whole SIMD vectors.
     pub(super) width: usize,
-    /// Owner classes padded to whole vectors.
+    /// The number of owner classes, padded to whole SIMD vectors.
     pub(super) owner_width: usize,
     pub(super) stem: ConvLayer,
     pub(super) stem_globals: MatrixLayer,
@@ -37,7 +37,7 @@ pub(super) struct TrainNet<'a> {
     /// `[action plane][channel]`.
     pub(super) soft_out: MatrixLayer,
     pub(super) soft_special: MatrixLayer,
-    /// Length of the sums in which a chunk gathers its gradient.
+    /// The length of a chunk's gradient accumulator.
     pub(super) sums_len: usize,
     places: Vec<Place>,
 }
@@ -82,7 +82,7 @@ impl<'a> TrainNet<'a> {
         }
     }
 
-    /// The gradient in the layout's order, from the sums of all chunks.
+    /// Converts the accumulated `sums` of all chunks to a gradient in layout order.
     pub(super) fn gradient(&self, weights: &Weights, sums: &[f32]) -> Vec<f32> {
         let mut gradient = vec![0.0; weights.values.len()];
         for place in &self.places {
@@ -97,42 +97,42 @@ impl<'a> TrainNet<'a> {
 pub(super) struct Gates {
     /// Mean of the branch over the cells, `[width]`.
     pub(super) means: Vec<f32>,
-    /// The squeezed vector after its rectifier.
+    /// The squeezed vector after its ReLU.
     pub(super) squeezed: Vec<f32>,
-    /// Factors of the branch, `[width]`.
+    /// The factors that scale the branch, `[width]`.
     pub(super) gain: Vec<f32>,
-    /// Terms that are added after that, `[width]`.
+    /// The offsets added to the scaled branch, `[width]`.
     pub(super) shift: Vec<f32>,
 }
 
 /// The activations of a block that the backward pass needs.
 pub(super) struct BlockActivations {
-    /// After the first convolution and its rectifier.
+    /// The output of the first convolution and its ReLU.
     pub(super) inner: Vec<f32>,
-    /// After the second convolution.
+    /// The output of the second convolution.
     pub(super) branch: Vec<f32>,
-    /// One per position.
+    /// The squeeze-excitation results of each position.
     pub(super) gates: Vec<Gates>,
 }
 
-/// Activations and slopes of a chunk, `[grid cell][width]`. Border and squares off the board are never written and stay
-/// zero; that is what masks activations and slopes alike.
+/// The activations and gradients of a chunk, `[grid cell][width]`. The border and off-board squares are never written
+/// and stay zero, which masks both.
 pub(super) struct Workspace {
     /// `[grid cell][planes]`.
     pub(super) input: Vec<f32>,
-    /// Per position, the bias of the stem with the globals in it.
+    /// For each position, the stem's bias plus the contribution of the globals.
     pub(super) starts: Vec<f32>,
-    /// After the stem and after each block.
+    /// The trunk activations after the stem and after each block.
     pub(super) trunks: Vec<Vec<f32>>,
     pub(super) blocks: Vec<BlockActivations>,
     /// The hidden layer of the policy.
     pub(super) hidden: Vec<f32>,
-    /// `[grid cell][owner_width]`: logits, then their slopes.
+    /// `[grid cell][owner_width]`: logits, later overwritten with their gradients.
     pub(super) owner: Vec<f32>,
     pub(super) slopes: Slopes,
 }
 
-/// Derivatives of the loss by activations.
+/// The gradients of the loss with respect to the activations.
 pub(super) struct Slopes {
     pub(super) trunk: Vec<f32>,
     pub(super) inner: Vec<f32>,

@@ -1,17 +1,18 @@
-//! The gradient of a convolution's weights: for every tap and input channel the sum over all cells of the input's
-//! number times the vector of the output's slopes.
+//! The gradient of a convolution's weights: for every tap and input channel, the sum over all cells of the input value
+//! times the output gradient vector.
 //!
-//! It is a matrix product whose long side are the cells. A tile of [`COLUMNS`] inputs of one tap by two vectors of
-//! outputs stays in registers while the cells of a block pass by. The cells of a block are few enough that their inputs
-//! and slopes stay in the first-level cache for all tiles.
+//! This is a matrix product whose inner dimension is the cells. A tile of [`COLUMNS`] inputs of one tap by two output
+//! vectors stays in registers during the loop over a block of cells. A block is small enough that its inputs and
+//! gradients stay in the L1 cache for all tiles.
 
 use pulp::Simd;
 
 use crate::kernels::{PackedConv, Windows};
 
-/// Inputs in a register tile: with two vectors each they fill 12 of the 16 registers of AVX2. Every layer has more.
+/// The number of inputs in a register tile. With two vectors each, they fill 12 of the 16 AVX2 registers. Every layer
+/// has more inputs than this.
 const COLUMNS: usize = 6;
-/// Cells of a block: 64 cells of 64 channels are 16 KiB.
+/// The number of cells in a block. 64 cells of 64 channels take 16 KiB.
 const CELLS: usize = 64;
 
 /// The cells whose products are summed up in a tile.
@@ -23,8 +24,8 @@ struct Block<'a> {
     stride: usize,
 }
 
-/// Adds the gradient of the weights of `conv` to `sums`, `[block][tap][input][2 * lanes]` as the weights are packed.
-/// `slopes` are the derivatives of the loss by the outputs, laid out as [`crate::kernels::convolve`] writes them.
+/// Adds the gradient of the weights of `conv` to `sums`, in packed order: `[block][tap][input][2 * lanes]`. `grads`
+/// holds the output gradients, in the output layout of [`crate::kernels::convolve`].
 #[inline(always)]
 pub(super) fn add_weight_gradient<S: Simd>(
     simd: S,
@@ -52,7 +53,7 @@ pub(super) fn add_weight_gradient<S: Simd>(
             let panel = S::as_simd_f32s(&panel).0;
             for (offset, sums) in conv.offsets().iter().zip(sums.chunks_exact_mut(tap_values)) {
                 for (tile, sums) in sums.chunks_mut(COLUMNS * width).enumerate() {
-                    // The last tile of a tap reaches back to inputs that the one before has summed up already.
+                    // The last tile of a tap may overlap the previous tile. Skip the inputs that were already summed.
                     let first = (tile * COLUMNS).min(conv.inputs() - COLUMNS);
                     let known = tile * COLUMNS - first;
                     let products = block.tile(simd, offset * conv.stride() + first, panel);
@@ -73,7 +74,7 @@ fn add<S: Simd>(simd: S, sums: &mut [f32], products: &[[S::f32s; 2]]) {
 }
 
 impl Block<'_> {
-    /// The products of the inputs from the window's number `first` on.
+    /// Computes the tile whose inputs start at offset `first` in each convolution window.
     #[inline(always)]
     fn tile<S: Simd>(&self, simd: S, first: usize, panel: &[S::f32s]) -> [[S::f32s; 2]; COLUMNS] {
         let mut sums = [[simd.splat_f32s(0.0); 2]; COLUMNS];

@@ -1,6 +1,6 @@
-//! Every array of an export but the planes. The planes are written to the archive while the games are played again, and
-//! a member of an archive has to be written in one piece; so the others wait in files, and memory does not grow with
-//! the games.
+//! Buffers all exported arrays except the planes in temporary files, so that memory use does not grow with the number
+//! of games. They must wait because a zip member is written in one piece, and the planes are streamed to the archive
+//! during replay.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
@@ -15,7 +15,7 @@ use crate::npz::{Element, NpzWriter};
 use crate::rows::TrainingRow;
 use crate::weights::{SCORES_PER_SEAT, SEATS};
 
-/// An array that waits in a file without a name, which is gone when the process is.
+/// An array buffered in an unnamed temporary file, which disappears when the process exits.
 struct Column<T> {
     file: BufWriter<File>,
     length: usize,
@@ -53,7 +53,7 @@ impl<T: Element> Column<T> {
     }
 }
 
-/// Texts that wait in a file until the longest is known, one a line.
+/// Strings buffered in a file, one per line, until their maximum length is known.
 struct TextColumn {
     file: BufWriter<File>,
     length: usize,
@@ -113,7 +113,8 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// Empty arrays, whose files lie in `folder`: there is room for the archive, so there is room for them.
+    /// Creates empty arrays with temporary files in `folder`. Pass the archive's folder, which should have enough
+    /// space.
     pub(super) fn new(folder: &Path) -> io::Result<Self> {
         Ok(Self {
             globals: Column::new(folder)?,
@@ -144,12 +145,12 @@ impl Columns {
         })
     }
 
-    /// Rows so far.
+    /// Returns the number of rows added so far.
     pub(super) fn rows(&self) -> usize {
         self.row_game.length
     }
 
-    /// Adds a row of the game that [`Self::add_game`] will be called with next; `number` is that of its decision.
+    /// Adds a row of the game that is passed to [`Self::add_game`] next. `number` is the index of the row's decision.
     pub(super) fn add_row(
         &mut self,
         number: usize,
@@ -167,12 +168,12 @@ impl Columns {
         self.owner.push(&row.owner)?;
         self.rank.push(&row.rank)?;
         self.scores.push(row.scores.as_flattened())?;
-        // Games and decisions are bounded far below what 32 bits hold.
+        // The limits on games and decisions are far below `u32::MAX`.
         self.row_game.push(&[self.game_job.length as u32])?;
         self.row_decision.push(&[number as u32])
     }
 
-    /// Adds a game whose rows were added; `first_row` is the first of them.
+    /// Adds a game after its rows. `first_row` is the index of its first row.
     pub(super) fn add_game(
         &mut self,
         game: SegmentGame<'_>,
@@ -200,9 +201,9 @@ impl Columns {
         Ok(())
     }
 
-    /// Moves everything to `archive`; `side` is that of the square on which the board lies.
+    /// Writes all arrays to `archive`. `side` is the side length of the board's frame.
     pub(super) fn finish(mut self, archive: &mut NpzWriter, side: usize) -> io::Result<()> {
-        // Lists of starts have one entry more than there are things: the end of the last.
+        // Each offset array has one extra element: the end of the last item.
         self.policy_start.push(&[self.policy_index.length as u64])?;
         self.game_row_start.push(&[self.row_game.length as u64])?;
         self.move_start.push(&[self.moves.length as u64])?;

@@ -1,7 +1,7 @@
-//! Games as arrays for Python: every game goes through the gates first, and every row is encoded as training would see
-//! it, not turned.
+//! Exports games as numpy arrays. Every game is validated first. Rows are encoded as for training, but without symmetry
+//! augmentation.
 //!
-//! `docs/python.md` explains the arrays; a change there or here raises [`EXPORT_VERSION`].
+//! `docs/python.md` describes the arrays. Increment [`EXPORT_VERSION`] when they change.
 
 mod columns;
 
@@ -25,18 +25,18 @@ use crate::replay::{Reject, replay};
 use crate::rows::{expected_values, rows_as_played};
 use crate::segment::{Segment, SegmentError};
 
-/// Version of the set of arrays.
+/// The version of the export format.
 pub const EXPORT_VERSION: u16 = 1;
-/// Rows in one archive at most. Readers load whole arrays, and the planes of so many rows have 12 GB on the smallest
-/// board.
+/// The maximum number of rows per archive. Readers load whole arrays, and the planes of this many rows take 12 GB on
+/// the smallest board.
 pub const EXPORT_ROWS_MAX: usize = 1_000_000;
 
 /// Progress of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExportProgress {
-    /// Rows written.
+    /// The number of rows written so far.
     pub rows: u64,
-    /// Rows to write.
+    /// The total number of rows to write.
     pub rows_planned: u64,
 }
 
@@ -45,38 +45,38 @@ pub struct ExportProgress {
 pub struct ExportSummary {
     /// Board and number of players.
     pub configuration: String,
-    /// Segments read.
+    /// The number of segments read.
     pub segments: usize,
     /// Games in the archive.
     pub games: usize,
     /// Rows in the archive.
     pub rows: usize,
-    /// Length of the archive.
+    /// The size of the archive in bytes.
     pub bytes: u64,
-    /// Numbers of refused games and segments, by reason.
+    /// The number of rejected games and segments, by reason.
     pub rejected: BTreeMap<Reject, u64>,
-    /// The arrays.
+    /// A summary of each array in the archive.
     pub arrays: Vec<ArraySummary>,
 }
 
-/// Why nothing was exported. Nothing is left at the archive's path.
+/// The reason that an export failed. No archive is written.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// A segment could not be read from disk.
     #[error("{0}")]
     Segment(#[from] SegmentError),
-    /// The first good segment is of a board or player count that this build does not know.
+    /// The first valid segment has a configuration that this build does not know.
     #[error("{0}")]
     Configuration(#[from] UnknownConfiguration),
-    /// No game passed the gates.
+    /// No game passed validation.
     #[error("none of {segments} segments has a game that may be exported; refused: {rejected:?}")]
     NoGames {
-        /// Segments given.
+        /// The number of input segments.
         segments: usize,
-        /// Refusals by reason.
+        /// The number of rejected games and segments, by reason.
         rejected: BTreeMap<Reject, u64>,
     },
-    /// More rows than one archive takes.
+    /// The games have more than [`EXPORT_ROWS_MAX`] rows.
     #[error(
         "{0} rows are more than the {EXPORT_ROWS_MAX} of one archive: export fewer segments at a time"
     )]
@@ -84,12 +84,12 @@ pub enum ExportError {
     /// The archive could not be written.
     #[error("cannot write {}: {reason}", path.display())]
     Io {
-        /// The archive.
+        /// The path of the archive.
         path: PathBuf,
         /// The error of the operating system.
         reason: io::Error,
     },
-    /// It was told to stop.
+    /// The stop flag was set.
     #[error("stopped before the archive was whole; nothing was kept")]
     Stopped,
 }
@@ -115,7 +115,7 @@ struct Description {
     revision: String,
 }
 
-/// A game that passed the gates, with what it has to know of its segment.
+/// A validated game, with the job id and rule options from its segment header.
 #[derive(Clone, Copy)]
 struct SegmentGame<'a> {
     job: JobId,
@@ -123,8 +123,7 @@ struct SegmentGame<'a> {
     record: &'a GameRecord,
 }
 
-/// The games to export. They are read once to find out and once more to be written, so that only the games of one
-/// segment are in memory at a time.
+/// The games to export. Segments are read twice, to validate and to write, so that only one is in memory at a time.
 struct Selection<'a> {
     configuration: Configuration,
     /// For each segment, whether each of its games is exported.
@@ -134,8 +133,9 @@ struct Selection<'a> {
     rejected: BTreeMap<Reject, u64>,
 }
 
-/// Writes the games of `segments` to the archive `out`. They are all of the configuration of the first good segment;
-/// others are refused as `wrong-configuration`. `revision` names the program in the archive's list.
+/// Writes the games of `segments` to the archive `out`. The first valid segment sets the configuration; segments of
+/// other configurations are rejected as `wrong-configuration`. `revision` is the program revision recorded in the
+/// manifest.
 ///
 /// # Errors
 /// [`ExportError`].
@@ -160,7 +160,7 @@ pub fn export(
     };
     let mut archive = NpzWriter::create(out).map_err(failed)?;
     if let Err(error) = selection.write(&mut archive, out, progress, stop) {
-        // The first error is what matters; a left-over `.part` file is no archive.
+        // Report the original error. A leftover `.part` file cannot be mistaken for an archive.
         drop(archive.abandon());
         return Err(failed(error));
     }
@@ -200,7 +200,7 @@ fn describe(configuration: Configuration, revision: &str) -> Description {
     }
 }
 
-/// Finds the games that pass the gates.
+/// Finds the games that pass validation.
 fn select<'a>(segments: &'a [PathBuf], stop: &AtomicBool) -> Result<Selection<'a>, ExportError> {
     let mut gate = DataGate::new();
     let mut configuration = None;
@@ -250,8 +250,8 @@ fn select<'a>(segments: &'a [PathBuf], stop: &AtomicBool) -> Result<Selection<'a
 }
 
 impl Selection<'_> {
-    /// Writes every array to `archive`, which will be at `out`. Being told to stop is the error
-    /// [`io::ErrorKind::Interrupted`].
+    /// Writes every array to `archive`, whose final path is `out`. Fails with [`io::ErrorKind::Interrupted`] if `stop`
+    /// is set.
     fn write(
         &self,
         archive: &mut NpzWriter,
@@ -262,7 +262,7 @@ impl Selection<'_> {
         let side = Frame::of(self.configuration.board()).side();
         let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
         let mut columns = Columns::new(folder.unwrap_or(Path::new(".")))?;
-        // The planes are by far the largest array and go to the archive at once.
+        // The planes are by far the largest array, so they are streamed directly to the archive.
         let shape = [self.rows, PLANES, side, side];
         archive.array::<f32>("planes", &shape, |out| {
             for (path, exported) in &self.segments {
@@ -292,7 +292,7 @@ impl Selection<'_> {
     }
 }
 
-/// Plays a game again, writes the planes of its rows to `out`, and collects everything else.
+/// Replays a game, writes the planes of its rows to `out`, and adds all other data to `columns`.
 fn write_game(
     game: SegmentGame<'_>,
     configuration: Configuration,

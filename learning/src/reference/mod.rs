@@ -1,9 +1,8 @@
-//! The network and its losses exactly as they are defined, one number after the other: nothing is packed, skipped or
-//! put into another order. This is slow. Tests and `riftmesh measure` compare the fast code with it.
+//! A slow, scalar reference implementation of the network and its losses, without packing, skipping or reordering.
+//! Tests and `riftmesh measure` compare the fast code with it.
 //!
-//! The definition is written once, for any kind of number. Computed with `f64` it gives evaluations and losses.
-//! Computed with numbers that carry their own derivative it also gives how fast the loss rises when the weights move in
-//! some direction. That is enough to check a gradient, and needs no second one.
+//! It is generic over the number type. With `f64` it computes evaluations and losses. With dual numbers it also
+//! computes directional derivatives of the loss, which can check a gradient without a second backward pass.
 
 mod number;
 
@@ -19,23 +18,23 @@ use crate::loss::{LossWeights, softened};
 use crate::rows::TrainingRow;
 use crate::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
 
-/// A loss and its derivative.
+/// A loss and its directional derivative.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LossSlope {
     /// The mean over the rows of the weighted sum of all heads' losses.
     pub loss: f64,
-    /// How fast it rises per unit of the way: the scalar product of its gradient with the direction.
+    /// The directional derivative: the dot product of the loss gradient and the direction.
     pub slope: f64,
 }
 
-/// A network that is computed as it is defined.
+/// The reference implementation of the network.
 pub struct ReferenceNet {
     weights: Weights,
     frame: Frame,
 }
 
 impl ReferenceNet {
-    /// The network with `weights`, for boards lying on `frame`.
+    /// Creates a network with `weights` for `frame`.
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
         Self {
             weights: weights.clone(),
@@ -43,8 +42,8 @@ impl ReferenceNet {
         }
     }
 
-    /// The loss on `rows`, which must not be empty, and how fast it rises when the weights move along `direction`,
-    /// which has one number per parameter, in the layout's order.
+    /// Returns the loss on `rows` and its derivative along `direction`. `rows` must not be empty. `direction` has one
+    /// value per parameter, in layout order.
     pub fn slope(
         &self,
         rows: &[TrainingRow],
@@ -94,11 +93,11 @@ struct Definition<'a, T> {
     layout: &'a Layout,
     values: Vec<T>,
     frame: &'a Frame,
-    /// For each cell, the taps of a 3x3 window around it that lie on a neighbour, with that neighbour.
+    /// For each cell, the (tap, neighbour cell) pairs of its 3x3 window.
     windows: Vec<Vec<(usize, usize)>>,
 }
 
-/// What the network says about a position, as logits but for the scores.
+/// The network's outputs for one position. All are logits except `scores`.
 struct Heads<T> {
     policy: ActionLogits<T>,
     soft: ActionLogits<T>,
@@ -171,7 +170,7 @@ impl<'a, T: Number> Definition<'a, T> {
         ])
     }
 
-    /// Every head. `planes` are `[plane][square]`, activations `[cell][channel]`.
+    /// Computes all heads. `planes` is `[plane][square]`; activations are `[cell][channel]`.
     fn heads(&self, planes: &[f32], globals: &[f32]) -> Heads<T> {
         let number = |value: &f32| T::constant((*value).into());
         let of_cell = |square: &u16| -> Vec<T> {
@@ -231,7 +230,7 @@ impl<'a, T: Number> Definition<'a, T> {
         input.iter().zip(&branch).map(cell).collect()
     }
 
-    /// A convolution with windows of 3x3 cells or of one, whichever its weights are for.
+    /// Applies a 3x3 or 1x1 convolution, depending on the size of its weights.
     fn convolution(&self, name: &str, input: &[Vec<T>]) -> Vec<Vec<T>> {
         let (weight, bias) = (self.tensor(name, "weight"), self.tensor(name, "bias"));
         let inputs = input[0].len();
@@ -261,7 +260,7 @@ impl<'a, T: Number> Definition<'a, T> {
         outputs.zip(bias).map(|(sum, bias)| sum + *bias).collect()
     }
 
-    /// A row times the matrix `[input][output]` of a dense layer.
+    /// Multiplies a row vector by the `[input][output]` matrix of a dense layer.
     fn product(&self, name: &str, input: &[T]) -> Vec<T> {
         let weight = self.tensor(name, "weight");
         let outputs = weight.len() / input.len();
@@ -280,7 +279,7 @@ impl<'a, T: Number> Definition<'a, T> {
     }
 }
 
-/// For each cell, the live taps of the window around it that lie on the board, with the cells under them.
+/// Returns, for each cell, the (tap, neighbour cell) pairs of its 3x3 window that are used and on the board.
 fn windows(frame: &Frame) -> Vec<Vec<(usize, usize)>> {
     let side = frame.side();
     let place = |square: usize| (square / side, square % side);
@@ -291,7 +290,7 @@ fn windows(frame: &Frame) -> Vec<Vec<(usize, usize)>> {
     let window = |square: &u16| {
         let (row, column) = place(usize::from(*square));
         let live = (0..TAPS).filter(|tap| frame.taps()[*tap]);
-        // A tap's row and column count from the corner above and to the left of the cell.
+        // A tap's row and column are relative to the window's top-left corner.
         let under = |tap: usize| {
             let (row, column) = (
                 (row + tap / 3).checked_sub(1)?,

@@ -1,10 +1,10 @@
-//! The numbers that the definition of the network computes with, and the functions that it is made of.
+//! Number types and elementary functions for the reference network.
 
 use std::ops::{Add, Div, Mul, Sub};
 
 use crate::rows::ABSENT;
 
-/// What the definition computes with.
+/// A scalar type of the reference network: `f64` or [`Dual`].
 pub(super) trait Number:
     Copy
     + Send
@@ -39,7 +39,7 @@ impl Number for f64 {
     }
 }
 
-/// A number and its derivative. The arithmetic below is the rules of differentiation.
+/// A dual number for forward-mode differentiation: a value and its derivative.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Dual {
     pub(super) value: f64,
@@ -146,7 +146,7 @@ pub(super) fn mean<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     channels.map(mean).collect()
 }
 
-/// The largest number of each channel over the cells.
+/// Returns the maximum of each channel over the cells.
 pub(super) fn largest<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     let larger = |a: T, b: T| if b.value() > a.value() { b } else { a };
     let of_channel = |channel: usize| {
@@ -156,9 +156,8 @@ pub(super) fn largest<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     (0..cells[0].len()).map(of_channel).collect()
 }
 
-/// The logarithms of the probabilities that `logits` stand for.
 pub(super) fn log_softmax<T: Number>(logits: &[T]) -> Vec<T> {
-    // Taking the largest away changes nothing but keeps the powers within bounds.
+    // Subtract the maximum to prevent overflow. It does not change the result.
     let largest = logits.iter().map(|logit| logit.value());
     let largest = T::constant(largest.fold(f64::MIN, f64::max));
     let powers = logits.iter().map(|logit| (*logit - largest).exp());
@@ -172,7 +171,7 @@ pub(super) fn cross_entropy<T: Number>(logits: &[T], targets: &[f32]) -> T {
     sum(terms.map(|(log, target)| log * T::constant(-f64::from(*target))))
 }
 
-/// The cross-entropy of a known class, zero where there is none.
+/// Returns the cross-entropy for the true `class`, or zero if the class is `ABSENT`.
 pub(super) fn class<T: Number>(logits: &[T], class: u8) -> T {
     if class == ABSENT {
         return T::constant(0.0);
@@ -184,7 +183,7 @@ pub(super) fn class<T: Number>(logits: &[T], class: u8) -> T {
 mod tests {
     use super::*;
 
-    /// Slopes that are known from school.
+    /// Compares with known analytic derivatives.
     #[test]
     fn dual_numbers_differentiate() {
         let x = Dual {

@@ -1,4 +1,4 @@
-//! Segments as the games that a run trains on.
+//! Loads and validates the games of a training run.
 
 use crate::checkpoint::DataRange;
 use crate::gates::{DataGate, GateReport};
@@ -8,7 +8,7 @@ use crate::window::WindowGame;
 
 use super::{TrainError, TrainJob};
 
-/// Games of the window, split by what they are for.
+/// The games of the window, split into training and validation sets.
 pub(super) struct Data {
     pub training: Vec<WindowGame>,
     pub validation: Vec<WindowGame>,
@@ -16,7 +16,7 @@ pub(super) struct Data {
     pub gate: GateReport,
 }
 
-/// Steps the row budget allows. A fresh network may use every row there is.
+/// Returns the number of steps that the row reuse limit allows. Without a parent, all rows count as new.
 pub(super) fn planned_steps(job: &TrainJob, data: &Data) -> u64 {
     let Some(reuse) = job.settings.reuse_max else {
         return job.settings.steps_max;

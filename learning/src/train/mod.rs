@@ -35,27 +35,27 @@ use run::Run;
 pub struct TrainSettings {
     /// Rows per step.
     pub batch: usize,
-    /// Most steps of the run.
+    /// The maximum number of steps.
     pub steps_max: u64,
-    /// Most training rows used per row that is new since the parent (4, in short runs 8); none where `steps_max` alone
-    /// decides because whoever ordered the run has counted the rows.
+    /// The maximum number of rows trained on per row that is new since the parent (typically 4, or 8 in short runs).
+    /// With `None` only `steps_max` applies, for callers that have already counted the rows.
     pub reuse_max: Option<f64>,
-    /// The optimiser; see [`OptimizerSettings::of`].
+    /// The optimiser settings; see [`OptimizerSettings::of`].
     pub optimizer: OptimizerSettings,
-    /// Weights of the heads.
+    /// The loss weights of the auxiliary heads.
     pub loss: LossWeights,
     /// Share of the search's root value in the value target, 0 to 1; the rest is the winner. Validation always uses the
     /// winner alone.
     pub search_share: f32,
-    /// The size of the window; none if the window is all segments given.
+    /// The window size, or `None` to use all given segments.
     pub window: Option<WindowSettings>,
-    /// Share of the games kept for validation.
+    /// The fraction of games held out for validation.
     pub validation_share: f64,
-    /// Most rows the validation loss is measured on.
+    /// The maximum number of validation rows.
     pub validation_rows_max: usize,
-    /// The validation loss is measured every so many steps, and at the end.
+    /// The number of steps between validations. The run also validates at its end.
     pub validate_every: u64,
-    /// Measurements without a new least validation loss after which the run stops early.
+    /// The run stops early after this many consecutive validations without improvement.
     pub patience: u32,
 }
 
@@ -86,13 +86,13 @@ pub struct TrainJob {
     pub shape: NetShape,
     /// Replay segments, oldest first.
     pub segments: Vec<PathBuf>,
-    /// The network to go on from, none for a fresh start.
+    /// The network to continue training, or `None` to start from random weights.
     pub parent: Option<Checkpoint>,
-    /// Its optimiser's state; without it the optimiser starts anew from the parent's weights.
+    /// The parent's optimiser state. If `None`, a new optimiser starts from the parent's weights.
     pub optimizer: Option<OptimizerState>,
-    /// Seed of fresh weights and of the order of rows.
+    /// The seed for the initial weights and the row order.
     pub seed: Seed,
-    /// Settings.
+    /// The hyperparameters.
     pub settings: TrainSettings,
     /// Source revision, for the manifest.
     pub revision: String,
@@ -122,20 +122,20 @@ pub struct TrainOutcome {
     pub validation: Option<HeadLosses>,
     /// Losses over the last steps of training.
     pub training: HeadLosses,
-    /// The findings on the games that it was given.
+    /// The results of checking the input games.
     pub gate: GateReport,
-    /// The state from which it can continue, if it was stopped early.
+    /// The state to resume from, if the caller stopped the run.
     pub pause: Option<TrainPause>,
 }
 
 impl TrainOutcome {
-    /// The optimiser's file, bound to the checkpoint.
+    /// Serialises the optimiser state, tagged with the checkpoint's model id.
     pub fn optimizer_bytes(&self) -> Vec<u8> {
         optimizer_to_bytes(&self.optimizer, self.checkpoint.manifest.weights)
     }
 }
 
-/// The reason why a run has no outcome.
+/// The reason that a training run failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TrainError {
     /// The parent does not fit the job.
@@ -144,44 +144,44 @@ pub enum TrainError {
     /// A segment could not be read from disk; another worker may succeed.
     #[error("{0}")]
     Segment(SegmentError),
-    /// No game of the segments may train.
+    /// The segments contain no valid training rows.
     #[error("none of {segments} segments has a row that may train; refused: {rejected:?}")]
     NoRows {
-        /// Segments given.
+        /// The number of input segments.
         segments: usize,
-        /// Refusals by reason.
+        /// The number of rejected games and segments, by reason.
         rejected: BTreeMap<Reject, u64>,
     },
     /// The loss is not finite; the data or the settings are at fault.
     #[error("the loss is not finite at step {0}; lower the learning rate")]
     Diverged(u64),
-    /// A run was to go on that was another one, or had other data; it can start anew.
+    /// The saved state is from a run that differs in the named property. The job can start from the beginning.
     #[error("the paused run is not this one: its {0} differs")]
     OtherRun(&'static str),
 }
 
-/// A follower's instruction before the next step.
+/// The instruction that a [`TrainFollower`] gives before each step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrainWish {
-    /// The step.
+    /// Take the step.
     GoOn,
-    /// To be given the run as it is, and then the step.
+    /// Pass the current state to [`TrainFollower::save`], then take the step.
     Save,
-    /// No more steps.
+    /// Stop the run.
     Stop,
 }
 
-/// Follows a run, and may interrupt it between two steps.
+/// Observes a training run and can save or stop it between steps.
 pub trait TrainFollower {
-    /// Hears how far the run is, every so many steps.
+    /// Called periodically with the run's progress.
     fn progress(&mut self, progress: TrainProgress);
-    /// Is asked before every step.
+    /// Called before every step to decide whether to continue, save or stop.
     fn wish(&mut self) -> TrainWish;
-    /// Takes the run as it is, from which another run of the same job can go on.
+    /// Receives the state from which another attempt of the same job can resume.
     fn save(&mut self, pause: TrainPause);
 }
 
-/// Hears of progress, and may stop the run.
+/// Adapts a progress callback and a stop flag to [`TrainFollower`].
 struct Listener<'a> {
     progress: &'a mut dyn FnMut(TrainProgress),
     stop: &'a AtomicBool,
@@ -199,14 +199,15 @@ impl TrainFollower for Listener<'_> {
         }
     }
 
-    /// Never wished for.
+    /// Never called, because this type never requests a save.
     fn save(&mut self, _pause: TrainPause) {}
 }
 
-/// Trains until the row budget or the step budget is used, the validation loss stops falling, or `stop` is set.
+/// Trains until the row reuse or step limit is reached, the validation loss stops improving, or `stop` is set. Writes
+/// no files.
 ///
 /// # Errors
-/// [`TrainError`]; nothing is written anywhere in any case.
+/// [`TrainError`].
 pub fn train(
     job: &TrainJob,
     backend: Backend,
@@ -216,11 +217,11 @@ pub fn train(
     train_on(job, None, backend, &mut Listener { progress, stop })
 }
 
-/// Like [`train`], from where an earlier run of the same job stopped if one did, under the eyes of `follower`. On the
-/// CPU the outcome is that of a run that was never interrupted.
+/// Like [`train`], but controlled by `observer` and resumed from `pause` if given. On the CPU the outcome is identical
+/// to an uninterrupted run.
 ///
 /// # Errors
-/// [`TrainError`]; nothing is written anywhere in any case.
+/// [`TrainError`].
 pub fn train_on(
     job: &TrainJob,
     pause: Option<TrainPause>,
@@ -244,7 +245,7 @@ pub fn train_on(
     run.finish(planned_steps(job, &data), &data, follower)
 }
 
-/// The checkpoint of a fresh network: the untrained player.
+/// Returns the checkpoint of a randomly initialised network.
 pub fn untrained(
     configuration: Configuration,
     shape: NetShape,

@@ -1,4 +1,4 @@
-//! One run: its steps, its validation, and the checkpoint at its end.
+//! The training loop: steps, validation, early stopping and the final checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::window::RowStream;
 use super::data::Data;
 use super::{TrainError, TrainFollower, TrainJob, TrainOutcome, TrainProgress, TrainWish};
 
-/// Steps over which the rate rises once more when a trained network goes on.
+/// The maximum number of warm-up steps when continuing from a trained network.
 const WARMUP_AGAIN: u64 = 50;
 
 pub(super) struct Run<'a> {
@@ -34,7 +34,7 @@ pub(super) struct Run<'a> {
     optimizer: OptimizerState,
     first_step: u64,
     best: Option<HeadLosses>,
-    /// The average that had them.
+    /// The averaged weights that achieved the `best` losses.
     best_average: Vec<f32>,
     misses: u32,
     /// Losses since the last report.
@@ -85,7 +85,7 @@ impl<'a> Run<'a> {
         self.optimizer.steps - self.first_step
     }
 
-    /// Takes an earlier run of this job up where it stopped.
+    /// Restores the saved state of an earlier attempt of this job.
     pub fn go_on(&mut self, pause: TrainPause, data: DataRange) -> Result<(), TrainError> {
         let own = self.notes(data);
         let TrainPause {
@@ -104,8 +104,8 @@ impl<'a> Run<'a> {
         if let Some((what, _)) = agreement.into_iter().find(|(_, agrees)| !agrees) {
             return Err(TrainError::OtherRun(what));
         }
-        // The optimiser of the parent may have been at hand there and not here, or the other way round: the rows follow
-        // from where it was.
+        // The row order depends on the optimiser's step count at the start. Use the saved count, because only one of
+        // the two attempts may have had the parent's optimiser state.
         let seed = self.job.seed.derive("train", notes.first_step);
         self.stream.restart(seed);
         for _ in notes.first_step..notes.steps {
@@ -147,7 +147,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Takes the steps that are left of so many, and gives what came of the run.
+    /// Trains up to a total of `steps` steps and returns the outcome.
     pub fn finish(
         mut self,
         steps: u64,
@@ -174,7 +174,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Takes the steps that are left; true if it was stopped before it was through.
+    /// Takes the remaining steps. Returns true if `observer` stopped the run.
     fn steps(
         &mut self,
         steps: u64,
@@ -222,7 +222,8 @@ impl<'a> Run<'a> {
         let before = parent.map_or(0, |parent| parent.manifest.steps);
         let mut schedule = settings.optimizer.at(before + self.taken() + 1);
         if before > 0 {
-            // The parent's moments may be on another machine. The network is warm all the same, and these are soon.
+            // The parent's optimiser state may be on another machine. A short warm-up is enough to re-estimate the
+            // moments, because the network is already trained.
             schedule.warmup_steps = schedule.warmup_steps.min(WARMUP_AGAIN);
         }
         self.optimizer
@@ -230,7 +231,8 @@ impl<'a> Run<'a> {
         Ok(losses)
     }
 
-    /// Measures the validation loss; whether it has not fallen for too long. Then the run is back where it was least.
+    /// Measures the validation loss. After `patience` measurements without improvement, restores the best weights and
+    /// returns true.
     fn is_worse(&mut self) -> bool {
         let Some(losses) = self.validate() else {
             return false;
@@ -252,7 +254,7 @@ impl<'a> Run<'a> {
         is_over
     }
 
-    /// Losses of the average on the validation rows.
+    /// Returns the losses of the averaged weights on the validation rows.
     fn validate(&mut self) -> Option<HeadLosses> {
         let mut mean = HeadLosses::default();
         for rows in self.validation.chunks(self.job.settings.batch) {

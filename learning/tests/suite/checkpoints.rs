@@ -1,4 +1,4 @@
-//! Checkpoints: what is written is read, and nothing else is.
+//! Checkpoints round-trip, and invalid files are rejected.
 
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::NetShape;
@@ -34,7 +34,7 @@ fn what_is_written_is_read() {
     assert_eq!(other.to_string(), said);
 }
 
-/// A file with `change` made to its list of tensors.
+/// Returns a weights file with `change` applied to its tensors.
 fn altered(change: impl Fn(&mut Vec<(String, Vec<usize>, Vec<u8>)>)) -> Vec<u8> {
     let bytes = checkpoint().weights_bytes();
     let file = SafeTensors::deserialize(&bytes).unwrap();
@@ -54,7 +54,7 @@ fn altered(change: impl Fn(&mut Vec<(String, Vec<usize>, Vec<u8>)>)) -> Vec<u8> 
     safetensors::serialize(views, None).unwrap()
 }
 
-/// Every refusal names the tensor.
+/// Every error names the tensor.
 #[test]
 fn foreign_tensors_are_refused_by_name() {
     let layout = checkpoint().weights.layout;

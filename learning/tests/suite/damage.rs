@@ -1,21 +1,21 @@
-//! What disks, networks and malice do to a file, drawn from a seed.
+//! Seeded random file corruption.
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-/// Damaged copies a test looks at.
+/// The number of corrupted copies per test.
 pub const COPIES: u64 = 1_000;
 
-/// A kind of damage and where it may strike.
+/// The number of kinds of corruption.
 const KINDS: u32 = 8;
 
-/// The generator of copy `number`.
+/// Returns the random generator for copy `number`.
 pub fn generator(number: u64) -> Xoshiro256PlusPlus {
     Xoshiro256PlusPlus::seed_from_u64(number)
 }
 
-/// A copy of `bytes` with one damage. `fields` lists where lengths, versions and offsets lie: numbers there are changed as
-/// numbers, because that is what leads a reader furthest astray.
+/// Returns a copy of `bytes` with one corruption. `fields` lists the offsets of length, version and offset fields.
+/// These are mutated as integers, because that is most likely to mislead a parser.
 pub fn damaged(bytes: &[u8], fields: &[usize], rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
     let mut copy = bytes.to_vec();
     match rng.random_range(0..KINDS) {

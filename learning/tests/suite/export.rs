@@ -1,4 +1,4 @@
-//! Games for Python: what is in the archive is what the games say, for readers in Rust and in Python.
+//! Exported archives match the games when read from Rust and from Python.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,7 +28,7 @@ fn write(segments: &[PathBuf], out: &Path) -> Result<ExportSummary, ExportError>
     export(segments, out, "test", &mut |_| {}, &AtomicBool::new(false))
 }
 
-/// The members of an archive, read by another reader than the writer: the directory at its end, then each member.
+/// Reads all members of an archive through its central directory, independently of `NpzWriter`.
 fn members(path: &Path) -> BTreeMap<String, Vec<u8>> {
     let bytes = fs::read(path).unwrap();
     let archive = rawzip::ZipArchive::from_slice(&bytes).unwrap();
@@ -48,7 +48,7 @@ fn members(path: &Path) -> BTreeMap<String, Vec<u8>> {
     found
 }
 
-/// What follows the header of an array.
+/// Decodes the elements that follow an `.npy` header.
 fn numbers<const N: usize, T>(member: &[u8], read: impl Fn([u8; N]) -> T) -> Vec<T> {
     let length = usize::from(u16::from_le_bytes([member[8], member[9]]));
     let body = &member[10 + length..];
@@ -59,8 +59,7 @@ fn numbers<const N: usize, T>(member: &[u8], read: impl Fn([u8; N]) -> T) -> Vec
         .collect()
 }
 
-/// Every array has the dtype, shape and checksum of the list, and the games come back out of them: winners, moves as
-/// texts, decisions, targets.
+/// The arrays match their summaries and contain the games' winners, move texts, decisions and targets.
 #[test]
 fn an_archive_has_the_games() {
     let folder = tempfile::tempdir().unwrap();
@@ -131,8 +130,8 @@ fn moves(first: &[GameRecord], configuration: Configuration, rest: &[GameRecord]
     texts
 }
 
-/// Damaged and foreign segments and repeated games are counted under their reasons; nothing but such is an error, and
-/// leaves nothing behind.
+/// Corrupt segments, segments of another configuration and duplicate games are counted by reason. If no valid game
+/// remains, the export fails and leaves no file.
 #[test]
 fn only_games_that_may_train_are_exported() {
     let folder = tempfile::tempdir().unwrap();
@@ -194,7 +193,7 @@ fn python() -> Command {
     Command::new(std::env::var_os("RIFTMESH_PYTHON").unwrap_or_else(|| "python3".into()))
 }
 
-/// Whether Python has these modules. Says so where it has not: a test that did not run must not look like one that did.
+/// True if Python can import `modules`. Otherwise prints a notice, so that a skipped test is not mistaken for a pass.
 fn has(modules: &str) -> bool {
     let there = python().args(["-c", &format!("import {modules}")]).output();
     let there = there.is_ok_and(|output| output.status.success());
@@ -210,7 +209,7 @@ fn answer(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// A Python without any package reads the games, and notices a changed byte.
+/// Python reads the games with only its standard library, and detects a corrupted byte.
 #[test]
 fn python_reads_games_without_packages() {
     if !has("zipfile, zlib") {
@@ -277,7 +276,7 @@ fn pytorch_computes_the_same() {
     }
 }
 
-/// Writes what our own network says about the rows of an archive.
+/// Writes the CPU network's outputs for the rows of `archive` to `out`.
 fn expect(
     archive: &Path,
     weights: &riftmesh_learning::Weights,

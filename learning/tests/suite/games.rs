@@ -1,4 +1,4 @@
-//! Self-play, its records, the gates in front of training, and matches.
+//! Tests self-play, game records, game validation and matches.
 
 use std::collections::HashSet;
 use std::fs;
@@ -76,7 +76,7 @@ fn threads_share_a_network_and_the_games() {
     assert_eq!(meter.load().positions, done.evaluator.evaluations);
 }
 
-/// Every engine plays whole games that pass the gates. Decisions without a search are no rows.
+/// Every engine plays complete, valid games. Decisions without a search produce no rows.
 #[test]
 fn every_engine_plays() {
     for engine in Engine::ALL {
@@ -94,8 +94,7 @@ fn every_engine_plays() {
     }
 }
 
-/// A job that was stopped goes on: the games it had are kept, the others are those it would have played, and nothing that
-/// is not its own slips in.
+/// A resumed job keeps its finished games, plays the same remaining games, and ignores duplicate or out-of-range games.
 #[test]
 fn stopped_self_play_goes_on() {
     let mut order = job(hex8(), 4, 2, 6);
@@ -135,7 +134,7 @@ fn stopped_self_play_goes_on() {
     assert_eq!(all, whole);
 }
 
-/// Three and four players, both kinds of small board, cheap searches in between: every game passes the gates.
+/// Games pass validation with two to four players, on both small boards, and with a mix of full and reduced searches.
 #[test]
 fn recorded_games_replay() {
     for (board, players) in [
@@ -159,7 +158,8 @@ fn recorded_games_replay() {
     }
 }
 
-/// Rows come out for every decision, turned or not: targets stay distributions over as many actions.
+/// Under any symmetry, every decision yields a row whose policy target is a distribution over the same number of
+/// actions.
 #[test]
 fn rows_are_consistent_under_symmetry() {
     let job = job(hex8(), 1, 4, 9);
@@ -179,7 +179,7 @@ fn rows_are_consistent_under_symmetry() {
     }
 }
 
-/// Every way a record can lie, and the name it is refused by.
+/// Each kind of invalid record is rejected with the matching reason.
 #[test]
 fn the_gate_refuses_by_name() {
     let job = job(hex8(), 1, 4, 11);
@@ -269,7 +269,7 @@ fn rows_are_drawn_reproducibly() {
     assert_ne!(draw(1), draw(2));
 }
 
-/// Random against itself is even by construction of the pairs: whoever sits where, the same openings are played.
+/// A two-player match consists of pairs of games, and the same seed gives the same result.
 #[test]
 fn matches_are_paired_and_reproducible() {
     let settings = MatchSettings {
@@ -300,7 +300,7 @@ fn matches_are_paired_and_reproducible() {
     assert_eq!((result.groups, result.score.games()), (6, 12));
 }
 
-/// The yardstick is worth something.
+/// The heuristic is strong enough to be a useful baseline.
 #[test]
 fn the_heuristic_beats_random() {
     let settings = MatchSettings {

@@ -1,4 +1,4 @@
-//! Compares our own gradient with burn's and with the definition of the network, on rows of played games.
+//! Compares the native CPU gradient with burn and with the reference network, on rows from self-play.
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -27,7 +27,7 @@ fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     RowStream::new(configuration, &played, Seed(3)).draw(count)
 }
 
-/// A network whose biases and small layers are not small, so that every term matters.
+/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
 fn loud_weights(configuration: Configuration, channels: usize, blocks: usize) -> Weights {
     let mut dims = dims_of(NetShape::Tiny, configuration);
     (dims.channels, dims.blocks) = (channels, blocks);
@@ -46,13 +46,15 @@ fn norm(values: impl Iterator<Item = f32>) -> f64 {
         .sqrt()
 }
 
-/// Compares losses and the gradient of every tensor with burn's.
+/// Compares the losses and every tensor's gradient with burn's. The tolerances are:
 ///
-/// Losses are sums of some thousand terms: 1e-5 is a few dozen roundings of f32. A tensor's gradient sums over rows and
-/// cells with cancellation, which costs about one more digit: 1e-4 of the tensor's norm. A tensor whose gradient all but
-/// vanishes, such as that of an action which is legal in one row and predicted well there, is a difference of nearly equal
-/// numbers and is held to one rounding of the whole gradient, 1e-7 of its norm. An activation so near to zero that the two
-/// disagree about its sign moves a gradient by one cell's share, which is below the bound too.
+/// - 1e-5 for losses. They sum a few thousand terms, and this is a few dozen `f32` rounding errors.
+/// - 1e-4 of a tensor's gradient norm. Cancellation in the sum over rows and cells costs about one more digit.
+/// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare, well-predicted
+///   action. It is a difference of nearly equal numbers.
+///
+/// If the implementations disagree on the sign of a near-zero activation, a gradient changes by one cell's
+/// contribution, which is also within the tolerance.
 fn assert_agreement(configuration: Configuration, weights: &Weights, rows: &[TrainingRow]) {
     let frame = Frame::of(configuration.board());
     let loss = LossWeights::default();
@@ -82,7 +84,7 @@ fn assert_agreement(configuration: Configuration, weights: &Weights, rows: &[Tra
     assert!(worst.0 < 1e-4, "{configuration}: {worst:?}");
 }
 
-/// Square and hexagonal frames, batches that do not fill their chunks, absent seats, and more rows than one chunk.
+/// Covers square and hexagonal frames, partial chunks, empty seats and multiple chunks.
 #[test]
 fn the_gradient_agrees_with_burn() {
     for (board, players, count) in [
@@ -97,8 +99,7 @@ fn the_gradient_agrees_with_burn() {
     }
 }
 
-/// Mixed precision, computed by burn's device on the CPU: the way down is the same but for some hundredths, and every tensor
-/// has one.
+/// With mixed precision on burn's CPU device, the gradient is within 3 % of `f32` and is non-zero for every tensor.
 #[test]
 fn sixteen_bits_lead_the_same_way() {
     let weights = loud_weights(hex8(), 32, 3);
@@ -126,7 +127,7 @@ fn sixteen_bits_lead_the_same_way() {
     }
 }
 
-/// A board whose kernels have dead taps, and channels that fill no whole vectors.
+/// Covers a board with unused kernel taps, and a channel count that is not a multiple of the SIMD width.
 #[test]
 fn dead_taps_and_odd_widths_agree_with_burn() {
     let large = configuration(Board::Hexagonal, 2);
@@ -134,7 +135,7 @@ fn dead_taps_and_odd_widths_agree_with_burn() {
     assert_agreement(hex8(), &loud_weights(hex8(), 13, 1), &rows(hex8(), 9));
 }
 
-/// More rows than the engine holds chunks of at once, and a network of other sizes before.
+/// Covers more chunks than the engine holds at once, and reusing an engine with different network dimensions.
 #[test]
 fn large_batches_agree_with_burn() {
     let weights = loud_weights(hex8(), 16, 1);
@@ -149,8 +150,8 @@ fn large_batches_agree_with_burn() {
     assert_eq!(engine.gradient(&other, &few, &loss), fresh);
 }
 
-/// Independent of burn: along the gradient of each tensor the loss of the definition rises by that gradient's norm, and in a
-/// direction that has nothing to do with the gradient by its share in it.
+/// Checks the gradient without burn. Its dot product with a direction must equal the reference network's directional
+/// derivative, both along each tensor's own gradient and along a random direction.
 #[test]
 fn the_gradient_agrees_with_the_definition() {
     for (board, players) in [(Board::Hex8, 2), (Board::Square8, 3)] {
@@ -190,7 +191,7 @@ fn the_gradient_agrees_with_the_definition() {
     }
 }
 
-/// However many threads there are, the numbers are the same to the bit.
+/// The result is bit-identical for any number of threads.
 #[test]
 fn threads_do_not_change_the_gradient() {
     let weights = loud_weights(hex8(), 16, 1);

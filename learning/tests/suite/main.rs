@@ -1,4 +1,4 @@
-//! The learning crate through its public doors: networks, checkpoints, self-play, gates, training and matches.
+//! Tests the public API: networks, checkpoints, self-play, game validation, training and matches.
 #![expect(
     clippy::unwrap_used,
     reason = "what the tests share may fail the test that calls it"

@@ -1,5 +1,5 @@
-//! A thousand damaged segments and a thousand damaged models. Each is refused by its name or read as what was written;
-//! none panics and none trains.
+//! Reads a thousand corrupted segments and models. Each is either rejected with a specific error or read correctly.
+//! None causes a panic, and rejected data is never trained on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -34,7 +34,8 @@ fn played() -> SelfPlayJob {
     job(hex8(), 3, 2, 31)
 }
 
-/// A finished segment and the places of its numbers: versions, lengths and checksums of every seal, and the trailer.
+/// Returns a finished segment and the offsets of its integer fields: each record's version, length and checksum, and
+/// the trailer.
 fn whole_segment() -> (Vec<u8>, Vec<usize>) {
     let folder = tempfile::tempdir().unwrap();
     let bytes = fs::read(segment(&played(), folder.path(), "s")).unwrap();
@@ -53,8 +54,8 @@ fn damaged_segments() -> impl Iterator<Item = Vec<u8>> {
     (0..COPIES).map(move |number| damaged(&bytes, &fields, &mut generator(number)))
 }
 
-/// A reader that takes a damaged byte for data would train on it. What is read are games that were written, nothing else;
-/// everything else has a reason, and a disk is never to blame.
+/// Corrupt data must not reach training. The reader returns only games that were written, or else a format error, never
+/// an I/O error.
 #[test]
 fn damaged_segments_are_refused_or_read_as_written() {
     let written = games(&played());
@@ -98,8 +99,7 @@ fn outcome(job: &TrainJob) -> Result<TrainOutcome, TrainError> {
     train(job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false))
 }
 
-/// Beside one good segment every damaged one is counted as such, and the network comes out as if they had not been there,
-/// to the bit.
+/// Corrupt segments are counted, and the trained network is bit-identical to training on the valid segment alone.
 #[test]
 fn damaged_segments_do_not_train() {
     let folder = tempfile::tempdir().unwrap();
@@ -121,15 +121,15 @@ fn damaged_segments_do_not_train() {
     assert_eq!(beside.checkpoint, alone.checkpoint);
 }
 
-/// A game whose bytes were changed and sealed again: the checksums are right and the content is not. None when the bytes
-/// are no game any more.
+/// Mutates a game's encoded bytes, simulating bad content with a valid checksum. Returns `None` if they no longer
+/// decode.
 fn forged(game: &GameRecord, rng: &mut Xoshiro256PlusPlus) -> Option<GameRecord> {
     let bytes = damaged(&encode(game), &[], rng);
     decode(&bytes).ok().filter(GameRecord::is_bounded)
 }
 
-/// Checksums prove nothing about who wrote them: the rules have the last word. What passes was played like that, by moves
-/// and decisions, and its targets are distributions; everything else has a named reason, and is counted under it.
+/// A valid checksum does not prove a valid game, so games are checked against the rules. An accepted game has the
+/// original moves and result. Every other game is counted under its rejection reason.
 #[test]
 fn forged_games_meet_the_rules() {
     let job = played();
@@ -158,7 +158,7 @@ fn forged_games_meet_the_rules() {
             }
         }
     }
-    // A changed number of simulations, or a game's own number, contradicts nothing.
+    // Some mutations pass, because replay cannot check a simulation count or a game's number.
     assert!(
         passed > 0 && reasons.len() >= 5,
         "{passed} passed, refused as {reasons:?}"
@@ -169,8 +169,8 @@ fn model() -> Checkpoint {
     untrained(hex8(), NetShape::Tiny, Seed(4), "test")
 }
 
-/// Damages one of a model's files. When the weights are hit, half of the manifests name the damaged file: then its
-/// contents have to speak for themselves.
+/// Corrupts one of a model's files. For half of the corrupted weights files the manifest's hash is updated, so that
+/// only content checks can reject them.
 fn damaged_model(rng: &mut Xoshiro256PlusPlus) -> (Vec<u8>, Vec<u8>) {
     let mut model = model();
     let (manifest, weights) = (model.manifest_bytes(), model.weights_bytes());
@@ -179,7 +179,7 @@ fn damaged_model(rng: &mut Xoshiro256PlusPlus) -> (Vec<u8>, Vec<u8>) {
         0 => (damaged(&manifest, &[], rng), weights),
         1 => (manifest, damaged(&weights, &[], rng)),
         _ => {
-            // Anywhere, the header's length, or the names, shapes and offsets that follow it.
+            // Target any byte, the header's length field, or the names, shapes and offsets in the header.
             let fields = match rng.random_range(0..3) {
                 0 => &[][..],
                 1 => &names_and_shapes[..1],
@@ -192,8 +192,8 @@ fn damaged_model(rng: &mut Xoshiro256PlusPlus) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// A model is refused by name, or its numbers are those of the file that its manifest names; one that does not fit the
-/// configuration neither plays nor is trained on. A network that plays finds a legal move.
+/// A corrupted model is either rejected with a specific error, or matches its manifest's hash, fits the configuration
+/// and plays a legal move.
 #[test]
 fn damaged_models_are_refused_or_play() {
     let mut outcomes = BTreeMap::<String, u64>::new();
@@ -236,8 +236,7 @@ fn kind(error: &CheckpointError) -> String {
     text[..end].to_owned()
 }
 
-/// A network as large as a manifest may claim, over a small file: refused for what is missing, before any memory is
-/// asked for it.
+/// A manifest that claims the largest network for a small file is rejected without allocating the claimed size.
 #[test]
 fn a_claimed_size_is_not_believed() {
     let mut model = model();
@@ -248,8 +247,7 @@ fn a_claimed_size_is_not_believed() {
     assert!(matches!(error, CheckpointError::Shape { .. }), "{error}");
 }
 
-/// An optimiser's state is refused by name, or a step from it gives finite weights: a training run never ships what a
-/// damaged state made of it.
+/// A corrupted optimiser state is either rejected or gives finite weights after a step.
 #[test]
 fn damaged_optimisers_are_refused_or_step() {
     let model = model();

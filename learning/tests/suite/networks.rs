@@ -1,4 +1,4 @@
-//! Compares our own network on the CPU with burn's and with its definition, on random weights and inputs.
+//! Compares the native CPU network with burn and with the reference network, on random weights and inputs.
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -58,7 +58,7 @@ impl RandomInput {
     }
 }
 
-/// Weights whose biases and small layers are not small, so that every term matters.
+/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
 fn loud_weights(board: Board, shape: NetShape) -> Weights {
     let mut weights = Weights::fresh(dims_of(shape, configuration(board, 2)), Seed(5));
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
@@ -80,7 +80,7 @@ fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
         .fold(0.0, f32::max)
 }
 
-/// Every board: square and hexagonal frames, with and without the diagonal taps; a batch that does not fill its chunks.
+/// Covers square and hexagonal frames, with and without the diagonal taps, and a partial chunk.
 #[test]
 fn the_cpu_network_agrees_with_burn_and_the_definition() {
     for board in Board::ALL {
@@ -114,7 +114,7 @@ fn the_cpu_network_agrees_with_burn_and_the_definition() {
     }
 }
 
-/// Channels that fill no whole vectors.
+/// Covers a channel count that is not a multiple of the SIMD width.
 #[test]
 fn odd_widths_agree_with_burn() {
     let board = Board::Square8;
@@ -128,8 +128,7 @@ fn odd_widths_agree_with_burn() {
     assert!(difference(&ours[0], &theirs[0]) < 1e-4);
 }
 
-/// What a GPU is asked for with `:bf16`, computed by burn's device on the CPU: the first two digits agree. That they are not
-/// all the same says that 16 bits were used.
+/// On burn's CPU device, `bf16` agrees with `f32` to two digits. The non-zero difference shows that 16 bits were used.
 #[test]
 fn sixteen_bits_agree_in_their_digits() {
     for board in [Board::Hex8, Board::Square19] {
@@ -151,7 +150,7 @@ fn sixteen_bits_agree_in_their_digits() {
     }
 }
 
-/// The heart of reproducible self-play: a position's numbers do not depend on its neighbours in the batch.
+/// Reproducible self-play requires that a position's evaluation is independent of the rest of the batch.
 #[test]
 fn a_position_evaluates_to_the_same_bits_in_every_batch() {
     let weights = loud_weights(Board::Hex8, NetShape::Tiny);

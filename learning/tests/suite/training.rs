@@ -1,4 +1,4 @@
-//! Training: it fits what it is shown, it is reproducible, and it resumes.
+//! Training fits its data, is reproducible, and can resume.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,8 +39,7 @@ fn run(job: &TrainJob) -> TrainOutcome {
     train(job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false)).unwrap()
 }
 
-/// The rows of four games are learned until little but the targets' own entropy is left: the policy to within 0.05, and
-/// who won.
+/// The network memorises four games: the policy loss gets within 0.05 of the target entropy, and the value loss is low.
 #[test]
 fn a_few_games_are_learned_by_heart() {
     let folder = tempfile::tempdir().unwrap();
@@ -66,7 +65,7 @@ fn a_few_games_are_learned_by_heart() {
     assert!(outcome.training.value < 0.2, "{:?}", outcome.training);
 }
 
-/// The same seed and segments give the same checkpoint, twice; resumed training goes on from where it stopped.
+/// The same seed and segments give the same checkpoint, and training can continue from that checkpoint.
 #[test]
 fn training_is_reproducible_and_resumes() {
     let folder = tempfile::tempdir().unwrap();
@@ -87,7 +86,7 @@ fn training_is_reproducible_and_resumes() {
     more.settings.reuse_max = Some(1e6);
     more.optimizer = Some(state.unwrap());
     more.parent = Some(parent);
-    // A second segment makes new rows; without any the run takes a single step.
+    // Add a segment, because without new rows the run takes only one step.
     more.segments
         .push(segment(&job(hex8(), 1, 2, 3), folder.path(), "t"));
     let resumed = run(&more);
@@ -98,7 +97,7 @@ fn training_is_reproducible_and_resumes() {
     assert_eq!(resumed.checkpoint, run(&more).checkpoint);
 }
 
-/// Wants the run saved after so many steps, once.
+/// Requests one save after `after` steps.
 struct SaveOnce {
     after: u64,
     asked: u64,
@@ -121,8 +120,8 @@ impl TrainFollower for SaveOnce {
     }
 }
 
-/// A run that was stopped, or saved, between two steps goes on from its file and ends with the network, the optimiser and
-/// the figures of a run that never was; one with other data does not go on from it.
+/// A stopped or saved run resumes to the same network, optimiser state and metrics as an uninterrupted run. Resuming
+/// with different data fails.
 #[test]
 fn a_stopped_run_goes_on_as_if_it_had_not_stopped() {
     let folder = tempfile::tempdir().unwrap();
@@ -171,7 +170,7 @@ fn a_stopped_run_goes_on_as_if_it_had_not_stopped() {
     assert!(TrainPause::from_bytes(&bytes, parameters + 1).is_err());
 }
 
-/// A run that stops early, since it learns nothing more that holds for other games, ends with the network that did best on those.
+/// After early stopping, the result is the network with the lowest validation loss.
 #[test]
 fn who_stops_early_is_back_where_it_was_best() {
     let folder = tempfile::tempdir().unwrap();
@@ -193,8 +192,7 @@ fn who_stops_early_is_back_where_it_was_best() {
     assert_eq!(stopped.checkpoint.weights, best.checkpoint.weights);
 }
 
-/// Whoever trains a network on has not always what its optimiser was. The rate does not begin from nothing again all the same. A network of
-/// another shape is no parent.
+/// A trained parent gets a short warm-up even without its optimiser state. A parent of a different shape is rejected.
 #[test]
 fn a_trained_parent_is_warm() {
     let folder = tempfile::tempdir().unwrap();
@@ -213,7 +211,7 @@ fn a_trained_parent_is_warm() {
     assert!(matches!(refused, Err(TrainError::Parent(_))));
 }
 
-/// Segments that were given as the window all train; a run that has to choose takes the newest.
+/// Without window settings all segments are used. With them, only the newest are.
 #[test]
 fn a_window_given_is_not_cut_again() {
     let folder = tempfile::tempdir().unwrap();
@@ -232,7 +230,7 @@ fn a_window_given_is_not_cut_again() {
     assert_eq!(segments_used(&order), 2);
 }
 
-/// A run without anything to learn says why instead of shipping a network.
+/// A run without valid rows reports the reason instead of producing a network.
 #[test]
 fn nothing_to_learn_is_an_error() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Networks that change their number of players.
+//! Tests transferring networks to a different number of players.
 
 use std::sync::atomic::AtomicBool;
 
@@ -13,7 +13,7 @@ use riftmesh_search::{Evaluation, Evaluator, Leaf};
 
 use crate::common::{configuration, hex8, job, segment};
 
-/// A network of two players whose value outputs have learned something: no two are alike.
+/// Returns a two-player network with a distinct value bias for each slot.
 fn parent() -> Checkpoint {
     let mut parent = untrained(hex8(), NetShape::Tiny, Seed(6), "test");
     let spec = parent.weights.layout.get("value.out.bias").unwrap().clone();
@@ -22,7 +22,7 @@ fn parent() -> Checkpoint {
     parent
 }
 
-/// Everything is copied but the outputs for slots that did not exist; those are means of the ones that did.
+/// The outputs for new slots are the mean of the existing slots. All other weights are copied.
 #[test]
 fn new_slots_start_from_the_mean() {
     let parent = parent();
@@ -72,7 +72,7 @@ fn new_slots_start_from_the_mean() {
     }
 }
 
-/// The chances of a position with three players, from the decider on.
+/// Evaluates the three-player starting position.
 fn values(checkpoint: &Checkpoint) -> Evaluation {
     let configuration = configuration(Board::Hex8, 3);
     let mut evaluator =
@@ -86,8 +86,8 @@ fn values(checkpoint: &Checkpoint) -> Evaluation {
     evaluator.evaluate(&[leaf]).remove(0)
 }
 
-/// A third player starts between the two that were known, not with whatever an unused output happened to hold, and
-/// training goes on from there.
+/// The third player's value starts between the values of the first two, regardless of the previously unused output. The
+/// network can then be trained.
 #[test]
 fn a_transferred_network_plays_and_trains() {
     let three = configuration(Board::Hex8, 3);
@@ -119,7 +119,7 @@ fn a_transferred_network_plays_and_trains() {
     );
 }
 
-/// Fewer players are the same network, and another board is another game.
+/// Transferring to fewer players keeps the weights. Transferring to another board fails.
 #[test]
 fn only_the_number_of_players_changes() {
     let four = transfer(&parent(), configuration(Board::Hex8, 4), "test").unwrap();
