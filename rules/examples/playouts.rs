@@ -1,12 +1,11 @@
-//! Measures the rules on one core: random playouts with full move generation at every ply, the inner loop of self-play,
-//! and what its parts cost.
+//! Benchmarks the rules on one core with random playouts that generate all moves at every ply, as self-play does.
 //!
 //! `cargo run --release -p riftmesh-rules --example playouts [seconds [configuration...]]` prints one JSON object per
-//! configuration: plies per second, nanoseconds per legal list, per move applied and per copy of a position. Each
-//! figure is the median of five runs over the same games, and every run lasts about `seconds` (1 without argument).
+//! configuration: plies per second, and nanoseconds per move generation, per applied move and per position copy. Each
+//! figure is the median of five runs over the same games. A run lasts about `seconds` (default 1).
 //!
-//! Time is what the thread spent on a processor where the system tells (Linux), so that other programs on the machine
-//! disturb the figures less; `clock` in the output says which it was.
+//! Times are thread CPU time where available (Linux), to reduce the effect of other programs. `clock` in the output
+//! names the clock used.
 
 mod common;
 
@@ -20,10 +19,10 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions};
 
 /// Runs per figure; their median is reported.
 const RUNS: usize = 5;
-/// Plies of recorded games that single operations are timed on, again and again.
+/// The number of recorded plies that are replayed to time single operations.
 const SAMPLE_PLIES: usize = 20_000;
 
-/// Time of this thread: on a processor if the system tells, else on the wall.
+/// Measures thread CPU time if available, otherwise wall-clock time.
 enum Stopwatch {
     Processor(Duration),
     Wall(Instant),
@@ -83,7 +82,7 @@ fn playouts(configuration: Configuration, duration: Duration) -> (f64, u64) {
     let (mut games, mut plies) = (0u64, 0u64);
     let start = Stopwatch::start();
     while start.elapsed() < duration {
-        // Asking for the time costs as much as some plies: once in a while will do.
+        // Reading the clock costs as much as several plies, so do it rarely.
         for _ in 0..10 {
             played.clear();
             play(configuration, &mut random, &mut actions, &mut played);

@@ -12,7 +12,7 @@ use std::io::{Write, stdout};
 use common::Random;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions};
 
-/// No game comes near; one that does is stuck in a circle.
+/// Far above the length of any real game. Reaching it indicates an endless loop.
 const PLIES_MAX: u64 = 50_000;
 
 /// The counts of the games of one configuration.

@@ -1,4 +1,5 @@
-//! Moves as one closed enum. Small and `Copy`: sets of cells are named by what identifies them in a position.
+//! Moves as one closed enum. It is small and `Copy` because lines and regions are identified without listing their
+//! cells.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,9 +14,9 @@ pub type Cell = u16;
 pub enum Action {
     /// Place `count` (1 to 3) rings on `to`.
     Place {
-        /// Target.
+        /// The target cell.
         to: Cell,
-        /// Rings.
+        /// The number of rings.
         count: u8,
     },
     /// Do not place although rings are in hand.
@@ -26,45 +27,45 @@ pub enum Action {
     Swap,
     /// Move a stack.
     Move {
-        /// Origin.
+        /// The origin cell.
         from: Cell,
-        /// Landing.
+        /// The landing cell.
         to: Cell,
     },
     /// Overtaking capture, first segment of the turn.
     Capture {
-        /// Origin.
+        /// The origin cell.
         from: Cell,
         /// The stack jumped over.
         over: Cell,
-        /// Landing.
+        /// The landing cell.
         to: Cell,
     },
     /// Overtaking capture, later segment.
     ContinueCapture {
-        /// Origin.
+        /// The origin cell.
         from: Cell,
         /// The stack jumped over.
         over: Cell,
-        /// Landing.
+        /// The landing cell.
         to: Cell,
     },
-    /// End the turn's capture option.
+    /// Decline the optional capture.
     SkipCapture,
     /// Recovery slide that makes a line: collapse the run and extract a ring from the stack on `pay`.
     RecoverLineAll {
-        /// The marker.
+        /// The marker's cell.
         from: Cell,
-        /// The cell it slides to.
+        /// The marker's destination.
         to: Cell,
-        /// The stack extracted from.
+        /// The stack to extract a ring from.
         pay: Cell,
     },
     /// Recovery slide that makes a line longer than needed: collapse a window of it, extract nothing.
     RecoverLineWindow {
-        /// The marker.
+        /// The marker's cell.
         from: Cell,
-        /// The cell it slides to.
+        /// The marker's destination.
         to: Cell,
         /// Axis of the window, by its number in the board's order of axes.
         axis: u8,
@@ -73,20 +74,20 @@ pub enum Action {
     },
     /// Recovery slide without a line: extract a ring from the stack on `pay`.
     RecoverFallback {
-        /// The marker.
+        /// The marker's cell.
         from: Cell,
-        /// The cell it slides to.
+        /// The marker's destination.
         to: Cell,
-        /// The stack extracted from.
+        /// The stack to extract a ring from.
         pay: Cell,
     },
     /// Recovery by striking the stack on `to`; extract a ring from the stack on `pay`.
     RecoverStrike {
-        /// The marker, which is spent.
+        /// The cell of the marker, which is removed.
         from: Cell,
-        /// The stack struck.
+        /// The stack that loses its top ring.
         to: Cell,
-        /// The stack extracted from.
+        /// The stack to extract a ring from.
         pay: Cell,
     },
     /// Do not recover.
@@ -95,14 +96,14 @@ pub enum Action {
     NoMovement,
     /// Collapse a whole line, of exact length or longer.
     LineAll {
-        /// Axis.
+        /// The index of the line's axis.
         axis: u8,
         /// Lowest cell of the line.
         low: Cell,
     },
     /// Collapse only a window of a longer line.
     LineWindow {
-        /// Axis.
+        /// The index of the window's axis.
         axis: u8,
         /// Lowest cell of the window.
         low: Cell,
@@ -111,33 +112,33 @@ pub enum Action {
     NoLine,
     /// Pay the line price: the top ring of the stack.
     PayLine {
-        /// The stack.
+        /// The stack that pays.
         from: Cell,
     },
     /// Process a region.
     Territory {
-        /// Colour (seat, from 1) of the markers that wall it, 0 for none.
+        /// The one-based seat whose markers enclose the region, or 0 for none.
         wall: u8,
         /// Lowest cell of the region.
         low: Cell,
     },
     /// Pay the territory price: the cap of the stack.
     PayTerritory {
-        /// The stack.
+        /// The stack that pays.
         from: Cell,
     },
-    /// Pay the territory price of a recovered turn: extract a ring.
+    /// Pay the territory price in a turn with a recovery: extract a ring.
     PayExtraction {
-        /// The stack.
+        /// The stack to extract a ring from.
         from: Cell,
     },
-    /// Leave the regions alone.
+    /// Decline to process any further region.
     SkipTerritory,
     /// Forced: no region.
     NoTerritory,
     /// Forced elimination of the cap of a stack.
     Eliminate {
-        /// The stack.
+        /// The stack that loses its cap.
         from: Cell,
     },
 }

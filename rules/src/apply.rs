@@ -1,4 +1,4 @@
-//! Playing a move: its effects on the board and what the turn asks for next (`docs/ringrift.md`, The turn).
+//! Applies moves to the board and advances the turn's phase (`docs/ringrift.md`, The turn).
 
 use crate::configuration::Seat;
 use crate::lines::Line;
@@ -7,11 +7,11 @@ use crate::territory::Region;
 use crate::turn::{Flags, Phase};
 use crate::{Action, Cell, Position, notation};
 
-/// An action that is not legal in a position. Its source is at fault.
+/// The error for an action that is not legal in a position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{action} is not legal in {position}; legal: {}", legal.join(" "))]
 pub struct IllegalAction {
-    /// The action; it may not even have a text in this position.
+    /// The action in `Debug` form, because an illegal action may have no notation.
     pub action: String,
     /// The canonical text of the position.
     pub position: String,
@@ -176,7 +176,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.pieces.set_down(to, *stack);
     }
 
-    /// On to `phase` if the stack that landed on `cell` is still the mover's and can capture, else to the lines.
+    /// Enters `phase` if the stack that landed on `cell` is still the mover's and can capture. Otherwise enters the
+    /// line phase.
     fn follow_up(&mut self, cell: Cell, phase: Phase) {
         if self.own_stacks().contains(cell) && self.can_capture(cell) {
             self.enter(phase, cell);
@@ -185,7 +186,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// The turn after a recovery slide.
+    /// Records a recovery slide and enters the line phase.
     pub(crate) fn recovered(&mut self) {
         self.flags.acted = true;
         self.flags.recovered = true;
@@ -206,7 +207,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// A whole line; its price is due if the mover has a stack to pay with.
+    /// Collapses a whole line. Its price is due if the mover has a stack to pay with.
     fn process_line(&mut self, line: Line) {
         self.collapse_line(line);
         self.flags.acted = true;
@@ -224,7 +225,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.line_done();
     }
 
-    /// After a line without price the last one leads straight on, without a no-line move.
+    /// Called after a line without a price. If no line remains, ends the phase without a `NoLine` move.
     fn line_done(&mut self) {
         if !self.has_line(self.mover) {
             self.complete_lines();

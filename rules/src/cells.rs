@@ -13,7 +13,7 @@ pub struct BitSet<const WORDS: usize>([u64; WORDS]);
 pub type CellSet = BitSet<8>;
 
 impl<const WORDS: usize> BitSet<WORDS> {
-    /// No cell.
+    /// The empty set.
     pub const EMPTY: Self = Self([0; WORDS]);
 
     /// The cells `0..cells`.
@@ -21,19 +21,19 @@ impl<const WORDS: usize> BitSet<WORDS> {
         (0..cells as Cell).collect()
     }
 
-    /// Whether `cell` is in the set.
+    /// True if `cell` is in the set.
     #[inline]
     pub fn contains(&self, cell: Cell) -> bool {
         self.0[usize::from(cell) / 64] >> (cell % 64) & 1 != 0
     }
 
-    /// Adds `cell`.
+    /// Adds `cell` to the set.
     #[inline]
     pub fn insert(&mut self, cell: Cell) {
         self.0[usize::from(cell) / 64] |= 1 << (cell % 64);
     }
 
-    /// Takes `cell` out.
+    /// Removes `cell` from the set.
     #[inline]
     pub fn remove(&mut self, cell: Cell) {
         self.0[usize::from(cell) / 64] &= !(1 << (cell % 64));
@@ -45,7 +45,7 @@ impl<const WORDS: usize> BitSet<WORDS> {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether there is no cell.
+    /// True if the set has no cells.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|&word| word == 0)
@@ -66,7 +66,7 @@ impl<const WORDS: usize> BitSet<WORDS> {
         }
     }
 
-    /// The bits `start..start + length` (at most 32 of them) as a number, lowest cell lowest.
+    /// Returns the bits `start..start + length` (at most 32), with the lowest cell in the least significant bit.
     #[inline]
     pub(crate) fn bits(&self, start: usize, length: usize) -> u32 {
         let (word, shift) = (start / 64, start % 64);
@@ -77,7 +77,7 @@ impl<const WORDS: usize> BitSet<WORDS> {
         bits as u32 & (u32::MAX >> (32 - length))
     }
 
-    /// The same set in the size that fits every board.
+    /// Converts the set to a [`CellSet`].
     pub fn widen(&self) -> CellSet {
         let mut words = [0; 8];
         words[..WORDS].copy_from_slice(&self.0);

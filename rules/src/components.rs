@@ -1,4 +1,4 @@
-//! Connected components of a board with some cells closed, found by scanning it row by row and joining runs of cells.
+//! Finds the connected components of a board with some cells blocked, using union-find over runs of cells in each row.
 
 use std::ops::Range;
 
@@ -9,19 +9,19 @@ use crate::rows::Rows;
 use crate::state::State;
 use crate::{Cell, Geometry};
 
-/// A horizontal run of open cells, joined to others through `parent`; the root of a component sums it up.
+/// A horizontal run of open cells, and a union-find node. A root holds the totals of its component.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Run {
-    /// Its cells as columns of the board.
+    /// The run's cells, as a bit mask of board columns.
     columns: u32,
     parent: u16,
-    /// Lowest cell.
+    /// The lowest cell number.
     pub(crate) low: Cell,
-    /// Payers inside.
+    /// The number of stacks inside that could pay the territory price.
     pub(crate) payers: u16,
     /// Seats that control a stack inside, as bits.
     pub(crate) controllers: u8,
-    /// Whether a marker of the wall's colour touches it.
+    /// True if a marker of the wall's colour touches it.
     pub(crate) walled: bool,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Components<const CELLS: usize> {
     count: usize,
 }
 
-/// The part of a component in one row, as columns of the board.
+/// The bit masks of one row, indexed by board column.
 struct RowBits {
     row: Row,
     open: u32,
@@ -60,7 +60,7 @@ impl<const CELLS: usize> Components<CELLS> {
             self.runs[added] = bits.run(columns, added as u16);
             self.count += 1;
             let reach = if hex { columns | columns << 1 } else { columns };
-            // Runs that end to the left of this one are of no interest to later ones either.
+            // Runs that end to the left of this run cannot touch later runs either.
             while first < above.end && self.runs[first].columns < reach & reach.wrapping_neg() {
                 first += 1;
             }
@@ -117,7 +117,8 @@ impl RowBits {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// The components without collapsed cells and without the markers of `wall`, unless there is only one.
+    /// Returns the components left after removing collapsed cells and the markers of `wall`, or `None` if the rest is
+    /// connected.
     pub(crate) fn components(
         &self,
         wall: Option<Seat>,
@@ -131,7 +132,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             return None;
         }
         let open = Rows::without(&closed, self.geometry);
-        // Nearly always: the sums below are worth making only when there is something to tell apart.
+        // Fast path: the board is nearly always connected, and then no totals are needed.
         if open.in_one_piece(self.geometry) {
             return None;
         }
@@ -170,7 +171,7 @@ fn columns<const WORDS: usize>(set: &BitSet<WORDS>, row: Row) -> u32 {
     set.bits(row.start, row.length) << row.column
 }
 
-/// Row by row, the columns of cells that touch a cell of a set.
+/// Yields, row by row, the columns of the cells adjacent to a set.
 struct Near<'a, const WORDS: usize> {
     set: &'a BitSet<WORDS>,
     rows: std::slice::Iter<'a, Row>,

@@ -1,4 +1,4 @@
-//! Boards, numbers of players, seats, and the figures that follow from them (`docs/ringrift.md`, Boards).
+//! Boards, player counts, seats, and the constants derived from them (`docs/ringrift.md`, Boards).
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use riftmesh_base::ConfigurationName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Most players at one board.
+/// The maximum number of players.
 pub const PLAYERS_MAX: usize = 4;
 
 /// A board type.
@@ -24,7 +24,7 @@ pub enum Board {
 }
 
 impl Board {
-    /// Every board.
+    /// All board types.
     pub const ALL: [Self; 4] = [Self::Square8, Self::Square19, Self::Hex8, Self::Hexagonal];
 
     /// The name used in records, such as `hex8`.
@@ -37,7 +37,7 @@ impl Board {
         }
     }
 
-    /// Whether cells are hexagons (six directions) rather than squares (eight).
+    /// True if cells are hexagons (six directions) rather than squares (eight).
     pub const fn is_hex(self) -> bool {
         matches!(self, Self::Hex8 | Self::Hexagonal)
     }
@@ -86,7 +86,7 @@ impl FromStr for Board {
     }
 }
 
-/// A name that is no board or configuration. Its source is at fault.
+/// The error for an unknown board or configuration name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a configuration: expected square8, square19, hex8 or hexagonal, then `_2p`, `_3p` or `_4p`"
@@ -124,7 +124,7 @@ impl Configuration {
         all
     };
 
-    /// `players` people at `board`; `None` unless there are 2, 3 or 4 of them.
+    /// Returns the configuration, or `None` unless `players` is 2, 3 or 4.
     pub const fn new(board: Board, players: usize) -> Option<Self> {
         match players {
             2..=PLAYERS_MAX => Some(Self {
@@ -135,7 +135,7 @@ impl Configuration {
         }
     }
 
-    /// The board.
+    /// Returns the board type.
     pub const fn board(self) -> Board {
         self.board
     }
@@ -150,7 +150,7 @@ impl Configuration {
         (0..self.players).map(Seat)
     }
 
-    /// Cells of a line (`L` in the rules); longer runs give a choice.
+    /// Returns the number of cells in a line (`L` in the rules). A longer run gives the player a choice.
     pub const fn line_length(self) -> usize {
         match (self.board, self.players) {
             (Board::Square8 | Board::Hex8, 3 | 4) => 3,
@@ -164,7 +164,7 @@ impl Configuration {
         if base > length { base } else { length }
     }
 
-    /// Eliminated rings that win (`E` in the rules).
+    /// Returns the number of eliminated rings needed to win (`E` in the rules).
     pub const fn elimination_threshold(self) -> usize {
         // Every product is a multiple of three, so the division is exact.
         self.board.rings_per_player() * (self.players() + 1) / 3
@@ -231,18 +231,18 @@ impl<'de> Deserialize<'de> for Configuration {
     }
 }
 
-/// A seat at the board, counted from 0 in turn order; people see it counted from 1.
+/// A seat in turn order. It is stored zero-based and displayed one-based.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Seat(pub u8);
 
 impl Seat {
-    /// As an index into per-seat arrays.
+    /// Returns the index into per-seat arrays.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// The number people and records use, from 1.
+    /// Returns the one-based number used in output and records.
     pub const fn number(self) -> u8 {
         self.0 + 1
     }
@@ -265,7 +265,6 @@ pub struct RuleOptions {
 mod tests {
     use super::*;
 
-    /// The thresholds printed in the rules digest.
     #[test]
     fn thresholds_are_those_of_the_rules() {
         let table = |f: fn(Configuration) -> usize| Configuration::ALL.map(f);

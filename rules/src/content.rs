@@ -5,7 +5,7 @@ use crate::configuration::Seat;
 /// The content of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CellContent {
-    /// Nothing.
+    /// An empty cell.
     Empty,
     /// A marker of this seat.
     Marker(Seat),
@@ -15,7 +15,7 @@ pub enum CellContent {
     Collapsed(Seat),
 }
 
-/// [`CellContent`] in a byte, ordered so that one comparison tells whether a ray passes.
+/// [`CellContent`] packed in a byte, ordered so that passability takes one comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Content(u8);
 
@@ -37,7 +37,7 @@ impl Content {
         Self(12 | owner.0)
     }
 
-    /// Whether a stack may pass over the cell or land on it.
+    /// True if a stack may pass over the cell or land on it.
     #[inline]
     pub(crate) fn is_passable(self) -> bool {
         self.0 < 8
@@ -58,7 +58,7 @@ impl Content {
         self.0 >= 12
     }
 
-    /// Whose it is; seat 0 for an empty cell.
+    /// Returns the owner or controller, or seat 0 for an empty cell.
     #[inline]
     pub(crate) fn owner(self) -> Seat {
         Seat(self.0 & 3)

@@ -1,8 +1,8 @@
-//! Single-move cases as the reference project writes them by hand: a position, a move, and what the board is like after
-//! it. Every type of move that the project has can be read.
+//! Runs the reference project's hand-written contract cases: a position, one move, and the expected board. All of that
+//! project's move types are supported.
 //!
-//! Their positions are artificial and some of their moves would not be offered in a game (a price that is not due, a
-//! region that is none), so they are played without asking whether they are legal: a check of effects, not of rights.
+//! The positions are artificial and some moves would be illegal in a game, such as paying a price that is not due. So
+//! moves are applied without a legality check, and only their effects are compared.
 
 mod case;
 
@@ -19,11 +19,11 @@ pub struct ContractCases {
     vectors: Vec<Case>,
 }
 
-/// A case that does not hold.
+/// A failed contract case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("case {case}: {problem}")]
 pub struct ContractMismatch {
-    /// Its name.
+    /// The id of the case.
     pub case: String,
     /// The expected and the computed value, or the reason why the case cannot be played.
     pub problem: String,
@@ -64,7 +64,7 @@ impl Ending {
         })
     }
 
-    /// The player to move gives up: of two players the other one wins, of more nobody does.
+    /// The player to move resigns or times out. With two players the opponent wins; with more there is no winner.
     fn left(position: &Position, reason: &'static str) -> Self {
         let others = position.configuration().seats();
         let mut others = others.filter(|&seat| Some(seat) != position.to_move());
@@ -84,7 +84,8 @@ impl Case {
         }
     }
 
-    /// Compares directly after the move, or once the turn is `settled`.
+    /// Checks the expectations directly after the move or, if `settled`, after the no-line and no-territory moves that
+    /// follow.
     fn check_after(&self, settled: bool) -> Result<(), String> {
         let before = self.input.position()?;
         let mut after = before.clone();
@@ -119,8 +120,8 @@ impl Case {
     }
 }
 
-/// Whether the pieces that `action` takes up are there, which is all that playing it needs: cases are read from files,
-/// and one that moves nothing from nowhere is the file's mistake.
+/// Checks that the pieces `action` uses exist, which is enough to apply it safely. Cases come from files and may be
+/// invalid.
 fn possible(position: &Position, action: Action) -> Result<(), String> {
     let holds_stack = |cell| matches!(position.content(cell), CellContent::Stack(_));
     let lands = |cell| {
@@ -162,7 +163,7 @@ fn possible(position: &Position, action: Action) -> Result<(), String> {
     }
 }
 
-/// Plays the no-line and no-territory moves that follow, whatever they leave undone.
+/// Plays no-line and no-territory moves until both phases end, even if lines or regions remain.
 fn settle(position: &mut Position) {
     loop {
         match position.phase() {
@@ -192,7 +193,7 @@ fn phase_named(name: &str) -> Option<Phase> {
         .map(|&(_, phase)| phase)
 }
 
-/// The quantity called `name`, as text.
+/// Returns the value of the assertion `name` as text.
 fn observe(
     name: &str,
     before: &Position,
@@ -225,7 +226,7 @@ fn observe(
         "victoryWinner" => ending
             .and_then(|ending| ending.winner)
             .map_or(String::new(), |winner| winner.to_string()),
-        // The reference announces it on arrival in the phase, whether there is a line or not.
+        // The reference engine reports this on entering the phase, even if there is no line.
         "pendingDecisionType" if after.phase() == Phase::Lines => {
             "select_line_to_process".to_owned()
         }
@@ -258,7 +259,7 @@ fn count(position: &Position, set: fn(&Position, Seat) -> crate::CellSet) -> usi
         .sum()
 }
 
-/// Markers, collapsed cells and eliminated rings, of which no move takes any away in sum.
+/// Returns the total of markers, collapsed cells and eliminated rings. No move decreases it.
 fn progress(position: &Position) -> i64 {
     let seats = position.configuration().seats();
     let eliminated: usize = seats

@@ -1,5 +1,5 @@
-//! Positions as text for terminals: squares in a grid, hexagons in shifted rows. Everything can be read without
-//! colours, which only make it quicker.
+//! Draws positions for terminals: squares in a grid, hexagons in shifted rows. Diagrams are fully readable without
+//! colour.
 
 use std::fmt::Write;
 
@@ -14,20 +14,20 @@ const CELL_WIDTH: usize = 4;
 /// The escape that ends a colour.
 const RESET: &str = "\x1b[0m";
 
-/// Whether a diagram has colours.
+/// The colour mode of a diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ink {
-    /// Only text.
+    /// Text without escape codes.
     Plain,
     /// ANSI colours: one per player, empty cells dim.
     Ansi,
 }
 
-/// A board that can be drawn: of a position that can be played on, or of a finished one.
+/// A drawable position of a running or finished game.
 #[derive(Debug, Clone)]
 pub struct Diagram {
     position: Position,
-    /// Read from the text of a finished game, which does not say how it ended.
+    /// True if the game is over. Needed because a finished game parsed from text has no outcome.
     finished: bool,
 }
 
@@ -73,18 +73,17 @@ impl Diagram {
         }
     }
 
-    /// The position that is drawn. Of a finished game read from a text, only the board and the scores are right.
+    /// Returns the drawn position. For a finished game parsed from text, only the board and scores are valid.
     pub fn position(&self) -> &Position {
         &self.position
     }
 
-    /// Whether the game is over.
+    /// True if the game is over.
     pub fn finished(&self) -> bool {
         self.finished
     }
 
-    /// The whole diagram: the player to move and the phase, the board, the players' figures, and the stacks of several
-    /// colours.
+    /// Draws the player to move, the phase, the board, the scores and a list of mixed-colour stacks.
     pub fn draw(&self, ink: Ink) -> String {
         let mut out = String::new();
         // Writing to a string does not fail.
@@ -187,7 +186,7 @@ impl Diagram {
         let sign = if cap < height { '*' } else { ':' };
         match height {
             ..100 => format!("{seat}{sign}{height}"),
-            // The list below the board has the number.
+            // The list below the board shows the exact height.
             100.. => format!("{seat}{sign}++"),
         }
     }
@@ -227,7 +226,7 @@ impl Diagram {
         Ok(())
     }
 
-    /// The entry of the last-player-standing tracker about `seat`.
+    /// Describes the progress of `seat` towards a last-player-standing win, if any.
     fn alone(&self, seat: Seat) -> String {
         let tracker = self.position.tracker();
         if tracker.exclusive == Some(seat) && tracker.rounds > 0 {
@@ -241,7 +240,7 @@ impl Diagram {
         }
     }
 
-    /// The rings of every stack whose cap is not all of it, or that is too high for the board.
+    /// Lists the rings of every stack that has several colours or whose height does not fit in a cell.
     fn write_mixed_stacks(&self, out: &mut String) -> std::fmt::Result {
         let position = &self.position;
         let listed =
@@ -280,7 +279,7 @@ fn painted(ink: Ink, colour: &str, text: &str) -> String {
     }
 }
 
-/// Blue, red, green and yellow: told apart by most eyes on dark and light ground, and never the only sign.
+/// Returns blue, red, green or yellow, which are distinct on dark and light backgrounds. Colour is never the only cue.
 const fn colour_of(seat: Seat) -> &'static str {
     match seat.0 {
         0 => "34",

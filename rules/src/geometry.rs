@@ -319,7 +319,7 @@ fn coordinates(board: Board) -> Vec<(i8, i8)> {
 mod tests {
     use super::*;
 
-    /// The example indices of the rules digest, and every cell through both directions of the mapping.
+    /// Checks known cell numbers, and that every cell round-trips through its coordinates.
     #[test]
     fn cells_are_numbered_row_by_row() {
         let hex8 = Geometry::of(Board::Hex8);
@@ -341,7 +341,7 @@ mod tests {
         }
     }
 
-    /// A ray reversed leads back, and distances agree with the place on the ray.
+    /// The opposite ray leads back to the origin, and distances match the index along the ray.
     #[test]
     fn rays_and_distances_agree() {
         for board in Board::ALL {

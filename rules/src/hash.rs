@@ -7,7 +7,7 @@ pub fn text_hash(text: &str) -> u64 {
     })
 }
 
-/// Spreads a number over 64 bits (the finalizer of SplitMix64): a Zobrist table without the table.
+/// Mixes a number with the SplitMix64 finalizer. Used to compute Zobrist keys without a lookup table.
 #[inline]
 pub(crate) const fn mix(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -12,7 +12,7 @@ use crate::{Action, Cell};
 pub struct Line {
     /// Axis, numbered as in [`crate::Geometry::axis_direction`].
     pub axis: u8,
-    /// Lowest cell.
+    /// The lowest-numbered cell of the line.
     pub low: Cell,
     /// Number of cells.
     pub length: usize,
@@ -53,7 +53,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         Continue(())
     }
 
-    /// Markers of `seat` in a row next to `cell` in `direction`.
+    /// Counts the consecutive markers of `seat` after `cell` in `direction`.
     #[inline]
     pub(crate) fn run_ahead(&self, seat: Seat, cell: Cell, direction: usize) -> usize {
         let markers = self.pieces.markers_of(seat);
@@ -67,7 +67,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.eligible_lines(seat, |_| Break(())).is_break()
     }
 
-    /// The run of the mover's markers through `cell` along `axis`, `cell` granted.
+    /// Returns the run of the mover's markers through `cell` along `axis`, assuming that `cell` has a marker.
     pub(crate) fn line_around(&self, axis: u8, cell: Cell) -> Line {
         let forward = self.geometry.axis_direction(usize::from(axis));
         let backward = self.geometry.opposite(forward);

@@ -1,4 +1,4 @@
-//! The reach of stacks: plain moves, captures, placements (`docs/ringrift.md`, Placement, Movement, Capture).
+//! Generates placements, plain moves and captures (`docs/ringrift.md`, Placement, Movement, Capture).
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -60,25 +60,26 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         best
     }
 
-    /// Whether a stack of this height and cap on `cell` has a move or a capture.
+    /// True if a stack of this height and cap on `cell` has a move or a capture.
     #[inline]
     pub(crate) fn could_act(&self, cell: Cell, height: u16, cap: u16) -> bool {
         self.could_act_within(self.clear_reach(cell, height), cell, height, cap)
     }
 
-    /// As [`Self::could_act`], with the reach known: nearly always a plain move exists, and that is quickly seen.
+    /// Like [`Self::could_act`], with a precomputed `reach`. That is a fast path, because a plain move nearly always
+    /// exists.
     #[inline]
     fn could_act_within(&self, reach: u16, cell: Cell, height: u16, cap: u16) -> bool {
         reach >= height || self.landings(cell, height, cap, |_| Break(())).is_break()
     }
 
-    /// Whether the stack on `cell` has a move or a capture.
+    /// True if the stack on `cell` has a move or a capture.
     pub(crate) fn can_act(&self, cell: Cell) -> bool {
         let stack = self.pieces.stack(cell);
         self.could_act(cell, stack.height, stack.cap)
     }
 
-    /// Whether the stack on `cell` has a capture.
+    /// True if the stack on `cell` has a capture.
     pub(crate) fn can_capture(&self, cell: Cell) -> bool {
         let stack = self.pieces.stack(cell);
         let captures = |landing: Landing| {
@@ -92,7 +93,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             .is_break()
     }
 
-    /// Whether any stack that `seat` controls can act.
+    /// True if any stack that `seat` controls can act.
     pub(crate) fn any_stack_can_act(&self, seat: Seat) -> bool {
         self.pieces
             .stacks_of(seat)
@@ -100,14 +101,14 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             .any(|cell| self.can_act(cell))
     }
 
-    /// Whether `seat` has a real action: a single-ring placement, a move or a capture.
+    /// True if `seat` has a real action: a single-ring placement, a move or a capture.
     pub(crate) fn has_real_action(&self, seat: Seat) -> bool {
         let places =
             || (0..self.geometry.cells() as Cell).any(|cell| self.may_place_one(seat, cell));
         (self.score(seat).hand > 0 && places()) || self.any_stack_can_act(seat)
     }
 
-    /// Whether `seat` may put one ring on `cell`, rings in hand granted.
+    /// True if `seat` may place one ring on `cell`, assuming that it has rings in hand.
     #[inline]
     fn may_place_one(&self, seat: Seat, cell: Cell) -> bool {
         let content = self.pieces.content(cell);
@@ -143,7 +144,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Every placement, by cell; `hand` is not 0.
+    /// Appends all placements in cell order. `hand` must not be 0.
     fn list_placements(&self, hand: u16, actions: &mut Vec<Action>) {
         let most = hand.min(3);
         let (stacks, collapsed) = (self.pieces.all_stacks(), self.pieces.all_collapsed());
@@ -151,7 +152,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         let free = Rows::without(&(self.pieces.all_markers() | collapsed), self.geometry);
         let clear = passable.clear_ways(self.geometry)[usize::from(most) - 1];
         for (number, row) in self.geometry.rows().iter().enumerate() {
-            // Nearly all: empty cells from which even the highest stack has a plain move.
+            // The common case: empty cells from which even the tallest placeable stack has a plain move.
             let simple = passable.row(number) & clear.row(number);
             let mut columns = free.row(number);
             while columns != 0 {
@@ -177,7 +178,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
         let most = hand.min(3);
         let reach = self.clear_reach(to, most);
-        // Two and three rings are offered only where one is, even if only their larger cap could capture.
+        // Placing two or three rings requires that placing one is legal, even if the larger cap would allow a capture.
         if !self.could_act_within(reach, to, 1, 1) {
             return;
         }
@@ -224,7 +225,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         });
     }
 
-    /// Captures by the anchor stack: as a first segment with the option to skip, or as a mandatory continuation.
+    /// Appends the anchor stack's captures: an optional first segment, or a mandatory continuation if `chained`.
     pub(crate) fn legal_captures(&self, chained: bool, actions: &mut Vec<Action>) {
         let from = self.anchor;
         self.each_landing(from, |Landing { over, to }| {
@@ -253,12 +254,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     }
 }
 
-/// One to `most` rings (at most three) on `to`.
+/// Appends the placements of 1 to `most` rings on `to`. `most` is at most 3.
 #[inline]
 fn push_placements(to: Cell, most: u16, actions: &mut Vec<Action>) {
     let all = [1, 2, 3].map(|count| Action::Place { to, count });
     if most == 3 {
-        // A copy of known length is a few stores, any other a call.
+        // A fixed-length copy compiles to a few stores; a variable-length copy calls `memcpy`.
         actions.extend_from_slice(&all);
     } else {
         actions.extend_from_slice(&all[..usize::from(most)]);

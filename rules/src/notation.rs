@@ -5,18 +5,18 @@ use std::fmt::Write;
 use crate::ranges::{self, number};
 use crate::{Action, Cell, Position};
 
-/// A text that is no action in a position. Its source is at fault.
+/// An error from parsing an action.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotationError {
-    /// Not of the form of any action.
+    /// The text does not have the syntax of any action.
     #[error("`{0}` is not the text of an action")]
     Malformed(String),
     /// Names a cell that the board does not have.
     #[error("`{text}` names cell {cell} of a board of {cells} cells")]
     OffBoard {
-        /// The text.
+        /// The input, truncated to 80 characters.
         text: String,
-        /// The cell.
+        /// The out-of-range cell.
         cell: Cell,
         /// Number of cells on the board.
         cells: usize,
@@ -26,7 +26,7 @@ pub enum NotationError {
     NoSuchCells(String),
 }
 
-/// The text of `action`, which must be one that `position` could offer.
+/// Returns the notation of `action`, which must be legal in `position`.
 pub fn format(position: &Position, action: Action) -> String {
     let mut text = String::new();
     // Writing to a string does not fail.
@@ -106,7 +106,7 @@ const WORDS: [(&str, Action); 9] = [
     ("nt", Action::NoTerritory),
 ];
 
-/// Ascending cells, all written out.
+/// Writes the cells of a line in ascending order, without ranges.
 fn write_line(
     out: &mut String,
     position: &Position,
@@ -122,8 +122,8 @@ fn write_line(
     Ok(())
 }
 
-/// Reads the text of an action. Lines and regions are looked up in `position`; whether the action is legal there is
-/// for [`Position::try_apply`] to say.
+/// Parses an action, looking up lines and regions in `position`. Legality is checked by [`Position::try_apply`], not
+/// here.
 ///
 /// # Errors
 /// The text is malformed, or names cells, lines or regions that do not exist.
@@ -167,7 +167,7 @@ pub fn parse(position: &Position, text: &str) -> Result<Action, NotationError> {
     }
 }
 
-/// The text being read, for its parts and for errors.
+/// The parser's context. It keeps the whole input for error messages.
 struct Reader<'a> {
     position: &'a Position,
     text: &'a str,
@@ -259,14 +259,15 @@ impl Reader<'_> {
         self.position.configuration().line_length()
     }
 
-    /// Cells in a row, `length` of them if given: axis, lowest cell, number.
+    /// Parses consecutive cells along an axis, exactly `length` if given. Returns the axis, the lowest cell and the
+    /// count.
     fn straight(
         &self,
         text: &str,
         length: Option<usize>,
     ) -> Result<(u8, Cell, usize), NotationError> {
         let geometry = self.position.geometry();
-        // No row on any board is longer than 25; anything beyond is not worth reading.
+        // Limit the work: no line on any board is longer than 25 cells.
         let cells: Result<Vec<Cell>, _> = text
             .split(',')
             .take(32)
@@ -292,7 +293,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A whole line of the player to move: of exact length, or `longer`.
+    /// Parses a whole line of the player to move. It must be overlong if `longer`, and of exact length otherwise.
     fn line(&self, text: &str, longer: bool) -> Result<Action, NotationError> {
         let (axis, low, length) = self.straight(text, None)?;
         let line = self.position.line_around(axis, low);

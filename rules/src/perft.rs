@@ -8,7 +8,7 @@ pub fn perft(position: &Position, depth: u32) -> u64 {
     count(position, &mut lists)
 }
 
-/// Takes one list of actions per move still to be made.
+/// `lists` holds one scratch buffer per remaining ply.
 fn count(position: &Position, lists: &mut [Vec<Action>]) -> u64 {
     let Some((actions, deeper)) = lists.split_first_mut() else {
         return 1;

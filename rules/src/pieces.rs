@@ -1,7 +1,7 @@
 //! The pieces on the board: stacks of rings, markers and collapsed cells.
 //!
-//! One byte per cell says what it holds, bit sets say where each player's things are, and the rings of all stacks
-//! share one pool of linked nodes, so that a position has a fixed size however high stacks grow.
+//! Each cell's content is one byte, and each player's pieces are also kept in bit sets. The rings of all stacks share
+//! one pool of linked-list nodes, so a position has a fixed size regardless of stack heights.
 
 use crate::cells::BitSet;
 use crate::configuration::{PLAYERS_MAX, Seat};
@@ -9,17 +9,17 @@ use crate::content::{CellContent, Content};
 use crate::hash::mix;
 use crate::{Cell, Geometry};
 
-/// No node.
+/// The null link.
 const NIL: u16 = u16::MAX;
 
-/// A stack of rings; height 0 means that there is none.
+/// A stack of rings. Height 0 means no stack.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stack {
     top: u16,
     bottom: u16,
-    /// Rings.
+    /// The number of rings.
     pub(crate) height: u16,
-    /// Rings from the top down that have the top ring's colour.
+    /// The number of consecutive rings of one colour at the top.
     pub(crate) cap: u16,
 }
 
@@ -50,8 +50,10 @@ impl<const RINGS: usize> Pool<RINGS> {
         }
     }
 
+    /// Allocates a list node.
+    ///
     /// # Panics
-    /// More rings are on the board than exist, which ring conservation excludes.
+    /// Panics if the pool is exhausted, which ring conservation rules out.
     fn take(&mut self, colour: Seat, below: u16) -> u16 {
         let node = self.free;
         let i = usize::from(node);
@@ -89,7 +91,7 @@ impl Iterator for Rings<'_> {
     }
 }
 
-/// The board's content. `WORDS` words hold a cell set, `CELLS` and `RINGS` bound what any board of this size has.
+/// The board's content. `WORDS` is the size of a cell set in words; `CELLS` and `RINGS` are capacities.
 #[derive(Debug, Clone)]
 pub(crate) struct Pieces<const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     content: [Content; CELLS],
@@ -182,7 +184,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         }
     }
 
-    /// Whether the stack on `cell` holds a ring of `seat` below its top.
+    /// True if the stack on `cell` holds a ring of `seat` below its top.
     pub(crate) fn has_buried(&self, cell: Cell, seat: Seat) -> bool {
         self.rings(cell).skip(1).any(|colour| colour == seat)
     }
@@ -233,7 +235,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         self.key ^= Self::simple_key(cell, content);
     }
 
-    /// Takes the stack off `cell`, which is then empty; no stack gives a stack of height 0.
+    /// Removes and returns the stack on `cell`. Returns a stack of height 0 if there is none.
     pub(crate) fn lift(&mut self, cell: Cell) -> Stack {
         let content = self.content(cell);
         if !content.is_stack() {
@@ -245,7 +247,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         self.stack(cell)
     }
 
-    /// Sets `stack` down on an empty cell; one of height 0 leaves it empty.
+    /// Puts `stack` on an empty cell. Does nothing if its height is 0.
     pub(crate) fn set_down(&mut self, cell: Cell, stack: Stack) {
         if stack.height == 0 {
             return;
@@ -289,7 +291,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         self.rings_of[colour.index()] += 1;
     }
 
-    /// Removes the top ring of a lifted stack, which is not empty, and gives its colour.
+    /// Removes the top ring of a non-empty lifted stack and returns its colour.
     pub(crate) fn pop_top(&mut self, stack: &mut Stack) -> Seat {
         let node = stack.top;
         let colour = self.top_of(stack);
@@ -306,7 +308,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         colour
     }
 
-    /// Removes the ring of `colour` nearest the bottom of a lifted stack; says whether there was one.
+    /// Removes the lowest ring of `colour` from a lifted stack. Returns false if there is none.
     pub(crate) fn extract(&mut self, stack: &mut Stack, colour: Seat) -> bool {
         let (mut found, mut above_found) = (NIL, NIL);
         let (mut node, mut above) = (stack.top, NIL);
@@ -346,7 +348,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         cap
     }
 
-    /// The board with every cell moved to where `map` sends it.
+    /// Returns the board with the content of each cell moved to `map[cell]`.
     pub(crate) fn mapped(&self, geometry: &Geometry, map: &[Cell]) -> Self {
         let mut mapped = Self::new();
         for (cell, &to) in (0..geometry.cells() as Cell).zip(map) {

@@ -1,4 +1,4 @@
-//! A position of a game: the crate's front door.
+//! [`Position`], the main entry point of this crate.
 
 use std::fmt;
 
@@ -27,10 +27,9 @@ const _: () = assert!(
     "search copies positions all the time"
 );
 
-/// A position: everything that decides how a game can go on. About 1 KiB for the small boards, 7 KiB (boxed) for the
-/// large ones, whatever happens in the game.
+/// The complete state of a game. Its size is fixed: about 1 KiB on small boards and 7 KiB (boxed) on large boards.
 ///
-/// Two positions are equal when all of that is equal, however they came about.
+/// Equality compares the state, not the moves that led to it.
 #[derive(Clone)]
 pub struct Position(Inner);
 
@@ -57,11 +56,11 @@ macro_rules! on_state {
 /// A region the player to move may process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessableRegion {
-    /// Number (from 1) of the seat whose markers wall it; 0 when no marker touches it from outside.
+    /// The one-based seat whose markers enclose the region, or 0 if no marker borders it.
     pub wall: u8,
-    /// Lowest cell.
+    /// The lowest-numbered cell of the region.
     pub low: Cell,
-    /// Its cells.
+    /// All cells of the region.
     pub cells: CellSet,
 }
 
@@ -76,9 +75,8 @@ impl Position {
         })
     }
 
-    /// Reads a canonical text, taken as the start of a game: with the pie rule on, player 2 may swap in its first
-    /// turn if player 1 moves first or has made the standard game's first turn. For a position from later in a game
-    /// pass options without it.
+    /// Parses a canonical text as the start of a game. With the pie rule, player 2 may swap in its first turn if player
+    /// 1 moves first or has made the standard game's first turn. Disable the pie rule for later positions.
     ///
     /// # Errors
     /// The text is malformed, describes a finished game, or contradicts the rules (ring conservation included).
@@ -90,10 +88,10 @@ impl Position {
             .map_err(TextError::from)
     }
 
-    /// Like [`Self::parse`] for hand-made positions whose rings need not add up.
+    /// Like [`Self::parse`], but does not check ring conservation. For hand-made positions.
     ///
     /// # Errors
-    /// As for [`Self::parse`], ring conservation apart.
+    /// The same as [`Self::parse`], except for ring conservation.
     pub fn parse_partial(text: &str, options: RuleOptions) -> Result<Self, TextError> {
         let position = Self::parse_fields(text, options)?;
         on_state!(&position.0, state => state.validate_structure())
@@ -121,8 +119,8 @@ impl Position {
         text_hash(&self.canonical_text())
     }
 
-    /// A hash of everything that decides how the game can go on, kept up move by move. Equal positions have equal
-    /// keys; the value may change between versions and is not to be stored.
+    /// Returns an incrementally updated hash of the state. Equal positions have equal keys. Do not store it: the value
+    /// may change between versions.
     pub fn key(&self) -> u64 {
         on_state!(&self.0, state => state.key())
     }
@@ -135,22 +133,20 @@ impl Position {
         on_state!(&self.0, state => state.validate())
     }
 
-    /// Replaces the content of `actions` by the legal actions; none when the game is over.
+    /// Overwrites `actions` with the legal actions. There are none if the game is over.
     ///
-    /// The order depends on the position alone: where a cell is chosen, cells ascend; then counts ascend, directions
-    /// and axes follow the order of the rules, landings go outwards, a whole line comes before its windows, regions
-    /// follow wall colours with those that have no wall where they are first met; declining comes last, swapping first.
+    /// The order is deterministic: by cell, then by ring count, with directions and axes in the order of the rules and
+    /// landings nearest first. A whole line precedes its windows. Regions are ordered by wall colour, and a region
+    /// without a wall appears where it is first found. Swapping comes first and skipping last.
     pub fn legal(&self, actions: &mut Vec<Action>) {
         on_state!(&self.0, state => state.legal(actions));
     }
 
-    /// Plays `action`. The caller promises that it is legal: after any other action the position may be inconsistent,
-    /// and the call may panic. Use [`Self::try_apply`] for actions from elsewhere.
-    ///
-    /// With the feature `validate` every position is checked before and after.
+    /// Plays `action`, which must be legal. An illegal action may corrupt the position or panic, so use
+    /// [`Self::try_apply`] for untrusted input.
     ///
     /// # Panics
-    /// With the feature `validate`: the position was consistent and is not any more, which a legal action never does.
+    /// With the `validate` feature, panics if the action makes a valid position invalid. A legal action never does.
     pub fn apply(&mut self, action: Action) {
         if cfg!(feature = "validate") && self.validate().is_ok() {
             let before = self.clone();
@@ -161,7 +157,7 @@ impl Position {
         }
     }
 
-    /// [`Self::apply`] without the checks of the feature `validate`: hand-written rule cases play what is not offered.
+    /// Like [`Self::apply`], but skips the `validate` feature's checks, because contract cases play illegal moves.
     #[inline]
     pub(crate) fn apply_unchecked(&mut self, action: Action) {
         on_state!(&mut self.0, state => state.apply(action));
@@ -170,7 +166,7 @@ impl Position {
     /// Plays `action` if it is legal.
     ///
     /// # Errors
-    /// It is not; the error lists what is. The position is unchanged.
+    /// If the action is illegal, the error lists the legal actions and the position is unchanged.
     pub fn try_apply(&mut self, action: Action) -> Result<(), IllegalAction> {
         let mut legal = Vec::new();
         self.legal(&mut legal);
@@ -212,7 +208,7 @@ impl Position {
         on_state!(&self.0, state => (state.anchor != NO_CELL).then_some(state.anchor))
     }
 
-    /// The effects and debts of the turn.
+    /// Returns the flags of the current turn: actions taken and prices due.
     pub fn flags(&self) -> Flags {
         on_state!(&self.0, state => state.flags)
     }
@@ -222,12 +218,12 @@ impl Position {
         on_state!(&self.0, state => state.tracker)
     }
 
-    /// Whether player 2 can still use the pie rule, now or at its first turn.
+    /// True if player 2 can still use the pie rule, now or at its first turn.
     pub fn swap_open(&self) -> bool {
         on_state!(&self.0, state => state.swap_open)
     }
 
-    /// Whether the seats were swapped.
+    /// True if the seats were swapped.
     pub fn swapped(&self) -> bool {
         on_state!(&self.0, state => state.swapped)
     }
@@ -252,7 +248,7 @@ impl Position {
         on_state!(&self.0, state => state.pieces.stack_on(cell).map_or(0, |stack| stack.height))
     }
 
-    /// Rings from the top of the stack on `cell` down that have its controller's colour.
+    /// Returns the cap height on `cell`: the number of consecutive rings of one colour at the top of the stack.
     pub fn cap(&self, cell: Cell) -> u16 {
         on_state!(&self.0, state => state.pieces.stack_on(cell).map_or(0, |stack| stack.cap))
     }
@@ -292,7 +288,7 @@ impl Position {
         self.geometry().cells_along(axis, low, length)
     }
 
-    /// The run of markers of the player to move through `cell` along `axis`, `cell` granted.
+    /// Returns the run of the mover's markers through `cell` along `axis`, assuming that `cell` has a marker.
     pub fn line_around(&self, axis: u8, cell: Cell) -> Line {
         on_state!(&self.0, state => state.line_around(axis, cell))
     }
@@ -307,17 +303,17 @@ impl Position {
         on_state!(&self.0, state => state.region_cells(Region { wall, low }).widen())
     }
 
-    /// Whether `seat` could place a ring, move or capture if it were its turn.
+    /// True if `seat` could place a ring, move or capture if it were its turn.
     pub fn has_real_action(&self, seat: Seat) -> bool {
         on_state!(&self.0, state => state.has_real_action(seat))
     }
 
-    /// Processes a set of cells as a region, whether it is one or not: hand-written rule cases do that.
+    /// Processes arbitrary cells as a region, as contract cases require.
     pub(crate) fn process_cells(&mut self, cells: &[Cell]) {
         on_state!(&mut self.0, state => state.process_cells(cells.iter().copied().collect()));
     }
 
-    /// The position with every cell moved to where `map` (by cell number) sends it.
+    /// Returns the position with the content of each cell moved to `map[cell]`.
     pub(crate) fn mapped(&self, map: &[Cell]) -> Self {
         Self(match &self.0 {
             Inner::Small(state) => Inner::Small(state.mapped(map)),
@@ -328,7 +324,7 @@ impl Position {
 
 impl PartialEq for Position {
     fn eq(&self, other: &Self) -> bool {
-        // The key is quick to compare and the text is complete but for the three fields added here.
+        // Compare the cheap key first. The text covers everything except the other fields compared here.
         self.key() == other.key()
             && self.swap_open() == other.swap_open()
             && self.outcome() == other.outcome()

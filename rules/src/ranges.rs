@@ -4,7 +4,7 @@ use std::fmt::{self, Write};
 
 use crate::Cell;
 
-/// A decimal number below 65536 without sign or leading zeros.
+/// Parses a decimal number below 65536 without sign or leading zeros.
 pub(crate) fn number(text: &str) -> Option<u16> {
     let canonical = text == "0" || !text.starts_with('0');
     if canonical && text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -32,7 +32,7 @@ pub(crate) fn write(out: &mut impl Write, cells: impl Iterator<Item = Cell>) -> 
     Ok(())
 }
 
-/// Why a list of cells was refused.
+/// An error from parsing a list of cells.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RangesError {
     #[error("`{0}` is neither a cell nor a range of cells")]
@@ -43,7 +43,8 @@ pub(crate) enum RangesError {
     Abbreviation(String),
 }
 
-/// Reads cells below `bound` as [`write`] has them: strictly ascending, runs abbreviated; the empty text has none.
+/// Parses cells below `bound` in the format of [`write`]: strictly ascending, with runs abbreviated. Empty text gives
+/// no cells.
 pub(crate) fn parse(text: &str, bound: usize) -> Result<Vec<Cell>, RangesError> {
     let mut cells = Vec::new();
     for part in text.split(',').filter(|_| !text.is_empty()) {

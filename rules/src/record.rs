@@ -1,7 +1,7 @@
-//! Recorded games: the form in which the reference engine's games come and in which played games are saved.
+//! The JSON format of recorded games, used for the reference engine's games and for saved games.
 //!
-//! [`verify_game`] compares everything a record says, [`RecordedGame::replay`] takes only its moves, and
-//! [`record_game`] writes a record that the two accept.
+//! [`verify_game`] checks every field of a record, [`RecordedGame::replay`] uses only its moves, and [`record_game`]
+//! creates a record that both accept.
 
 mod replay;
 mod verify;
@@ -19,33 +19,33 @@ pub use write::record_game;
 /// A recorded game, one line of a file (`docs/ringrift.md`, Recorded games).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecordedGame {
-    /// Format version.
+    /// The format version, currently 1.
     pub v: u32,
-    /// Unique name.
+    /// The game's unique name.
     pub id: String,
     /// `standard`, or the family of artificial positions that the start belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
-    /// Board.
+    /// The board type.
     pub board: Board,
     /// Number of players.
     pub players: usize,
-    /// The player or program that chose the moves, for people to read.
+    /// A human-readable name of the player or program that chose the moves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Rule options.
+    /// The rule options of the game.
     pub rules: RecordedRules,
     /// Canonical text of the start position.
     pub init: String,
-    /// Its hash.
+    /// The hash of `init`, in hex.
     pub init_hash: String,
-    /// The moves.
+    /// The moves in playing order.
     pub plies: Vec<RecordedPly>,
     /// The number of moves.
     pub n_plies: usize,
     /// The result; absent when the game was cut off.
     pub end: Option<RecordedEnd>,
-    /// Whether the game was cut off.
+    /// True if the game was cut off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
@@ -53,7 +53,7 @@ pub struct RecordedGame {
 /// Rule options of a recorded game.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct RecordedRules {
-    /// The pie rule.
+    /// True if the pie rule is enabled.
     pub swap: bool,
     /// Rounds until last-player-standing wins.
     pub lps_rounds: u16,
@@ -64,11 +64,11 @@ pub struct RecordedRules {
 /// One move of a recorded game.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecordedPly {
-    /// Number, from 0.
+    /// The zero-based ply number.
     pub n: usize,
     /// Player to move, from 1.
     pub p: u8,
-    /// Phase code.
+    /// The phase code, such as `MV`.
     pub ph: String,
     /// `f` for a forced bookkeeping move.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,14 +77,14 @@ pub struct RecordedPly {
     pub nl: usize,
     /// Hash of the legal list.
     pub lh: String,
-    /// The legal list.
+    /// The legal moves, sorted and space-separated. Absent for forced bookkeeping moves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub l: Option<String>,
     /// The move played.
     pub m: String,
-    /// Hash of the position after it.
+    /// The hash of the position after the move.
     pub h: String,
-    /// Canonical text of the position after it.
+    /// The canonical text of the position after the move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s: Option<String>,
 }
@@ -96,24 +96,24 @@ pub struct RecordedEnd {
     pub winner: u8,
     /// The reference engine's reason.
     pub reason: String,
-    /// The rule that decided.
+    /// The victory rule that decided the game.
     pub rule: String,
-    /// Whether hands counted as eliminated.
+    /// True if rings in hand counted as eliminated.
     pub hand_counted: bool,
-    /// Final figures per seat.
+    /// The final counts of each seat.
     pub players: Vec<RecordedStanding>,
     /// Rank per seat.
     pub rank: Vec<u8>,
 }
 
-/// Final figures of one seat.
+/// The final counts of one seat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedStanding {
     /// Eliminated rings credited.
     pub elim: u16,
-    /// Collapsed cells.
+    /// The number of territory cells.
     pub terr: u16,
-    /// Markers.
+    /// The number of markers on the board.
     pub markers: u16,
     /// Rings of its colour on the board.
     pub on_board: u16,
@@ -121,13 +121,13 @@ pub struct RecordedStanding {
     pub hand: u16,
 }
 
-/// A line that is no record of a game. Its source is at fault.
+/// The error for a line that is not a valid game record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{head}` does not begin a recorded game: {problem}")]
 pub struct UnreadableRecord {
     /// The beginning of the line.
     pub head: String,
-    /// The mistake, with its place in the line.
+    /// The parse error and its position in the line.
     pub problem: String,
 }
 
@@ -143,7 +143,7 @@ pub fn parse_game(line: &str) -> Result<RecordedGame, UnreadableRecord> {
 }
 
 impl RecordedGame {
-    /// The record as a line of a file, without the line's end.
+    /// Serialises the record as one line, without a trailing newline.
     pub fn to_line(&self) -> String {
         #[expect(
             clippy::expect_used,
@@ -152,7 +152,8 @@ impl RecordedGame {
         serde_json::to_string(self).expect("a record is JSON")
     }
 
-    /// Checks that version, rounds and rings are those of this crate; else what differs, recorded and supported.
+    /// Checks that the version and rule parameters are supported. The error is (property, recorded value, supported
+    /// value).
     fn supported(&self) -> Result<(), (&'static str, String, String)> {
         let rules = self.rules;
         let facts = [

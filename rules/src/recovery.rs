@@ -8,9 +8,9 @@ use crate::{Action, Cell};
 /// The runs of own markers a slide would make.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlideRuns {
-    /// The longest, on ties along the first axis.
+    /// The longest run. Ties go to the first axis.
     pub(crate) best: Line,
-    /// The first along the axes that reaches the detection base; the reference engine collapses this one.
+    /// The first run, in axis order, that reaches the detection base. The reference engine collapses this run.
     pub(crate) first: Option<Line>,
 }
 
@@ -77,7 +77,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             })
     }
 
-    /// Line slides where one exists, refused or not; fallback slides and strikes otherwise.
+    /// Appends the line slides. Fallback slides and strikes are legal only if no slide forms a line, even a line slide
+    /// that is itself not allowed.
     pub(crate) fn legal_recoveries(&self, actions: &mut Vec<Action>) {
         let length = self.configuration.line_length();
         let payers = self.pieces.buried_of(self.mover);
@@ -105,7 +106,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// The windows of an overlong `run` that hold `to`.
+    /// Appends the windows of an overlong `run` that contain `to`.
     fn recovery_windows(&self, from: Cell, to: Cell, run: Line, actions: &mut Vec<Action>) {
         let length = self.configuration.line_length();
         if run.length <= length {
@@ -151,8 +152,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.recovered();
     }
 
-    /// Slides and collapses a window of the best run without a price; where the engine's own run has exactly the length
-    /// of a line, it collapses that one instead.
+    /// Slides and collapses a window of the longest run, without a price. If [`SlideRuns::first`] has exactly the line
+    /// length, collapses that run instead, as the reference engine does.
     pub(crate) fn recover_window(&mut self, from: Cell, to: Cell, axis: u8, window: Cell) {
         let runs = self.slide_runs(from, to);
         self.slide(from, to);

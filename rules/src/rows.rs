@@ -4,12 +4,12 @@
 use crate::Geometry;
 use crate::cells::BitSet;
 
-/// Rows of the highest board.
+/// The number of rows of the largest board.
 const ROWS_MAX: usize = 25;
-/// Empty rows above and below the board, so that a look across its edge needs no test.
+/// The number of empty rows above and below the board, which avoid edge checks.
 const MARGIN: usize = 1;
 
-/// One number per row with one bit per column of the board.
+/// One bit mask per row, with one bit per board column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rows([u32; ROWS_MAX + 2 * MARGIN]);
 
@@ -32,14 +32,14 @@ impl Rows {
         self.0[MARGIN + number]
     }
 
-    /// For one, two and three steps, the cells from which some direction leads only over cells of this set that far.
+    /// Returns, for 1, 2 and 3 steps, the cells that have a straight path of that length through cells of this set.
     pub(crate) fn clear_ways(&self, geometry: &Geometry) -> [Self; 3] {
         let board = MARGIN..MARGIN + geometry.size();
         let mut ways = [Self::EMPTY; 3];
         for direction in 0..geometry.directions() {
             let mut onward = *self;
             for way in &mut ways {
-                // A way of one step more is a way from the neighbour, which has to be in the set too.
+                // A path one step longer is a path from the neighbour, which must also be in the set.
                 onward = onward.seen_from(geometry.step(direction), geometry.size());
                 for i in board.clone() {
                     way.0[i] |= onward.0[i];
@@ -50,7 +50,8 @@ impl Rows {
         ways
     }
 
-    /// The cells, and places beside the board, whose neighbour by `step` is in this set of `height` rows.
+    /// Returns the squares, possibly off the board, whose neighbour at offset `(dx, dy)` is in this set of `height`
+    /// rows.
     #[inline]
     fn seen_from(&self, (dx, dy): (i32, i32), height: usize) -> Self {
         let (left, right) = (u32::from(dx < 0), u32::from(dx > 0));
@@ -63,11 +64,10 @@ impl Rows {
         seen
     }
 
-    /// Whether every cell can be reached from every other over neighbours as regions have them, six on hexagons and four
-    /// on squares.
+    /// True if the set is connected under territory adjacency (six neighbours on hexagons, four on squares).
     ///
-    /// Floods the set from its first cell, down the board and up again, until it is full or a round adds nothing. Two
-    /// sweeps are enough unless a way winds.
+    /// Flood-fills from the first cell, sweeping down and up until the set is covered or a round adds nothing. One
+    /// round is enough unless a path winds.
     pub(crate) fn in_one_piece(&self, geometry: &Geometry) -> bool {
         let hex = u32::from(geometry.board().is_hex());
         let end = MARGIN + geometry.size();
@@ -95,14 +95,14 @@ impl Rows {
         }
     }
 
-    /// Floods the runs of `open` in row `i` that `near` reaches or that are flooded in part. Gives what that adds.
+    /// Fills the runs of `open` in row `i` that overlap `near` or are partly filled. Returns the newly filled bits.
     #[inline]
     fn spread(&mut self, i: usize, open: u32, near: u32) -> u32 {
         let before = self.0[i];
         let seeds = (before | near) & open;
-        // Adding carries from the lowest seed of a run to its end, and flips what it passes.
+        // The addition carries from the lowest seed of a run to the run's end, flipping the bits in between.
         let mut flooded = ((open ^ (open + seeds)) & open) | seeds;
-        // To the other side in steps that double: a run is at most 25 cells long.
+        // Fill towards the low bits with doubling shifts. A run has at most 25 cells.
         let mut passable = open;
         for step in [1, 2, 4, 8, 16] {
             flooded |= passable & flooded >> step;
@@ -120,7 +120,7 @@ mod tests {
     use crate::hash::mix;
     use crate::{Board, Cell};
 
-    /// Sets of every density on every board, the same in every run.
+    /// Returns deterministic sample sets of varying density on every board.
     fn samples() -> impl Iterator<Item = (&'static Geometry, CellSet)> {
         let boards = Board::ALL.into_iter().map(Geometry::of);
         boards.flat_map(|geometry| {
@@ -147,7 +147,7 @@ mod tests {
         reached == open
     }
 
-    /// Floods row by row and cell by cell agree on which sets fall apart; the sample has many of both.
+    /// The row-wise and cell-wise flood fills agree, on many connected and many disconnected sets.
     #[test]
     fn rows_and_cells_see_the_same_pieces() {
         let mut whole = 0;
@@ -175,7 +175,6 @@ mod tests {
         assert!(!Rows::without(&closed, geometry).in_one_piece(geometry));
     }
 
-    /// Ways seen by rows are those that the rays have.
     #[test]
     fn clear_ways_are_those_of_the_rays() {
         for (geometry, closed) in samples().step_by(10) {

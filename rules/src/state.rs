@@ -8,7 +8,7 @@ use crate::turn::{Flags, Phase, Score, Tracker};
 use crate::victory::Outcome;
 use crate::{Cell, Geometry};
 
-/// No anchor.
+/// The value of `anchor` when there is no anchor stack.
 pub(crate) const NO_CELL: Cell = Cell::MAX;
 
 #[derive(Debug, Clone)]
@@ -20,7 +20,7 @@ pub(crate) struct State<const WORDS: usize, const CELLS: usize, const RINGS: usi
     /// The player to move; the last mover once the game is over.
     pub(crate) mover: Seat,
     pub(crate) phase: Phase,
-    /// The stack the phase is about, or [`NO_CELL`].
+    /// The stack that must move or capture in this phase, or [`NO_CELL`].
     pub(crate) anchor: Cell,
     pub(crate) flags: Flags,
     pub(crate) tracker: Tracker,
@@ -71,26 +71,26 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.pieces.stacks_of(self.mover)
     }
 
-    /// Whether `seat` controls a stack.
+    /// True if `seat` controls a stack.
     #[inline]
     pub(crate) fn controls_any(&self, seat: Seat) -> bool {
         !self.pieces.stacks_of(seat).is_empty()
     }
 
-    /// Whether `seat` has any ring, in hand or on the board.
+    /// True if `seat` has any ring, in hand or on the board.
     #[inline]
     pub(crate) fn has_rings(&self, seat: Seat) -> bool {
         self.score(seat).hand > 0 || self.pieces.rings_of(seat) > 0
     }
 
-    /// Whether `seat` may recover: no stack, a marker, a buried ring (`docs/ringrift.md`, Recovery).
+    /// True if `seat` may recover: no stack, a marker, a buried ring (`docs/ringrift.md`, Recovery).
     pub(crate) fn may_recover(&self, seat: Seat) -> bool {
         !self.controls_any(seat)
             && !self.pieces.markers_of(seat).is_empty()
             && self.pieces.rings_of(seat) > 0
     }
 
-    /// A hash of everything that decides how the game can go on.
+    /// Returns a hash of all state that affects the rest of the game.
     pub(crate) fn key(&self) -> u64 {
         let flags = u64::from(self.flags.acted)
             | u64::from(self.flags.line_due) << 1
@@ -128,7 +128,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             | u64::from(self.tracker.rounds) << 16
     }
 
-    /// The state with every cell moved to where `map` sends it.
+    /// Returns the state with the content of each cell moved to `map[cell]`.
     pub(crate) fn mapped(&self, map: &[Cell]) -> Self {
         let anchor = if self.anchor == NO_CELL {
             NO_CELL

@@ -1,8 +1,8 @@
-//! Symmetries of the boards that respect the rules: training may turn and mirror positions by them.
+//! The rotations and reflections of each board that preserve the rules. Training uses them for data augmentation.
 //!
-//! Squares have eight, hexagonal has twelve, hex8 only four, because the reference engine spreads the border of a
-//! region on hex8 over the square offsets `(1, 1)` and `(-1, -1)`. One rule is symmetric nowhere: recovery slides
-//! collapse the first run along the axes *in their order*.
+//! Square boards have eight and hexagonal has twelve. hex8 has only four, because the reference engine spreads a
+//! region's border on hex8 along the square offsets `(1, 1)` and `(-1, -1)`. One rule is asymmetric on every board: a
+//! recovery slide collapses the first run *in axis order*.
 
 use std::sync::LazyLock;
 
@@ -28,7 +28,7 @@ fn multiply([a, b, c, d]: [i32; 4], [e, f, g, h]: [i32; 4]) -> [i32; 4] {
     [a * e + b * g, a * f + b * h, c * e + d * g, c * f + d * h]
 }
 
-/// All products of `turn` and the exchange of the axes, the identity first.
+/// Returns every rotation of `board`, with and without swapping the axes. The identity comes first.
 fn build(board: Board) -> Vec<Symmetry> {
     let (turn, order) = match board {
         Board::Square8 | Board::Square19 => (QUARTER_TURN, 4),
@@ -72,17 +72,17 @@ impl Symmetry {
         &SYMMETRIES[board as usize]
     }
 
-    /// The cell that `cell` is turned or mirrored to.
+    /// Returns the cell that `cell` maps to.
     pub fn cell(&self, cell: Cell) -> Cell {
         self.cells[usize::from(cell)]
     }
 
-    /// For each cell where it goes, by cell number.
+    /// Returns the mapping of all cells, indexed by cell number.
     pub fn cells(&self) -> &[Cell] {
         &self.cells
     }
 
-    /// The axis that the cells of `axis` lie on afterwards.
+    /// Returns the axis that `axis` maps to.
     pub fn axis(&self, axis: u8) -> u8 {
         let geometry = Geometry::of(self.board);
         let [a, b, c, d] = self.matrix;
@@ -99,12 +99,12 @@ impl Symmetry {
             .map_or(axis, |found| found as u8)
     }
 
-    /// The whole position turned.
+    /// Returns the transformed position.
     pub fn position(&self, position: &Position) -> Position {
         position.mapped(&self.cells)
     }
 
-    /// The action that does in the turned position what `action` does in `position`, where `action` is legal.
+    /// Returns the equivalent of `action` in the transformed position. `action` must be legal in `position`.
     pub fn action(&self, position: &Position, action: Action) -> Action {
         let at = |cell| self.cell(cell);
         let window = position.configuration().line_length();
@@ -184,13 +184,13 @@ impl Symmetry {
         }
     }
 
-    /// Axis and lowest cell of a turned line.
+    /// Returns the axis and lowest cell of a transformed line.
     fn line(&self, axis: u8, low: Cell, length: usize) -> (u8, Cell) {
         let cells = Geometry::of(self.board).cells_along(axis, low, length);
         (self.axis(axis), self.lowest(cells, low))
     }
 
-    /// The lowest cell of the turned `cells`, of which `one` is one.
+    /// Returns the lowest of the transformed `cells`. `one` is any element of `cells`.
     fn lowest(&self, cells: impl Iterator<Item = Cell>, one: Cell) -> Cell {
         cells
             .map(|cell| self.cell(cell))
@@ -202,7 +202,8 @@ impl Symmetry {
 mod tests {
     use super::*;
 
-    /// The right number of symmetries, all different, all permutations that keep every table the rules use.
+    /// Each board has the expected number of distinct symmetries, and each is a permutation that preserves all
+    /// adjacency tables.
     #[test]
     fn symmetries_keep_the_tables() {
         for (board, count) in Board::ALL.into_iter().zip([8, 8, 4, 12]) {
@@ -251,8 +252,8 @@ mod tests {
         }
     }
 
-    /// The groups are whole: of all turns and reflections of the plain board, those that are not listed break a table
-    /// that the rules use. Only hex8 has such, eight of twelve.
+    /// Every rotation or reflection that is not listed breaks an adjacency table. That applies only to 8 of the 12 on
+    /// hex8.
     #[test]
     fn no_symmetry_is_missing() {
         for board in Board::ALL {

@@ -1,4 +1,4 @@
-//! Regions (`docs/ringrift.md`, Territory).
+//! Finds and processes territory regions (`docs/ringrift.md`, Territory).
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -12,7 +12,7 @@ use crate::{Action, Cell};
 /// A region the player to move may process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Region {
-    /// Number (from 1) of the seat whose markers wall it, 0 when no marker touches it from outside.
+    /// The one-based seat whose markers enclose the region, or 0 if no marker borders it.
     pub(crate) wall: u8,
     pub(crate) low: Cell,
 }
@@ -61,7 +61,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
                 let low = component.low;
                 let wall = wall.filter(|_| component.walled).map_or(0, Seat::number);
                 if wall == 0 && unwalled.contains(low) {
-                    // Several passes find it; its lowest cell identifies it among the regions without a wall.
+                    // Several passes can find the same region without a wall, so deduplicate by lowest cell.
                     continue;
                 }
                 if wall == 0 {
@@ -93,7 +93,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         )
     }
 
-    /// `cells` and everything `open` that can be reached from them.
+    /// Flood-fills from `cells` through `open` neighbours.
     fn spread(
         &self,
         mut cells: BitSet<WORDS>,

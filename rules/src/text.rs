@@ -1,4 +1,4 @@
-//! The canonical text of a position, as the recorded games use it, and back.
+//! Formats and parses the canonical text of a position, as used in recorded games.
 
 use std::fmt::{self, Write};
 
@@ -10,16 +10,16 @@ use crate::turn::{Flags, Phase, Score, Tracker};
 use crate::validate::Inconsistency;
 use crate::{Cell, ranges};
 
-/// Longest text that is looked at.
+/// The maximum length of a position text.
 const TEXT_BYTES_MAX: usize = 1 << 14;
 
-/// A text that is not the canonical text of a position that can be played on. Its source is at fault.
+/// The error for text that is not the canonical form of a valid, unfinished position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a position: field {field}: {problem}")]
 pub struct TextError {
-    /// Which of the fields between semicolons.
+    /// The name of the invalid field, or `all`.
     pub field: &'static str,
-    /// The mistake in it.
+    /// A description of the problem.
     pub problem: String,
 }
 
@@ -36,7 +36,7 @@ fn wrong(field: &'static str, problem: impl fmt::Display) -> TextError {
     }
 }
 
-/// The fourteen fields, with the configuration read.
+/// The fourteen unparsed fields, and the configuration parsed from them.
 pub(crate) struct Fields<'a> {
     pub(crate) configuration: Configuration,
     fields: [&'a str; 14],
@@ -93,7 +93,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A seat, or nobody for 0.
+    /// Parses a seat number, where 0 means `None`.
     fn seat_or_none(&self, field: &'static str, text: &str) -> Result<Option<Seat>, TextError> {
         if text == "0" {
             Ok(None)
@@ -176,7 +176,7 @@ impl<'a> Fields<'a> {
         Ok(tracker)
     }
 
-    /// One part per player of a field separated by slashes.
+    /// Splits a slash-separated field into one part per player.
     fn per_player(
         &self,
         field: &'static str,
@@ -213,7 +213,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A decimal number without sign or leading zeros.
+/// Parses a decimal number without sign or leading zeros.
 fn number(field: &'static str, text: &str) -> Result<u16, TextError> {
     ranges::number(text).ok_or_else(|| {
         let shown: String = text.chars().take(20).collect();
@@ -222,7 +222,7 @@ fn number(field: &'static str, text: &str) -> Result<u16, TextError> {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// Reads a position from its fields; whether they fit each other is for [`State::validate`] to say.
+    /// Builds a position from its fields. [`State::validate`] checks their consistency.
     pub(crate) fn from_fields(
         fields: &Fields<'_>,
         options: RuleOptions,
@@ -273,7 +273,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         Ok(state)
     }
 
-    /// Whether player 2 can still have its first turn before it. The text does not say; see [`crate::Position::parse`].
+    /// Infers whether player 2 has yet to take its first turn, which the text does not record. See
+    /// [`crate::Position::parse`].
     fn swap_still_open(&self) -> bool {
         let untouched =
             usize::from(self.scores[1].hand) == self.configuration.board().rings_per_player();

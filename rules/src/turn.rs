@@ -11,11 +11,11 @@ pub enum Phase {
     Movement,
     /// The stack that moved may capture.
     Capture,
-    /// The stack that captured must go on.
+    /// The stack that captured must capture again.
     ChainCapture,
-    /// Process lines.
+    /// Collapse completed lines of markers.
     Lines,
-    /// Process regions.
+    /// Claim enclosed regions as territory.
     Territory,
     /// Give up a cap because nothing else could be done.
     ForcedElimination,
@@ -24,7 +24,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Every phase.
+    /// All phases, in turn order.
     pub const ALL: [Self; 8] = [
         Self::Placement,
         Self::Movement,
@@ -56,7 +56,7 @@ impl Phase {
     }
 }
 
-/// The effects and debts of the current turn.
+/// The actions taken and the prices due in the current turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Flags {
     /// A move of this turn changed the board (or swapped seats).
@@ -69,7 +69,7 @@ pub struct Flags {
     pub territory_due: bool,
 }
 
-/// Which players had a real action to choose in recent rounds (`docs/ringrift.md`, Last player standing).
+/// Tracks the players that had a real action available in recent rounds (`docs/ringrift.md`, Last player standing).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Tracker {
     /// The seat that opened the current round.
@@ -78,7 +78,7 @@ pub struct Tracker {
     pub had_action: [Option<bool>; PLAYERS_MAX],
     /// The only seat that had real actions in the last rounds.
     pub exclusive: Option<Seat>,
-    /// For how many rounds in a row.
+    /// The number of consecutive rounds in which only `exclusive` had a real action.
     pub rounds: u16,
 }
 

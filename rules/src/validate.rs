@@ -7,13 +7,12 @@ use crate::pieces::Pieces;
 use crate::state::{NO_CELL, State};
 use crate::turn::{Flags, Phase, Tracker};
 
-/// A position that contradicts itself or the rules. From a text, the text is at fault; after playing a legal move,
-/// this crate is.
+/// The error for a position that contradicts itself or the rules. After a legal move, it indicates a bug in this crate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("inconsistent position: {0}")]
 pub struct Inconsistency(pub String);
 
-/// Gives an [`Inconsistency`] unless the condition holds.
+/// Returns an [`Inconsistency`] unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($message:tt)+) => {
         if !$condition {
@@ -29,7 +28,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.validate_structure()
     }
 
-    /// Every ring is in a hand, on the board or eliminated, and nobody has more of a colour than there are.
+    /// Checks that every ring is in a hand, on the board or eliminated, and that no colour exceeds its supply.
     fn validate_conservation(&self) -> Result<(), Inconsistency> {
         let rings = self.configuration.rings();
         let seats = || self.configuration.seats();
@@ -51,7 +50,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         Ok(())
     }
 
-    /// Checks what holds even in hand-made positions with incomplete hands.
+    /// Checks everything except ring conservation, which hand-made positions may violate.
     pub(crate) fn validate_structure(&self) -> Result<(), Inconsistency> {
         self.pieces.validate(self.geometry.cells())?;
         for seat in self.configuration.seats() {
@@ -128,7 +127,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, CELLS, RINGS> {
-    /// Compares everything kept incrementally with what the cells say.
+    /// Rebuilds the incrementally maintained data from the cells and compares it.
     fn validate(&self, cells: usize) -> Result<(), Inconsistency> {
         let mut rebuilt = Self::new();
         for cell in 0..cells as Cell {

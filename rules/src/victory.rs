@@ -24,16 +24,16 @@ pub enum VictoryRule {
     LastRounds,
     /// No stack is left and none can be built: most territory.
     StalemateTerritory,
-    /// As above, territory tied: most eliminated rings.
+    /// A stalemate with tied territory: most eliminated rings.
     StalemateElimination,
-    /// As above, eliminated rings tied too: most markers.
+    /// A stalemate with tied territory and eliminated rings: most markers.
     StalemateMarkers,
-    /// Everything tied: the player whose turn ended.
+    /// A stalemate with everything tied: the player whose turn just ended wins.
     StalemateLastActor,
 }
 
 impl VictoryRule {
-    /// Every rule.
+    /// All victory rules.
     pub const ALL: [Self; 8] = [
         Self::RingElimination,
         Self::TerritoryControl,
@@ -78,14 +78,14 @@ impl fmt::Display for VictoryRule {
     }
 }
 
-/// The end of a game. The figures behind it (rings, territory, markers) are those of the final position.
+/// The result of a game. The final position has the ring, territory and marker counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Outcome {
     /// The winner. There are no draws.
     pub winner: Seat,
-    /// The rule that decided.
+    /// The rule that decided the game.
     pub rule: VictoryRule,
-    /// In a stalemate: whether rings in hand were counted as eliminated in the comparison.
+    /// True if a stalemate tie-break counted rings in hand as eliminated.
     pub hand_counted: bool,
     ranks: [u8; PLAYERS_MAX],
 }
@@ -98,7 +98,7 @@ impl Outcome {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// The end of the game, if the turn that just ended brings it.
+    /// Returns the outcome if the game ends with the turn that just finished.
     pub(crate) fn victory(&self) -> Option<Outcome> {
         self.threshold_victory()
             .or_else(|| self.sole_survivor())
@@ -165,7 +165,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         })
     }
 
-    /// Whether a ring could be placed somewhere on a board without stacks and move from there.
+    /// True if a ring could be placed somewhere on a board without stacks and move from there.
     fn ring_could_be_placed(&self) -> bool {
         (0..self.geometry.cells() as Cell)
             .any(|cell| self.pieces.content(cell) == Content::EMPTY && self.could_act(cell, 1, 1))
@@ -203,7 +203,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Ends the game and leaves nothing stale behind.
+    /// Ends the game and clears the turn state.
     pub(crate) fn finish(&mut self, outcome: Outcome) {
         self.phase = Phase::Over;
         self.anchor = NO_CELL;
@@ -213,7 +213,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.outcome = Some(outcome);
     }
 
-    /// Updates the last-player-standing tracker as the mover's turn starts; gives a victory by it.
+    /// Updates the last-player-standing tracker at the start of a turn. Returns the outcome if the mover wins by that
+    /// rule.
     pub(crate) fn track_turn_start(&mut self) -> Option<Outcome> {
         let mover = self.mover;
         let mut tracker = self.tracker;

@@ -2,7 +2,7 @@
 
 use crate::{Action, Phase, Position};
 
-/// Describes `action`, which `position` has to offer.
+/// Describes `action`, which must be legal in `position`.
 pub fn describe(position: &Position, action: Action) -> String {
     match action {
         Action::Place { to, count: 1 } => format!("place a ring on {to}"),

@@ -1,8 +1,7 @@
-//! Every type of move that the reference project writes in its single-move cases is read, and played as our own action
-//! is.
+//! Every move type of the reference project's contract cases is parsed and has the same effect as the matching
+//! [`Action`].
 //!
-//! The cases are made here: positions of our rules and their actions, written in the reference project's JSON, with
-//! what our engine makes of them as the expectation.
+//! The cases are generated here in the reference project's JSON format, with this crate's results as the expectations.
 
 #![expect(
     clippy::unwrap_used,
@@ -25,7 +24,7 @@ struct Script {
 }
 
 impl Script {
-    /// Player 1's turn begins with an empty hand in front of these stacks and markers.
+    /// Starts player 1's turn on `board` with no rings in hand.
     fn board(players: usize, board: &str) -> Self {
         let territory = if board.ends_with("/1-61") { 61 } else { 0 };
         let mut counts = vec!["0,0,0".to_owned(); players];
@@ -257,7 +256,7 @@ fn move_json(position: &Position, action: Action) -> Value {
     played
 }
 
-/// Short games in which every type of move is made, those that a choice has several forms of in each of them.
+/// Returns cases from short games that cover every move type and its variants.
 fn cases() -> Vec<Value> {
     let recovery = "40:21,50:221;32/;/";
     [
@@ -280,7 +279,7 @@ fn cases() -> Vec<Value> {
     .concat()
 }
 
-/// The messages of the cases that do not hold.
+/// Returns the messages of the failing cases.
 fn wrong(cases: &[Value]) -> Vec<String> {
     let file = json!({"vectors": cases}).to_string();
     let read: ContractCases = file.parse().unwrap();
@@ -323,7 +322,7 @@ fn every_type_of_move_is_read() {
     assert_eq!(kinds.into_iter().collect::<Vec<_>>(), expected);
 }
 
-/// The other player wins when one gives up; among three, nobody does.
+/// After a resignation or timeout, the opponent wins a two-player game, and a three-player game has no winner.
 #[test]
 fn a_player_who_leaves_ends_the_game() {
     for (players, winner) in [(2, json!("2")), (3, Value::Null)] {
@@ -338,7 +337,7 @@ fn a_player_who_leaves_ends_the_game() {
     }
 }
 
-/// A wrong expectation, an impossible move and an unknown type are told with the case's name.
+/// A wrong expectation, an impossible move and an unknown type are each reported with the case's id.
 #[test]
 fn cases_that_do_not_hold_are_named() {
     let right = Script::board(2, "3:1,11:11;0-2/;/").play("np M3-4 L0,1,2,3");

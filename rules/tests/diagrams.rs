@@ -1,4 +1,4 @@
-//! Drawings of positions, compared whole: what people see changes only on purpose.
+//! Compares whole diagrams with expected text, to catch unintended changes.
 
 use riftmesh_rules::diagram::{Diagram, Ink, differing_cells};
 use riftmesh_rules::{Configuration, Position, RuleOptions, words};
@@ -12,7 +12,7 @@ fn plain(text: &str) -> String {
     }
 }
 
-/// After the columns: numbers, markers, territory, stacks, the anchor, a stack of twelve and the mixed one below.
+/// Checks the alignment of cell numbers, markers, territory, the anchor, a 12-ring stack and a mixed stack.
 #[test]
 fn squares_line_up() {
     let text = "RR1;square8;2;A;1;MV;21;a;1:1+:0:0;0;10,1,2/12,0,1;4:1,11:11,21:112,60:222222222222;2/32,41;0-1/63";
@@ -42,7 +42,7 @@ stack on 21: 112 from the top, height 3, cap 2
 numbers: empty cells  (1) marker  [1] territory  1:3 stack of 3 rings  1*3 with a lower cap, see the list
 ";
 
-/// After the shifted rows of hexagons, on a start position.
+/// Checks the row offsets of an empty hexagonal board.
 #[test]
 fn hexagons_are_shifted() {
     let configuration: Configuration = "hex8_3p".parse().unwrap();

@@ -1,6 +1,6 @@
-//! The fuzz target on its corpus and on mutations of it: the same inputs in every run, enough of them to be worth it.
+//! Runs the fuzz target on its corpus and on deterministic mutations of it.
 //!
-//! `rules/fuzz` plugs the same function into libFuzzer. What that finds is added to the corpus, and so stays found.
+//! `rules/fuzz` runs the same function under libFuzzer. Its findings are added to the corpus as regression tests.
 
 #![expect(
     clippy::unwrap_used,
@@ -35,7 +35,7 @@ fn corpus() -> Vec<(String, Vec<u8>)> {
     inputs
 }
 
-/// Runs one input; a panic names it.
+/// Runs one input, and prints it on failure.
 fn run(name: &str, input: &[u8]) {
     let outcome = catch_unwind(AssertUnwindSafe(|| target::run(input)));
     if outcome.is_err() {
@@ -53,7 +53,7 @@ fn the_corpus_passes() {
     }
 }
 
-/// After parsers that panic on input nobody wrote by hand, and texts that are accepted but mean something else.
+/// Looks for parser panics and for accepted text that does not round-trip.
 #[test]
 fn mutations_of_the_corpus_pass() {
     let inputs: Vec<Vec<u8>> = corpus().into_iter().map(|(_, input)| input).collect();
@@ -63,7 +63,7 @@ fn mutations_of_the_corpus_pass() {
     }
 }
 
-/// The alarm rings: an input that breaks a promise of the target is reported with its text.
+/// `catch_unwind` detects a failed assertion like those in the fuzz target.
 #[test]
 fn a_broken_promise_is_reported() {
     let outcome = catch_unwind(|| {

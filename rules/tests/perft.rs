@@ -1,4 +1,4 @@
-//! Numbers of move sequences, pinned: any change of what is legal or what moves do shows here at once.
+//! Pinned perft counts, which detect any change to move generation or move effects.
 
 use riftmesh_rules::{Configuration, Position, RuleOptions, perft};
 

@@ -5,8 +5,7 @@ use riftmesh_rules::{
     Action, Configuration, Position, RuleOptions, Symmetry, contract, notation, record,
 };
 
-/// Plays on from `position` by indices taken from `choices`, over and over, for at most `plies` moves; calls `visit`
-/// before each.
+/// Plays up to `plies` moves from `position`, cycling through `choices` to pick them. Calls `visit` before each move.
 fn play(
     mut position: Position,
     choices: &[prop::sample::Index],
@@ -29,7 +28,7 @@ fn configurations() -> impl Strategy<Value = Configuration> {
     prop::sample::select(Configuration::ALL.to_vec())
 }
 
-/// Odd numbers of choices, so that repeating them does not give every player the same ones.
+/// Generates an odd number of choices, so that cycling does not give each player the same ones every time.
 fn choices() -> impl Strategy<Value = Vec<prop::sample::Index>> {
     prop::collection::vec(any::<prop::sample::Index>(), 37)
 }
@@ -55,7 +54,7 @@ proptest! {
         prop_assert_eq!(winners, 1);
     }
 
-    /// Every legal action survives its text, no two share one, and playing is all that `try_apply` adds to `apply`.
+    /// Every legal action round-trips through its notation, and no two have the same notation.
     #[test]
     fn notation_round_trips(configuration in configurations(), choices in choices()) {
         play(start(configuration), &choices, 400, |position, actions| {
@@ -86,8 +85,8 @@ proptest! {
         });
     }
 
-    /// Turning the board and then asking or playing gives what asking or playing and then turning gives. Recovery is
-    /// left out: the reference engine's rule for it depends on the order of the axes.
+    /// Symmetries commute with move generation and with applying moves. Recovery is skipped because its rule depends on
+    /// axis order.
     #[test]
     fn symmetries_commute_with_the_rules(
         configuration in configurations(),
@@ -116,7 +115,7 @@ proptest! {
         });
     }
 
-    /// No text makes a parser panic, and what is accepted is written back the same.
+    /// Random text never makes a parser panic.
     #[test]
     fn parsers_take_garbage(text in ".{0,80}", near in "[PMCKRLOTEFS0-9x@=,\\-al]{0,20}", configuration in configurations()) {
         let position = start(configuration);
@@ -129,7 +128,7 @@ proptest! {
         }
     }
 
-    /// A canonical text with a few bytes changed is refused or read as another consistent position, never more.
+    /// A canonical text with a few bytes changed is either rejected or parsed as a valid position.
     #[test]
     fn damaged_texts_do_no_harm(
         configuration in configurations(),

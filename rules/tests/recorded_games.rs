@@ -1,4 +1,4 @@
-//! The engine against games of the public reference engine: every legal list, position, hash and result.
+//! Verifies games of the public reference engine: every legal list, position, hash and result.
 
 #![expect(
     clippy::unwrap_used,
@@ -37,7 +37,7 @@ fn verify_file(file: &Path, step: usize) -> Vec<VerifiedGame> {
     lines.step_by(step).map(verify).collect()
 }
 
-/// Replays games of all `files` on all cores; `step` says which of a file.
+/// Verifies `files` in parallel, taking every `step(file)`-th game of each.
 fn verify_all(files: &[PathBuf], step: impl Fn(&Path) -> usize + Sync) -> Vec<VerifiedGame> {
     let next = AtomicUsize::new(0);
     let verified = Mutex::new(Vec::new());
@@ -54,7 +54,7 @@ fn verify_all(files: &[PathBuf], step: impl Fn(&Path) -> usize + Sync) -> Vec<Ve
     verified.into_inner().unwrap()
 }
 
-/// After the sample in this folder: all boards, player counts, rare endings and the pie rule. See its README.
+/// The sample in `tests/data` covers all boards, player counts, rare endings and the pie rule. See its README.
 #[test]
 fn committed_sample_is_reproduced() {
     let games = verify_all(
@@ -64,8 +64,8 @@ fn committed_sample_is_reproduced() {
     assert!(games.len() >= 100, "the sample has {} games", games.len());
 }
 
-/// After everything there is, where the full set lies beside the repository; the long games are
-/// thinned out to keep the test short (the command line replays all of them).
+/// Verifies the full data set if it exists next to the repository. Long games are subsampled to keep the test short;
+/// the command line can replay all of them.
 #[test]
 fn full_set_is_reproduced_where_present() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/ringrift/games");
@@ -80,7 +80,7 @@ fn full_set_is_reproduced_where_present() {
     });
 }
 
-/// After the hand-written single-move cases of the reference project, which cover effects that games rarely show.
+/// The reference project's hand-written contract cases cover effects that are rare in games.
 #[test]
 fn contract_cases_hold_where_present() {
     let file =

@@ -1,4 +1,4 @@
-//! Records that are written verify, and records that are wrong are refused with the place and both sides.
+//! Written records verify, and invalid records are rejected with the location and both values.
 
 #![expect(
     clippy::unwrap_used,
@@ -10,7 +10,7 @@ use riftmesh_rules::record::{
 };
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions};
 
-/// A game of `plies` moves, the middle one of the legal list each.
+/// Records a game of `plies` moves that always plays the middle move of the legal list.
 fn recorded(configuration: Configuration, options: RuleOptions, plies: usize) -> RecordedGame {
     let start = Position::start(configuration, options);
     let (mut position, mut played, mut legal) = (start.clone(), Vec::new(), Vec::new());
@@ -29,7 +29,7 @@ fn short() -> RecordedGame {
     recorded(Configuration::ALL[0], RuleOptions::default(), 30)
 }
 
-/// After writer and checker agreeing on every configuration, to the end of the game or cut off.
+/// The writer and the verifier agree on every configuration, for finished and truncated games.
 #[test]
 fn written_games_verify() {
     for configuration in Configuration::ALL {
@@ -53,7 +53,7 @@ fn mismatch(change: impl Fn(&mut RecordedGame)) -> Mismatch {
     verify_game(&game).unwrap_err()
 }
 
-/// A wrong state is shown beside the one computed, with the state before it on which both agree.
+/// A mismatch includes the recorded position, the computed position and the position before the move.
 #[test]
 fn a_divergence_has_both_states() {
     let right = short();
@@ -72,7 +72,7 @@ fn a_divergence_has_both_states() {
     );
 }
 
-/// Lists of hundreds of moves are not printed to say that one of them differs.
+/// A mismatch in the legal moves lists only the moves that differ.
 #[test]
 fn differing_lists_name_the_difference() {
     let found = mismatch(|game| {
@@ -110,7 +110,7 @@ fn wrong_moves_name_ply_text_and_alternatives() {
     }
 }
 
-/// Versions and rules of another kind are named, not guessed at; an illegal game is not written.
+/// Unsupported rules and incomplete records get specific errors, and an illegal game cannot be recorded.
 #[test]
 fn other_versions_are_refused() {
     let mut game = short();

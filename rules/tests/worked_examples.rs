@@ -1,9 +1,8 @@
-//! Small examples of each rule as scripts: a position, moves, the moves that are legal then, and the board. They name
-//! the rule that broke when a recorded game only says that something did.
+//! Small scripted examples of each rule. Unlike a recorded game, a failing example identifies the broken rule.
 
 use riftmesh_rules::{Phase, Position, RuleOptions, notation};
 
-/// Player 1's turn begins with an empty hand in front of these stacks, markers and collapsed cells.
+/// A scripted game on square8. It starts at player 1's turn with no rings in hand.
 struct Script(Position);
 
 impl Script {
@@ -63,7 +62,7 @@ impl Script {
     }
 }
 
-/// Examples 1 and 2: markers on the way flip or collapse; landing on one burns the top ring.
+/// Markers on the path flip or collapse. Landing on a marker eliminates the top ring.
 #[test]
 fn moving_over_and_onto_markers() {
     let script = Script::new(2, "0:11;1/2;/").play("np M0-3");
@@ -77,7 +76,7 @@ fn moving_over_and_onto_markers() {
     );
 }
 
-/// Example 3: a capture that lands on a marker, and the chain after it, back and forth.
+/// A capture lands on a marker and starts a chain that can reverse direction.
 #[test]
 fn capture_chain() {
     let script = Script::new(2, "0:11,2:21,4:2;/3;/").play("np C0x2-3");
@@ -87,7 +86,7 @@ fn capture_chain() {
     assert_eq!(script.legal(), "K6x2-0 K6x2-1");
 }
 
-/// Examples 4 and 5: the price of an exact line, and the free window of a longer one that skips the no-line move.
+/// An exact line costs a ring. A window of a longer line is free and skips the no-line move.
 #[test]
 fn lines_and_their_price() {
     let exact = Script::new(2, "3:1,11:11;0-2/;/").play("np M3-4");
@@ -112,7 +111,7 @@ fn lines_and_their_price() {
     );
 }
 
-/// Examples 6 and 7: a corner pocket; its border spreads over the whole cluster of markers, whoever owns them.
+/// The border of a corner region spreads over all connected markers, regardless of their owner.
 #[test]
 fn regions_take_the_marker_cluster() {
     let pocket = Script::new(2, "16:1,40:11,63:2;1,8/;/").play("np M16-17 nl T0");
@@ -125,7 +124,7 @@ fn regions_take_the_marker_cluster() {
     assert_eq!(mixed.board(), "40:11,42:1,63:2;41/;0-1,8,17,24,26/");
 }
 
-/// Example 8: skipping the regions after doing nothing leads to forced elimination.
+/// Skipping the regions in a turn without an action leads to forced elimination.
 #[test]
 fn forced_elimination_after_a_skip() {
     let script = Script::new(2, "0:11,63:2;/;/1-61").play("np nm nl");
@@ -135,7 +134,7 @@ fn forced_elimination_after_a_skip() {
     assert_eq!(script.play("F0").eliminated(), 2);
 }
 
-/// Examples 9 to 12: recovery by a line, by a fallback slide, by a strike, and what a recovered turn pays with.
+/// Covers recovery by a line, a fallback slide and a strike, and paying for a region after a recovery.
 #[test]
 fn recovery() {
     let line = Script::new(2, "40:21,50:221;0-2,12/;/").play("np");
@@ -179,7 +178,7 @@ fn recovery() {
     );
 }
 
-/// Example 13: what is offered starts from a single ring; more rings need room to move as far as they are high.
+/// A placement is legal only if the new stack has room to move by its own height.
 #[test]
 fn placement_needs_a_move() {
     let text = "RR1;square8;2;A;1;RP;-;-;0::0:0;0;3,0,0/0,0,58;;/;/3-7,11-63";
@@ -193,7 +192,7 @@ fn placement_needs_a_move() {
     );
 }
 
-/// Example 14: with two runs the engine looks at the first axis; with three players it even collapses that one.
+/// If a slide forms two runs, the run on the first axis decides legality. With three players that run also collapses.
 #[test]
 fn recovery_with_two_runs() {
     let board = "40:21,50:221;11,16-17,26,34,42/";

@@ -1,10 +1,10 @@
-//! A quick generator of random numbers for the measuring programs.
+//! A fast random number generator for the benchmark examples.
 
 /// SplitMix64: quick and good enough to pick moves.
 pub struct Random(pub u64);
 
 impl Random {
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

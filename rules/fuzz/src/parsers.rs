@@ -1,4 +1,4 @@
-//! The parsers' fuzz target under libFuzzer. Findings belong into `corpus/parsers/`, where `cargo test` runs them for ever.
+//! The libFuzzer entry point for the parsers. Add failing inputs to `corpus/parsers/`, which `cargo test` replays.
 
 #![no_main]
 

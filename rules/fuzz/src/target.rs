@@ -1,5 +1,5 @@
-//! The fuzz target of every parser of the rules crate: whatever the input, no panic; whatever is accepted, written back
-//! the same and fit to play on.
+//! The fuzz target for all parsers of the rules crate. No input may cause a panic, and accepted input must round-trip
+//! and be playable.
 //!
 //! An input's first line names the parser, and the parser reads the rest: `position`, `move` (a line with the position,
 //! then the move), `record`, `contract`, `configuration`. Shared by `cargo test` and by libFuzzer.
@@ -7,7 +7,7 @@
 use riftmesh_rules::diagram::{Diagram, Ink};
 use riftmesh_rules::{Configuration, Position, RuleOptions, contract, notation, record, words};
 
-/// Longest input that is looked at.
+/// Longer inputs are ignored.
 const INPUT_BYTES_MAX: usize = 1 << 16;
 /// Moves played from a position that was accepted.
 const PLIES: usize = 12;
@@ -15,7 +15,7 @@ const PLIES: usize = 12;
 /// Feeds one input to the parser that it names.
 ///
 /// # Panics
-/// A parser panics, or accepts a text that it then contradicts.
+/// Panics if a parser panics or an accepted input fails a consistency check.
 pub fn run(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else {
         return;
@@ -44,7 +44,7 @@ fn read(text: &str) -> Option<Position> {
     Position::parse(text, RuleOptions::default()).ok()
 }
 
-/// A position that is accepted is the one that was written, and can be played on.
+/// An accepted position round-trips and is playable.
 fn position(text: &str) {
     if let Ok(diagram) = Diagram::read(text) {
         assert!(!diagram.draw(Ink::Plain).is_empty());
@@ -78,7 +78,7 @@ fn position(text: &str) {
     }
 }
 
-/// A move that is read is written the same; played, it leaves a consistent position, and refused, the same one.
+/// An accepted move round-trips. A legal move leaves a valid position, and an illegal move leaves it unchanged.
 fn one_move(position: &str, text: &str) {
     let Some(mut position) = read(position) else {
         return;
@@ -97,7 +97,7 @@ fn one_move(position: &str, text: &str) {
     }
 }
 
-/// A record that is read is written the same; replayed, it gives a record that verifies.
+/// An accepted record round-trips, and re-recording its moves gives a record that verifies.
 fn one_record(line: &str) {
     let Ok(game) = record::parse_game(line) else {
         return;

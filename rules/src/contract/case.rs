@@ -1,4 +1,4 @@
-//! The cases as they stand in the file, read as positions and actions of this crate.
+//! The file format of contract cases, and its conversion to positions and actions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,8 +13,8 @@ use crate::{Action, Cell, Geometry, Line, Phase, Position, ranges};
 #[serde(rename_all = "camelCase")]
 pub(super) struct Case {
     pub(super) id: String,
-    /// Whether the expectations hold after the no-line and no-territory moves that follow; without it, either may be
-    /// meant.
+    /// True if the expectations apply after the no-line and no-territory moves that follow. If absent, either is
+    /// accepted.
     pub(super) settled: Option<bool>,
     pub(super) input: Input,
     pub(super) expected_output: Expected,
@@ -41,7 +41,7 @@ struct CaseState {
     move_history: Vec<PastMove>,
 }
 
-/// A move before the case's own. The turn's own ones decide how it goes on.
+/// A move in the case's history. The moves of the current turn determine the turn's flags.
 #[derive(Debug, Deserialize)]
 struct PastMove {
     #[serde(rename = "type")]
@@ -85,7 +85,7 @@ struct Point {
     y: i32,
 }
 
-/// A move with the fields that say which one it is; the reference project writes more of them, for people.
+/// The fields that identify a move. The reference project's descriptive fields are ignored.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct CaseMove {
@@ -96,7 +96,7 @@ struct CaseMove {
     to: Option<Point>,
     placement_count: Option<u8>,
     formed_lines: Option<Vec<CaseLine>>,
-    /// The cells of a longer line that collapse; without them all do.
+    /// The cells of a longer line to collapse. If absent, the whole line collapses.
     collapsed_markers: Option<Vec<Point>>,
     disconnected_regions: Option<Vec<CaseRegion>>,
     elimination_context: Option<EliminationContext>,
@@ -107,7 +107,7 @@ struct CaseMove {
     extraction_stacks: Option<Vec<String>>,
 }
 
-/// The debt that is paid with rings of a stack.
+/// The reason for eliminating rings from a stack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum EliminationContext {
@@ -141,15 +141,15 @@ pub(super) struct Expected {
     pub(super) assertions: BTreeMap<String, serde_json::Value>,
 }
 
-/// The effect that a case is about.
+/// The operation that a case tests.
 pub(super) enum Play {
     /// An action, played whether it is legal or not.
     Act(Action),
     /// These cells are processed as a region.
     Process(Vec<Cell>),
-    /// A move that the reference engine takes and that changes nothing.
+    /// A move that the reference engine accepts but ignores.
     Nothing,
-    /// The player gives up, for this reason.
+    /// The player resigns or times out, with this reason.
     Leave(&'static str),
 }
 
@@ -225,7 +225,7 @@ impl Input {
         Ok(Play::Act(action))
     }
 
-    /// The payment that is due: as the move says, or else as the phase does.
+    /// Returns the payment named by the move's context or, without a context, implied by the phase.
     fn payment(&self, position: &Position, from: Cell) -> Action {
         let context = self.played.elimination_context;
         match context.unwrap_or_else(|| match position.phase() {
@@ -260,7 +260,7 @@ impl Input {
         }
     }
 
-    /// A line of exact length collapses. The reference engine takes the same move for a longer one, and ignores it.
+    /// Collapses a line of exact length. For a longer line, the reference engine accepts this move but ignores it.
     fn line(&self, position: &Position) -> Result<Play, String> {
         let Line { axis, low, length } = self.named_line(position)?;
         Ok(match length > position.configuration().line_length() {
@@ -325,8 +325,8 @@ impl Input {
         }
     }
 
-    /// The moves of the turn that the case is in the middle of. Each turn begins with a move of the placement phase,
-    /// which matters for a player who has one turn after the other.
+    /// Returns the moves of the current turn. It starts at the last placement-phase move, because a player can have
+    /// consecutive turns.
     fn turn(&self) -> &[PastMove] {
         let (history, mover) = (&self.state.move_history, self.state.current_player);
         let begins = |played: &PastMove| {
@@ -341,7 +341,7 @@ impl Input {
         &own[own.iter().rposition(begins).unwrap_or(0)..]
     }
 
-    /// The flags of the canonical text: what the turn has done, and whether it owes the price of a line.
+    /// Returns the flags field of the canonical text: acted, line price due, recovered.
     fn flags(&self, phase: Phase) -> String {
         let turn: &[PastMove] = match phase {
             Phase::Placement => &[],
@@ -360,15 +360,15 @@ impl Input {
         if set.is_empty() { "-".to_owned() } else { set }
     }
 
-    /// The position, by way of its canonical text.
+    /// Builds the position by writing and parsing its canonical text.
     pub(super) fn position(&self) -> Result<Position, String> {
         let state = &self.state;
-        // Some cases have a single player; nobody sits in the second seat.
+        // Some cases have a single player, so pad with an empty second seat.
         let players = state.players.len().max(2);
         let configuration =
             Configuration::new(state.board.board, players).ok_or("too many players")?;
         let phase = phase_named(&state.current_phase).ok_or("unknown phase")?;
-        // The stack that may go on capturing is where the case says, or the move starts, or the last one ended.
+        // The capturing stack is the one given by the case, else the move's origin, else the previous move's target.
         let last = self.turn().last().and_then(|played| played.to);
         let capturing = state.chain_capture_position.or(self.played.from).or(last);
         let anchor = match (phase, capturing) {
@@ -435,7 +435,7 @@ fn cells_of(position: &Position, line: Line) -> impl Iterator<Item = Cell> + use
     position.cells_along(line.axis, line.low, line.length)
 }
 
-/// The cells that an action collapses which names a window of a line; none for other actions.
+/// Returns the cells that a line-window action collapses, or no cells for other actions.
 fn window_of(position: &Position, action: Action) -> impl Iterator<Item = Cell> + use<> {
     let (axis, low, length) = match action {
         Action::LineWindow { axis, low }

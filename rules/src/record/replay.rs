@@ -1,11 +1,11 @@
-//! Taking the moves of a recorded game, whatever else the record says.
+//! Replays the moves of a recorded game without verifying its other fields.
 
 use super::RecordedGame;
 use crate::configuration::RuleOptions;
 use crate::text::TextError;
 use crate::{Action, Position, notation};
 
-/// Legal moves named by an error.
+/// The maximum number of legal moves listed in an error.
 const MOVES_NAMED: usize = 40;
 
 /// The moves of a recorded game, each of them legal.
@@ -13,13 +13,13 @@ const MOVES_NAMED: usize = 40;
 pub struct RecordedMoves {
     /// The start position.
     pub start: Position,
-    /// Its rule options.
+    /// The rule options of the game.
     pub options: RuleOptions,
-    /// The moves.
+    /// The moves in playing order.
     pub actions: Vec<Action>,
 }
 
-/// A record that cannot be played. Its source is at fault.
+/// The reason that a record cannot be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// The record is of another version or of rules that are not supported.
@@ -27,34 +27,34 @@ pub enum ReplayError {
     Unsupported {
         /// The property that differs.
         what: &'static str,
-        /// The record's side.
+        /// The value in the record.
         recorded: String,
         /// The value that this crate supports.
         supported: String,
     },
-    /// The start position is none.
+    /// The start position is invalid.
     #[error("start position: {0}")]
     Start(#[from] TextError),
     /// A move is malformed or not legal.
     #[error("ply {ply}: `{read}` {problem}; legal: {}", legal.join(" "))]
     Ply {
-        /// Its number, from 0.
+        /// The zero-based ply number.
         ply: usize,
         /// The text of the move.
         read: String,
-        /// The mistake in it.
+        /// The reason that the move was rejected.
         problem: String,
-        /// The legal moves: forty at most, and the number of the others.
+        /// Up to 40 legal moves, followed by a count of the rest.
         legal: Vec<String>,
     },
 }
 
 impl RecordedGame {
-    /// Plays the record's moves. Hashes, legal lists, positions and result are not looked at: that is for
+    /// Plays the record's moves. Hashes, legal lists, positions and the result are checked only by
     /// [`super::verify_game`].
     ///
     /// # Errors
-    /// The start position, or the first move that cannot be played.
+    /// Fails if the rules are unsupported, the start position is invalid, or a move cannot be played.
     pub fn replay(&self) -> Result<RecordedMoves, ReplayError> {
         self.supported()
             .map_err(|(what, recorded, supported)| ReplayError::Unsupported {
@@ -107,7 +107,7 @@ fn read(position: &mut Position, ply: usize, text: &str) -> Result<Action, Repla
     })
 }
 
-/// The texts of the legal moves, the first few of them.
+/// Returns the notation of the first [`MOVES_NAMED`] legal moves, followed by a count of the rest.
 fn legal_texts(position: &Position) -> Vec<String> {
     let mut legal = Vec::new();
     position.legal(&mut legal);

@@ -1,23 +1,23 @@
-//! Replaying a recorded game and comparing everything it says.
+//! Replays a recorded game and verifies every field.
 
 use super::{RecordedGame, RecordedPly, end_of, hex};
 use crate::configuration::{Configuration, RuleOptions, Seat};
 use crate::hash::text_hash;
 use crate::{Action, Outcome, Position, notation};
 
-/// Moves named when two lists of legal moves differ.
+/// The maximum number of moves listed when two lists of legal moves differ.
 const MOVES_NAMED: usize = 20;
 
-/// A game that was replayed and agreed in everything.
+/// A summary of a game that passed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifiedGame {
-    /// Its name.
+    /// The game's name.
     pub id: String,
     /// Board and players.
     pub configuration: Configuration,
-    /// Moves replayed.
+    /// The number of moves replayed.
     pub plies: usize,
-    /// Those among them with two or more legal choices.
+    /// The number of plies with two or more legal moves.
     pub decisions: usize,
     /// The result; `None` for a game that was cut off.
     pub outcome: Option<Outcome>,
@@ -29,32 +29,32 @@ pub struct VerifiedGame {
 pub struct Mismatch {
     /// The game's name.
     pub id: String,
-    /// The ply, or `None` outside the moves.
+    /// The ply, or `None` for a mismatch in the header or the result.
     pub ply: Option<usize>,
     /// The part of the record that differs.
     pub what: &'static str,
-    /// The record's side.
+    /// The value in the record.
     pub recorded: String,
-    /// This crate's side.
+    /// The value computed by this crate.
     pub computed: String,
-    /// The positions around the difference; none outside the moves.
+    /// The positions before and after the ply, if the mismatch is in a ply.
     pub states: Option<Box<MismatchStates>>,
 }
 
 /// The positions around the first difference of a game, as canonical texts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MismatchStates {
-    /// Before the ply: both sides still agree.
+    /// The position before the ply, where the record and this crate still agree.
     pub before: String,
     /// The move of the record.
     pub played: String,
-    /// After it by the record, which has the text of some positions and only the hash of the others.
+    /// The recorded position after the ply, or `None` if the record has only its hash.
     pub recorded: Option<String>,
-    /// After it by this crate; none when the move is not legal here.
+    /// The computed position after the ply, or `None` if this crate considers the move illegal.
     pub computed: Option<String>,
 }
 
-/// Collects where in which game a comparison is made.
+/// The game and ply being compared, for error reports.
 struct Check<'a> {
     id: &'a str,
     ply: Option<usize>,
@@ -173,14 +173,14 @@ struct Replay {
 }
 
 impl Replay {
-    /// Compares one ply and plays it; a difference gets the positions around it.
+    /// Verifies and plays one ply. Adds the surrounding positions to any mismatch.
     fn play(
         &mut self,
         check: &Check<'_>,
         position: &mut Position,
         ply: &RecordedPly,
     ) -> Result<(), Mismatch> {
-        // The text before the move is wanted only if something differs: the copy is much cheaper.
+        // The text is needed only on a mismatch, and cloning is much cheaper than formatting.
         let before = position.clone();
         let agreed = self
             .compare_before(check, position, ply)
@@ -265,7 +265,7 @@ impl Replay {
         )
     }
 
-    /// Names the moves that only one side has; lists of hundreds would hide them.
+    /// Reports only the moves that differ, because the full lists can have hundreds of entries.
     fn list_mismatch(&self, check: &Check<'_>, recorded: &str) -> Mismatch {
         let theirs: Vec<&str> = recorded.split(' ').collect();
         let ours: Vec<&str> = self.texts.iter().map(|(text, _)| text.as_str()).collect();
@@ -280,7 +280,7 @@ impl Replay {
     }
 }
 
-/// The first few of `moves`, and how many more there are.
+/// Formats the first [`MOVES_NAMED`] moves, followed by a count of the rest.
 fn named<'a>(moves: impl IntoIterator<Item = &'a str>) -> String {
     let mut moves = moves.into_iter();
     let first: Vec<&str> = moves.by_ref().take(MOVES_NAMED).collect();

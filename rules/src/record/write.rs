@@ -6,16 +6,16 @@ use crate::configuration::{RuleOptions, Seat};
 use crate::hash::text_hash;
 use crate::{Action, Position, notation};
 
-/// Every how many plies the text of the position is written out, and on the last one; its hash always is.
+/// The position text is written every this many plies, and on the last ply. The hash is always written.
 const TEXT_EVERY: usize = 10;
 
-/// The record of the game that `actions` make from `start`. A game that is not over is marked as cut off.
+/// Records the game that results from playing `actions` from `start`. An unfinished game is marked as truncated.
 ///
-/// `id` names it and `policy` says who chose the moves. [`super::verify_game`] accepts the record when `start` is a
-/// position that its own canonical text gives back, such as a standard start.
+/// `id` names the game and `policy` names the player. [`super::verify_game`] accepts the record if `start` round-trips
+/// through its canonical text, as a standard start does.
 ///
 /// # Errors
-/// An action is not legal.
+/// Fails if an action is illegal.
 pub fn record_game(
     id: &str,
     policy: &str,
@@ -86,7 +86,7 @@ fn record_ply(
     })
 }
 
-/// Whether the action is one of those that only say that nothing can be done.
+/// True if the action is a forced pass.
 fn is_bookkeeping(action: Action) -> bool {
     matches!(
         action,

@@ -1,9 +1,9 @@
-//! Deterministic mutations that know what the inputs look like: numbers, separators and whole fields are exchanged, so
-//! that most of what comes out gets past the first check of a parser.
+//! Deterministic, structure-aware mutations. They replace numbers, separators and whole fields, so most results pass a
+//! parser's first checks.
 
 /// The separators in positions, moves and records.
 const SEPARATORS: &[u8] = b";,:/-x@=\n\" ";
-/// Values at which number parsers and bounds go wrong.
+/// Boundary values for number parsing and range checks.
 const NUMBERS: &[&str] = &[
     "0",
     "1",
@@ -31,9 +31,9 @@ const NUMBERS: &[&str] = &[
     "4294967296",
     "99999999999999999999",
 ];
-/// Bytes that mean something to a parser, and some that mean nothing to any.
+/// Syntax characters of the parsers, plus some invalid bytes.
 const BYTES: &[u8] = b"PMCKRLOTEFS0123456789x@=,-;:/+alrtspnwAF\"{}[]\n \xc3\xff";
-/// Longest input made: short inputs find as much, sooner.
+/// The maximum length of a generated input. Short inputs find the same bugs faster.
 const BYTES_MAX: usize = 6_000;
 
 /// An endless, repeatable source of inputs.
@@ -93,7 +93,7 @@ impl Mutator {
         }
     }
 
-    /// A stretch between two separators; empty where two of them meet.
+    /// Returns a random, possibly empty range between two separators.
     fn part(&mut self, input: &[u8]) -> std::ops::Range<usize> {
         let at = self.below(input.len() + 1);
         let is_separator = |byte: &u8| SEPARATORS.contains(byte);
@@ -142,7 +142,7 @@ impl Mutator {
         }
     }
 
-    /// A digit becomes its neighbour: cells next door, seats next in turn, scores that no longer add up.
+    /// Changes a digit by one, which gives adjacent cells, adjacent seats or inconsistent scores.
     fn nudge_digit(&mut self, input: &mut [u8]) {
         let digits: Vec<usize> = (0..input.len())
             .filter(|&at| input[at].is_ascii_digit())
