@@ -21,7 +21,7 @@ impl<G: Game> Clone for Leaf<'_, G> {
 
 impl<G: Game> Copy for Leaf<'_, G> {}
 
-/// An evaluator's answer about a position.
+/// The priors and values of a position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluation {
     /// One finite logit per legal move, in the order of [`Leaf::actions`].
@@ -36,7 +36,7 @@ pub trait Evaluator<G: Game> {
     fn evaluate(&mut self, leaves: &[Leaf<'_, G>]) -> Vec<Evaluation>;
 }
 
-/// An evaluator that knows nothing: equal logits, equal shares.
+/// An evaluator that returns equal logits and equal values for all seats.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct UniformEvaluator;
 
@@ -50,7 +50,7 @@ impl<G: Game> Evaluator<G> for UniformEvaluator {
     }
 }
 
-/// An evaluator that asks a function, one position at a time.
+/// An evaluator that calls a closure for each position.
 #[derive(Debug, Clone)]
 pub struct ScriptedEvaluator<F>(pub F);
 

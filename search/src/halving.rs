@@ -1,9 +1,9 @@
-//! Sequential halving: which visit count the next root move must have.
+//! The visit schedule of sequential halving at the root.
 
-/// For each of `simulations` simulations, the visit count that the root move to visit next must already have.
-/// `considered` root moves take part in the first round, half of them in the next, and so on down to two.
+/// Returns, for each simulation, the visit count that the selected root move must already have. `considered` root moves
+/// take part in the first round, half of them in the next, and so on down to two.
 ///
-/// Equal neighbours form a pass: one visit to each move of the round.
+/// A run of equal values is one pass, which visits each move of the round once.
 pub fn considered_visits(considered: u32, simulations: u32) -> Vec<u32> {
     if considered <= 1 {
         return (0..simulations).collect();

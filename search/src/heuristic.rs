@@ -1,9 +1,9 @@
-//! Two players that need no network: uniform random, and one that looks one action ahead.
+//! Two players that need no network: uniform random, and a heuristic that looks one action ahead.
 //!
-//! The heuristic player is the yardstick that ratings are anchored beside: its terms, weights and tie-breaking are
-//! frozen by [`HEURISTIC_VERSION`], and a better one gets a new number. The weights were tuned by hand in matches of 150
-//! and 200 games on the small boards. Against random play (150 games each, seats rotated) version 1 won 141 on hex8 and 136 on
-//! square8 with two players, 99 on hex8 with three and 109 on square8 with four.
+//! The heuristic player is a baseline for ratings, so its terms, weights and tie-breaking are frozen. Any change needs
+//! a new [`HEURISTIC_VERSION`]. The weights were tuned by trial and error in matches of 150 and 200 games on the small
+//! boards. Against random play (150 games each, seats rotated) version 1 won 141 on hex8 and 136 on square8 with two
+//! players, 99 on hex8 with three and 109 on square8 with four.
 
 use rand::{Rng, RngExt};
 use riftmesh_rules::{
@@ -18,9 +18,9 @@ pub const HEURISTIC_VERSION: u16 = 1;
 /// The weights of a seat's features. Everything is from the seat's own point of view; a position is scored by the
 /// seat's sum minus that of its strongest rival.
 struct HeuristicWeights {
-    /// Eliminated rings as a share of those that win.
+    /// For eliminated rings, as a fraction of the victory threshold.
     eliminated: f64,
-    /// Territory as a share of the cells that win.
+    /// For territory, as a fraction of the victory threshold.
     territory: f64,
     /// Per controlled stack.
     stack: f64,
@@ -37,13 +37,13 @@ struct HeuristicWeights {
     /// Per pair of own markers next to each other along an axis: runs grow into lines, and markers that touch
     /// into borders.
     marker_pair: f64,
-    /// Per own ring under somebody's ring.
+    /// Per own ring below the top of a stack.
     buried: f64,
     /// Per ring in hand.
     hand: f64,
     /// For the player to move: share of the gain from the best processable region, which may be taken this turn.
     region: f64,
-    /// For having neither a stack nor a ring in hand, which soon loses by last standing.
+    /// For having neither a stack nor a ring in hand, which soon loses by the last-player-standing rule.
     stranded: f64,
     /// Per round in which no rival had a real action; three of them win.
     alone: f64,
@@ -67,24 +67,24 @@ const WEIGHTS: HeuristicWeights = HeuristicWeights {
     alone: 2.0,
 };
 
-/// The standing in a won game, above any sum of features.
+/// The score of a won game, above any sum of features.
 const WON: f64 = 1e6;
 
-/// One of `actions`, each equally likely.
+/// Picks one of `actions` uniformly at random.
 ///
 /// # Panics
-/// `actions` is empty.
+/// Panics if `actions` is empty.
 pub fn random_action(actions: &[Action], rng: &mut impl Rng) -> Action {
     actions[rng.random_range(0..actions.len())]
 }
 
-/// The one of `actions` after which the mover stands best, at random among equals. Actions without an alternative that
-/// follow are played out before a position is judged, so that the end of a turn and of a game are seen.
+/// Returns the action with the best score for the mover, breaking ties at random. Forced follow-up actions are played
+/// before scoring, so the score reflects the end of a turn or game.
 ///
-/// `actions` are legal in `position`: all of them, or those among which the mover still has a choice.
+/// `actions` must be legal in `position`, and may be a subset of the legal actions.
 ///
 /// # Panics
-/// `actions` is empty.
+/// Panics if `actions` is empty.
 pub fn heuristic_action(position: &Position, actions: &[Action], rng: &mut impl Rng) -> Action {
     let mut scratch = Vec::new();
     let scores: Vec<f64> = actions
@@ -96,7 +96,7 @@ pub fn heuristic_action(position: &Position, actions: &[Action], rng: &mut impl 
     actions[equals[rng.random_range(0..equals.len())]]
 }
 
-/// The standing of the mover after `action`.
+/// Returns the mover's score after `action`.
 fn action_score(position: &Position, action: Action, scratch: &mut Vec<Action>) -> f64 {
     let Some(mover) = position.to_move() else {
         return 0.0;
@@ -104,7 +104,7 @@ fn action_score(position: &Position, action: Action, scratch: &mut Vec<Action>) 
     let mut after = position.clone();
     after.apply(action);
     settle(&mut after, scratch);
-    // The pie rule exchanges the persons: the mover goes on with the other seat.
+    // After a swap (pie rule), the mover continues in the other seat.
     let seat = if action == Action::Swap {
         Seat(1 - mover.0)
     } else {
@@ -122,7 +122,7 @@ fn settle(position: &mut Position, scratch: &mut Vec<Action>) {
     }
 }
 
-/// The standing of `seat`: its features minus those of its strongest rival, or the result of a finished game.
+/// Returns the score of `seat` minus the score of its strongest rival, or plus or minus [`WON`] for a finished game.
 fn position_score(position: &Position, seat: Seat) -> f64 {
     if let Some(outcome) = position.outcome() {
         return if outcome.winner == seat { WON } else { -WON };
@@ -138,9 +138,8 @@ fn position_score(position: &Position, seat: Seat) -> f64 {
     standings[seat.index()] - strongest
 }
 
-/// Each seat's chance of winning as the features have it: the softmax of the standings over `temperature`, or the
-/// result of a finished game. At temperature 3 a lead of 15 % of the rings that win is worth a chance of 73 % against one
-/// rival.
+/// Estimates each seat's win probability as the softmax of the heuristic scores at `temperature`. A finished game gives
+/// its exact result. At temperature 3, leading one rival by 15 % of the elimination threshold gives 73 %.
 pub fn heuristic_values(position: &Position, temperature: f64) -> SeatValues {
     if let Some(outcome) = position.outcome() {
         return SeatValues::winner(outcome.winner.index());
@@ -156,7 +155,7 @@ pub fn heuristic_values(position: &Position, temperature: f64) -> SeatValues {
     SeatValues::new(&weights[..players]).scaled(1.0 / sum)
 }
 
-/// The weighted features of every seat.
+/// Returns the weighted sum of features for every seat.
 fn standings(position: &Position) -> [f64; PLAYERS_MAX] {
     let mut standings = [0.0; PLAYERS_MAX];
     for seat in position.configuration().seats() {
@@ -195,7 +194,7 @@ fn best_region(position: &Position) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// Features that are counts.
+/// Scores the material of `seat`: eliminated rings, territory, markers and rings in hand.
 fn counted(position: &Position, seat: Seat) -> f64 {
     let configuration = position.configuration();
     let score = position.score(seat);
@@ -221,7 +220,7 @@ fn counted(position: &Position, seat: Seat) -> f64 {
         }
 }
 
-/// The reach of the stack of `seat` on `cell`: places to move to, and stacks of rivals to overtake.
+/// Adds the mobility and capture threats of the stack on `cell` to the scores.
 fn survey_rays(position: &Position, seat: Seat, cell: Cell, standings: &mut [f64; PLAYERS_MAX]) {
     let height = usize::from(position.height(cell));
     let passable = |cell: Cell| {

@@ -1,25 +1,25 @@
-//! Searches that trust values: the value of a position is that of its mover's best move (minimax, max^n with more than
-//! two seats). Priors only decide which moves are looked at.
+//! Minimax searches (max^n with more than two seats): a position has the value of its mover's best move. Priors only
+//! select the moves to expand.
 //!
-//! Both searches here evaluate the moves of a position together, so that they ask for few and large batches.
+//! Both searches evaluate the children of a position together, which gives few, large batches.
 
 use crate::game::Game;
 use crate::transform::{TreeNodeView, argmax};
 use crate::tree::{NodeIndex, ROOT, Tree};
 
-/// Positions to look behind next, and at how many moves of each at most.
+/// The nodes to expand next, and the maximum number of children for each.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Expansion {
     pub nodes: Vec<NodeIndex>,
     pub width: usize,
 }
 
-/// The next layer of a search to a fixed depth; none when it is deep enough or `left`, the rest of the budget, does not
-/// reach for another one.
+/// Returns the next layer of a fixed-depth search, or `None` if the depth is reached or the remaining budget `left` is
+/// too small.
 ///
-/// Every layer looks at equally many moves of a position, as many as the budget allows with all layers to come.
+/// All nodes of a layer get the same width: the largest that leaves enough budget for the remaining layers.
 pub(crate) fn next_layer<G: Game>(tree: &Tree<G>, depth: u32, left: usize) -> Option<Expansion> {
-    // All positions of a layer are looked behind at once, so that those with nothing behind them are the last layer.
+    // A layer is expanded all at once, so the unexpanded nodes are the last layer.
     let indices = 0..tree.len() as NodeIndex;
     let nodes: Vec<NodeIndex> = indices
         .filter(|index| tree.node(*index).visits == 1 && tree.node(*index).mover.is_some())
@@ -30,7 +30,7 @@ pub(crate) fn next_layer<G: Game>(tree: &Tree<G>, depth: u32, left: usize) -> Op
     (width > 0).then_some(Expansion { nodes, width })
 }
 
-/// The greatest width whose tree of so many layers has at most `positions` below its root.
+/// Returns the largest width at which a tree of `layers` layers has at most `positions` nodes below its root.
 fn widest(positions: usize, layers: u32) -> usize {
     let size = |width: usize| {
         (0..layers).fold(0usize, |below, _| {
@@ -45,7 +45,7 @@ fn widest(positions: usize, layers: u32) -> usize {
     }
 }
 
-/// The position at the end of the line of everybody's best moves, if something can still be found out there.
+/// Returns the leaf of the principal variation, skipping closed nodes. Returns `None` if nothing is left to expand.
 pub(crate) fn best_line_end<G: Game>(tree: &Tree<G>) -> Option<NodeIndex> {
     let mut at = ROOT;
     while !tree.node(at).closed {
@@ -81,13 +81,13 @@ pub(crate) fn likeliest(logits: &[f64], width: usize) -> Vec<usize> {
     ranked
 }
 
-/// The visited move of the greatest value, the likeliest one on ties or without visits.
+/// Returns the visited move with the highest value. The prior decides ties, and decides if no move was visited.
 pub(crate) fn most_valuable(node: TreeNodeView<'_>) -> usize {
     choose(node, |_| true)
 }
 
-/// The move to play after a best-first search: the most visited one, unless one that is `known` for certain is worth
-/// more. A move that was hardly looked at may seem best only because nobody has refuted it yet.
+/// Returns the move to play after a best-first search: the most visited move, unless a move whose exact value is
+/// `known` is better. A rarely visited move may look best only because its refutation has not been found.
 pub(crate) fn most_trusted(node: TreeNodeView<'_>, known: impl Fn(usize) -> bool) -> usize {
     let visits: Vec<f64> = node.visits.iter().copied().map(f64::from).collect();
     let most = argmax(&visits);
@@ -111,7 +111,7 @@ fn choose(node: TreeNodeView<'_>, allowed: impl Fn(usize) -> bool) -> usize {
 mod tests {
     use super::*;
 
-    /// Two layers of seven are 56 positions, of eight 72.
+    /// Two layers have 56 positions at width 7, and 72 at width 8.
     #[test]
     fn widths_fill_the_budget() {
         assert_eq!(widest(64, 2), 7);

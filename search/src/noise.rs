@@ -3,7 +3,7 @@
 use rand::Rng;
 use rand_distr::{Distribution, Gamma, Gumbel};
 
-/// `count` independent standard Gumbel numbers multiplied by `scale`. Draws nothing when `scale` is 0.
+/// Returns `count` independent standard Gumbel samples multiplied by `scale`. Does not use `rng` if `scale` is 0.
 pub fn gumbel(count: usize, scale: f64, rng: &mut impl Rng) -> Vec<f64> {
     if scale == 0.0 {
         return vec![0.0; count];
@@ -16,10 +16,10 @@ pub fn gumbel(count: usize, scale: f64, rng: &mut impl Rng) -> Vec<f64> {
     (0..count).map(|_| scale * standard.sample(rng)).collect()
 }
 
-/// A point of the symmetric Dirichlet distribution over `count` moves with parameters that sum to `total`.
+/// Samples the symmetric Dirichlet distribution over `count` moves whose parameters sum to `total`.
 ///
 /// # Panics
-/// `total` is not positive and finite.
+/// Panics if `total` is not positive and finite.
 pub fn dirichlet(count: usize, total: f64, rng: &mut impl Rng) -> Vec<f64> {
     #[expect(clippy::expect_used, reason = "documented panic")]
     let gamma =
@@ -29,8 +29,8 @@ pub fn dirichlet(count: usize, total: f64, rng: &mut impl Rng) -> Vec<f64> {
     if sum > 0.0 {
         weights.iter_mut().for_each(|weight| *weight /= sum);
     } else {
-        // All draws underflowed: the limit of tiny parameters puts everything on one move; even shares are
-        // the mean of that and keep the noise symmetric.
+        // All samples underflowed because the parameters are tiny. Use the distribution's mean, which keeps the noise
+        // symmetric.
         weights.fill(1.0 / count as f64);
     }
     weights
@@ -52,7 +52,7 @@ mod tests {
         assert_eq!(gumbel(3, 0.0, &mut rng), [0.0; 3]);
     }
 
-    /// Points of the simplex, also when every parameter is tiny.
+    /// Samples are valid distributions, even with tiny parameters.
     #[test]
     fn dirichlet_points_sum_to_one() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);

@@ -12,12 +12,12 @@ use crate::transform::{TreeNodeView, ValueTransform, argmax, puct_scores, softma
 use crate::tree::{NodeIndex, ROOT, Tree};
 use crate::values::SeatValues;
 
-/// The next need of a search.
+/// The result of [`Search::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The evaluations of [`Search::leaves`], handed to [`Search::resume`].
+    /// The caller must evaluate [`Search::leaves`] and pass the results to [`Search::resume`].
     Evaluate,
-    /// Nothing: read the [`Search::outcome`].
+    /// The search is finished. Read [`Search::outcome`].
     Done,
 }
 
@@ -33,11 +33,11 @@ pub struct Search<G: Game> {
     simulations: u32,
     algorithm: Algorithm,
     tree: Tree<G>,
-    /// Gumbel: one number per root move. PUCT: the Dirichlet point, or empty for none. Others: not used.
+    /// The root noise: one Gumbel sample per move, or PUCT's Dirichlet sample (empty if disabled). Unused by minimax.
     noise: Vec<f64>,
     /// Gumbel: the visit count the next root move must have, per simulation. Others: empty.
     schedule: Vec<u32>,
-    /// The leaf each simulation begun so far ended at.
+    /// The leaf reached by each simulation so far.
     leaves: Vec<NodeIndex>,
     /// Nodes waiting for their evaluation.
     pending: Vec<NodeIndex>,
@@ -52,7 +52,7 @@ pub struct SearchOutcome<A> {
     pub chosen: usize,
     /// The training target, sums to 1. PUCT: the shares of visits. Others: the improved policy.
     pub policy: Vec<f64>,
-    /// Visits behind each move.
+    /// The visit count of each move.
     pub visits: Vec<u32>,
     /// The value of each move, none where unvisited.
     pub move_values: Vec<Option<SeatValues>>,
@@ -66,17 +66,17 @@ pub struct SearchOutcome<A> {
 }
 
 impl<A: Copy> SearchOutcome<A> {
-    /// The search's choice.
+    /// Returns the chosen move.
     pub fn action(&self) -> A {
         self.actions[self.chosen]
     }
 }
 
 impl<G: Game> Search<G> {
-    /// A search from `root`. Root noise is drawn from `rng`, and nothing else ever is.
+    /// Starts a search from `root`. `rng` is used only for root noise.
     ///
     /// # Panics
-    /// `root` is a finished game.
+    /// Panics if `root` is a finished game.
     pub fn new(root: G, settings: SearchSettings, rng: &mut impl Rng) -> Self {
         let mut search = Self::with_noise(root, settings, Vec::new());
         let moves = search.tree.node(ROOT).actions.len();
@@ -90,11 +90,11 @@ impl<G: Game> Search<G> {
         search
     }
 
-    /// A search with the given root noise: for Gumbel the additions to the root's logits, for PUCT the point that
-    /// is mixed into the root's priors; the other searches have none. Empty for none.
+    /// Starts a search with explicit root noise, or without noise if `noise` is empty. Gumbel adds it to the root
+    /// logits, PUCT mixes it into the root priors, and minimax ignores it.
     ///
     /// # Panics
-    /// `root` is a finished game, or the noise is neither empty nor one number per legal move.
+    /// Panics if `root` is a finished game, or if `noise` is neither empty nor one number per legal move.
     pub fn with_noise(root: G, settings: SearchSettings, noise: Vec<f64>) -> Self {
         let tree = Tree::new(root, settings.simulations as usize + 1);
         let moves = tree.node(ROOT).actions.len();
@@ -126,8 +126,8 @@ impl<G: Game> Search<G> {
         }
     }
 
-    /// Goes on until evaluations are needed, or the budget is spent or nothing is left to search. Calling it again before
-    /// [`resume`](Self::resume) changes nothing.
+    /// Runs until evaluations are needed, the budget is spent, or nothing is left to search. Calling it again before
+    /// [`resume`](Self::resume) has no effect.
     pub fn step(&mut self) -> Step {
         while self.pending.is_empty() {
             let left = self.simulations as usize - self.leaves.len();
@@ -184,11 +184,11 @@ impl<G: Game> Search<G> {
         })
     }
 
-    /// Takes the evaluations of [`leaves`](Self::leaves), in their order.
+    /// Supplies the evaluations of [`leaves`](Self::leaves), in order.
     ///
     /// # Panics
-    /// There are not as many as leaves, or not as many logits as legal moves, or a number is not finite:
-    /// a broken evaluator must not steer a search.
+    /// Panics if the number of evaluations or logits is wrong or a value is not finite, because a broken evaluator
+    /// would corrupt the search.
     pub fn resume(&mut self, evaluations: impl IntoIterator<Item = Evaluation>) {
         let pending = std::mem::take(&mut self.pending);
         let mut evaluations = evaluations.into_iter();
@@ -265,7 +265,8 @@ impl<G: Game> Search<G> {
         );
     }
 
-    /// The best moves among those with the visits the schedule asks for: one, or as many as the pass has left.
+    /// Returns the best root moves that have the scheduled visit count: one move, or the rest of the pass when
+    /// batching.
     fn gumbel_root_edges(&self, settings: &GumbelSettings) -> Vec<usize> {
         let (visits, q) = self.tree.edge_statistics(ROOT);
         let view = self.view(ROOT, &visits, &q);
@@ -312,8 +313,8 @@ impl<G: Game> Search<G> {
         priors
     }
 
-    /// Walks from the root over `edge` to a position not reached before, which then waits for its evaluation, or
-    /// to a finished game, which is backed up at once. `choose` says where to go on below the root.
+    /// Descends from the root through `edge` to a new position, which is queued for evaluation, or to a finished game,
+    /// which is backed up immediately. `choose` selects the moves below the root.
     fn simulate(&mut self, edge: usize, choose: impl Fn(TreeNodeView<'_>) -> usize) {
         let (mut at, mut edge) = (ROOT, edge);
         let leaf = loop {
@@ -328,7 +329,7 @@ impl<G: Game> Search<G> {
         self.reach(leaf);
     }
 
-    /// Adds the positions behind the likeliest moves of a position, at most `width` of them.
+    /// Adds children for up to `width` moves with the highest priors.
     fn expand(&mut self, index: NodeIndex, width: usize) {
         for edge in minimax::likeliest(&self.tree.node(index).logits, width) {
             let child = self.tree.add_child(index, edge);

@@ -8,9 +8,8 @@ use crate::transform::ValueTransform;
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SearchSettings {
-    /// The budget: visits given out at the root, each one new leaf or one more visit to a finished game. The
-    /// root's own evaluation is not counted. Zero plays from the policy alone. The searches that trust values may leave
-    /// some of it.
+    /// The budget in root visits. Each adds a leaf or revisits a finished game; the root's own evaluation is not
+    /// counted. Zero plays from the policy alone. Minimax searches may use less than the budget.
     pub simulations: u32,
     /// The kind of search.
     pub algorithm: Algorithm,
@@ -58,13 +57,13 @@ pub const BUDGETS: [(&str, u32); 4] = [
     ("ultimate", 1_600),
 ];
 
-/// Simulations of one decision at most: more are taken for a mistake.
+/// The maximum number of simulations per decision. Larger values are rejected as likely mistakes.
 pub const SIMULATIONS_MAX: u32 = 100_000;
 
-/// A budget as people write it: a number of simulations, or a name.
+/// Parses a budget: a number of simulations, or a name from [`BUDGETS`].
 ///
 /// # Errors
-/// The text is no budget; the message lists the possible ones.
+/// If the text is invalid, the message lists the accepted values.
 pub fn parse_budget(text: &str) -> Result<u32, String> {
     let named = BUDGETS.iter().find(|(name, _)| *name == text);
     let number = named.map_or_else(|| text.parse().ok(), |(_, number)| Some(*number));
@@ -77,7 +76,7 @@ pub fn parse_budget(text: &str) -> Result<u32, String> {
     })
 }
 
-/// The searches there are.
+/// A search algorithm with its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Algorithm {
@@ -85,10 +84,10 @@ pub enum Algorithm {
     Gumbel(GumbelSettings),
     /// AlphaZero's PUCT with Dirichlet noise at the root.
     Puct(PuctSettings),
-    /// Minimax (max^n) over the evaluator's values, equally deep everywhere.
+    /// Fixed-depth minimax (max^n) over the evaluator's values.
     FixedDepth(FixedDepthSettings),
-    /// Unbounded best-first minimax (Korf and Chickering, 1996) over the evaluator's values: always looks behind the
-    /// position at the end of the best line.
+    /// Unbounded best-first minimax (Korf and Chickering, 1996) over the evaluator's values. Always expands the leaf of
+    /// the principal variation.
     BestFirst(BestFirstSettings),
 }
 
@@ -96,11 +95,11 @@ pub enum Algorithm {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct GumbelSettings {
-    /// The most root moves that are considered; fewer when there are fewer legal moves.
+    /// The maximum number of root moves to consider.
     pub considered_max: u32,
-    /// Turns values into additions to logits.
+    /// Converts move values to logit offsets.
     pub transform: ValueTransform,
-    /// Factor on the Gumbel numbers of the root: 1 explores as published, 0 is deterministic (matches).
+    /// The scale of the root's Gumbel noise: 1 is the published algorithm, and 0 is deterministic (for matches).
     pub noise_scale: f64,
     /// The number of leaves that are asked for at once.
     pub batching: RootBatching,
@@ -123,8 +122,8 @@ impl Default for GumbelSettings {
 pub enum RootBatching {
     /// One leaf; root moves are ranked anew before every simulation, as published.
     Single,
-    /// One leaf under each root move still considered; ranked once per halving round. The subtrees are disjoint,
-    /// so every leaf is the one that single leaves would have reached under the same root move.
+    /// One leaf under each root move still considered, ranked once per pass. The subtrees are disjoint, so each leaf is
+    /// the same as [`Self::Single`] would reach under that move.
     Round,
 }
 
@@ -132,7 +131,7 @@ pub enum RootBatching {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PuctSettings {
-    /// Exploration constant.
+    /// The base exploration constant.
     pub c_init: f64,
     /// Visits at which exploration starts to grow.
     pub c_base: f64,
@@ -163,7 +162,7 @@ impl Default for PuctSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct FixedDepthSettings {
-    /// Decisions ahead. The budget decides how many moves are looked at in each position.
+    /// The search depth in decisions. The budget determines the number of moves expanded per position.
     pub depth: u32,
 }
 
@@ -177,7 +176,7 @@ impl Default for FixedDepthSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BestFirstSettings {
-    /// The most moves of a position that are looked at, the likeliest ones; at least 1.
+    /// The maximum number of moves expanded per position, highest prior first. Must be at least 1.
     pub width_max: u32,
 }
 

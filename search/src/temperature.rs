@@ -6,7 +6,7 @@ use std::str::FromStr;
 use rand::{Rng, RngExt};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The facts that a temperature may depend on.
+/// The inputs of a temperature schedule.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TemperatureContext {
     /// Decisions already made in this game, by all seats.
@@ -23,21 +23,21 @@ pub struct TemperatureContext {
 /// Written as the kind and its numbers in the order of the fields, such as `step:1:15`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum TemperatureSchedule {
-    /// Always the same.
+    /// A constant temperature.
     Constant {
-        /// The temperature.
+        /// The temperature of every decision.
         value: f64,
     },
     /// From `start` down to 0 at decision `until`.
     Linear {
-        /// At the first decision.
+        /// The temperature of the first decision.
         start: f64,
-        /// The first decision at 0.
+        /// The first decision with temperature 0.
         until: u32,
     },
     /// Halves every `half_life` decisions; 0 below 0.05.
     Exponential {
-        /// At the first decision.
+        /// The temperature of the first decision.
         start: f64,
         /// Decisions per halving, at least 1.
         half_life: u32,
@@ -46,31 +46,31 @@ pub enum TemperatureSchedule {
     Step {
         /// The temperature in the opening.
         value: f64,
-        /// The first decision at 0.
+        /// The first decision with temperature 0.
         until: u32,
     },
     /// Half a cosine wave from `start` down to 0 at decision `until`.
     Cosine {
-        /// At the first decision.
+        /// The temperature of the first decision.
         start: f64,
-        /// The first decision at 0.
+        /// The first decision with temperature 0.
         until: u32,
     },
-    /// `max` times the policy's relative entropy before decision `until`, then 0: certain positions are played
-    /// sharply, open ones are explored.
+    /// `max` times the policy's relative entropy before decision `until`, then 0. Explores more where the policy is
+    /// uncertain.
     Adaptive {
-        /// At full entropy.
+        /// The temperature for a uniform policy.
         max: f64,
-        /// The first decision at 0.
+        /// The first decision with temperature 0.
         until: u32,
     },
-    /// Before decision `until` from `start` in an untrained run to `end` in a finished one, then 0.
+    /// Interpolates from `start` to `end` by training progress before decision `until`, then 0.
     Curriculum {
-        /// At progress 0.
+        /// The temperature at the start of training.
         start: f64,
-        /// At progress 1.
+        /// The temperature at the end of training.
         end: f64,
-        /// The first decision at 0.
+        /// The first decision with temperature 0.
         until: u32,
     },
 }
@@ -114,10 +114,10 @@ impl TemperatureSchedule {
     }
 }
 
-/// Highest temperature that can be written: every move is all but equally likely.
+/// The highest accepted temperature. It makes all moves almost equally likely.
 const TEMPERATURE_MAX: f64 = 100.0;
 
-/// A text that is no schedule.
+/// The error for an invalid temperature schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownSchedule(String);
 
@@ -247,7 +247,7 @@ pub fn sample(policy: &[f64], temperature: f64, rng: &mut impl Rng) -> usize {
             return i;
         }
     }
-    // Rounding can leave a sliver behind the last move; the most probable move is never wrong.
+    // Rounding can leave a small remainder after the last move. Fall back to the most probable move.
     crate::transform::argmax(policy)
 }
 
@@ -265,7 +265,7 @@ mod tests {
         })
     }
 
-    /// Every kind at its beginning, in the middle and at its end.
+    /// Checks every kind of schedule at its start, middle and end.
     #[test]
     fn schedules_start_and_end_where_they_say() {
         use TemperatureSchedule as T;
@@ -331,7 +331,7 @@ mod tests {
         );
     }
 
-    /// Every kind can be written down, and a text that is no schedule is refused.
+    /// Every kind of schedule round-trips through text, and invalid text is rejected.
     #[test]
     fn schedules_read_like_they_print() {
         for text in [

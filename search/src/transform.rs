@@ -1,24 +1,24 @@
-//! The arithmetic of one node: completed values, the improved policy, and the scores that pick a move.
+//! The arithmetic of one tree node: completed values, the improved policy, and the scores that pick a move.
 //!
-//! Slices are indexed by legal move. `q` is the mover's mean value behind a move and is read only where `visits`
-//! is not zero.
+//! Slices are indexed by legal move. `q` is a move's mean value for the mover, and is read only where `visits` is not
+//! zero.
 
 use serde::{Deserialize, Serialize};
 
-/// Turns values into additions to logits.
+/// Converts move values to logit offsets (the sigma transform of Gumbel AlphaZero).
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ValueTransform {
-    /// The distance between a certain win and a certain loss, in logits per visit of
-    /// [`visits_offset`](Self::visits_offset) plus the most visited move. With absolute win probabilities 0.3 to 1.
+    /// A value is multiplied by `scale * (visits_offset + highest visit count)`. Use 0.3 to 1 for win probabilities
+    /// that are not rescaled.
     pub scale: f64,
-    /// Visits added to those of the most visited move, so that the first values already count.
+    /// Added to the highest visit count, so that values have an effect from the first visit.
     pub visits_offset: f64,
-    /// Map the values of a node to [0, 1] by its own least and greatest first. It makes values comparable in
-    /// games with unknown range, and blows up noise when all moves are equal: off for win probabilities.
+    /// If true, min-max normalises each node's values to [0, 1]. This suits games with an unknown value range, but
+    /// amplifies noise when all moves are equal, so it is off for win probabilities.
     pub rescale: bool,
-    /// Complete unvisited moves with a mixture of the node's evaluation and what its visited moves returned,
-    /// instead of the evaluation alone.
+    /// If true, unvisited moves get a mix of the node's evaluation and the values of its visited moves. Otherwise they
+    /// get the evaluation alone.
     pub mix: bool,
 }
 
@@ -33,20 +33,20 @@ impl Default for ValueTransform {
     }
 }
 
-/// The figures of a node about its moves, from the point of view of its mover.
+/// The move statistics of a tree node, from its mover's perspective.
 #[derive(Debug, Clone, Copy)]
 pub struct TreeNodeView<'a> {
     /// The evaluator's logits.
     pub logits: &'a [f64],
-    /// Visits behind each move.
+    /// The visit count of each move.
     pub visits: &'a [u32],
-    /// Mean value behind each move; meaningless where there are no visits.
+    /// The mean value of each move; meaningless for unvisited moves.
     pub q: &'a [f64],
     /// The evaluator's value of the node itself.
     pub raw: f64,
 }
 
-/// The least span by which values are rescaled, so that equal values stay equal.
+/// The minimum divisor when rescaling, which avoids dividing by zero if all values are equal.
 const SPAN_MIN: f64 = 1e-8;
 
 impl ValueTransform {
@@ -64,7 +64,7 @@ impl ValueTransform {
             .enumerate()
             .filter(|(_, visits)| **visits > 0)
         {
-            // A floor keeps the quotient defined when every visited move has a vanishing prior.
+            // The lower bound avoids dividing by zero if the priors of all visited moves underflow.
             let prior = (node.logits[i] - max).exp().max(f64::MIN_POSITIVE);
             weight += prior;
             weighted += prior * node.q[i];
@@ -80,8 +80,7 @@ impl ValueTransform {
         node.q.iter().zip(node.visits).map(complete).collect()
     }
 
-    /// The additions to the logits: completed values, rescaled if so set, times
-    /// (offset + most visits) * scale.
+    /// Returns the logit offsets: completed values, optionally rescaled, times `(visits_offset + max visits) * scale`.
     pub fn scaled_q(&self, node: TreeNodeView<'_>) -> Vec<f64> {
         let mut q = self.completed_q(node);
         if self.rescale {

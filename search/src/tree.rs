@@ -1,23 +1,22 @@
-//! The tree of one search: nodes in one vector, children made when first reached.
+//! The search tree. Nodes are stored in one vector, and children are created on their first visit.
 
 use crate::evaluator::Evaluation;
 use crate::game::Game;
 use crate::values::SeatValues;
 
-/// A node's place in its tree. The root is 0.
+/// An index into the tree's nodes.
 pub(crate) type NodeIndex = u32;
 
-/// The root.
 pub(crate) const ROOT: NodeIndex = 0;
 
-/// The root is nobody's child, so 0 marks a move without a child.
+/// The root is never a child, so its index can mark a move without a child.
 const NO_CHILD: NodeIndex = ROOT;
 
 /// A position that was reached.
 #[derive(Debug, Clone)]
 pub(crate) struct Node<G: Game> {
     pub game: G,
-    /// Seat to choose; none when the game is over.
+    /// The seat to move, or `None` if the game is over.
     pub mover: Option<usize>,
     /// Legal moves; empty when the game is over.
     pub actions: Vec<G::Action>,
@@ -25,19 +24,19 @@ pub(crate) struct Node<G: Game> {
     pub logits: Vec<f64>,
     /// The evaluator's values, or the exact result.
     pub raw: SeatValues,
-    /// The value of the position by everything seen behind it, in its own seats; meaningless before the first visit.
+    /// The backed-up value, in this position's seating. Meaningless before the first visit.
     pub value: SeatValues,
     /// Visits, the first being the node's own evaluation.
     pub visits: u32,
-    /// Whether nothing more can be found out behind it: a finished game, or a choice among closed positions. Kept up by
-    /// [`Tree::back_up_best`] alone.
+    /// True if nothing is left to expand: the game is over, or all visited children are closed. Maintained only by
+    /// [`Tree::back_up_best`].
     pub closed: bool,
-    /// Sum over visits.
+    /// The sum of the values of all visits.
     sum: SeatValues,
     parent: NodeIndex,
     /// The parent's move that leads here, by its index.
     pub edge: u32,
-    /// Whether that move exchanged seats 0 and 1.
+    /// True if the move from the parent swapped seats 0 and 1.
     exchanged: bool,
     children: Vec<NodeIndex>,
 }
@@ -67,7 +66,7 @@ impl<G: Game> Tree<G> {
         &mut self.nodes[index as usize]
     }
 
-    /// The child behind a move, if it was reached before.
+    /// Returns the child for a move, if it exists.
     pub fn child(&self, index: NodeIndex, edge: usize) -> Option<NodeIndex> {
         match self.node(index).children[edge] {
             NO_CHILD => None,
@@ -96,8 +95,7 @@ impl<G: Game> Tree<G> {
         node.raw = evaluation.values;
     }
 
-    /// Adds the node's own values to it and to all nodes above it: the value of each is the mean of all values behind
-    /// it.
+    /// Backs up a node's evaluation, so that each ancestor's value is the mean over its subtree.
     pub fn back_up_mean(&mut self, index: NodeIndex) {
         let mut values = self.node(index).raw;
         let mut at = index;
@@ -114,7 +112,7 @@ impl<G: Game> Tree<G> {
         }
     }
 
-    /// Takes in a node that was just evaluated: the value of each node above it is that of its mover's best known move.
+    /// Backs up a newly evaluated node by minimax: each ancestor gets the value of its mover's best visited move.
     pub fn back_up_best(&mut self, index: NodeIndex) {
         let node = self.node_mut(index);
         node.value = node.raw;
@@ -151,8 +149,8 @@ impl<G: Game> Tree<G> {
         (best.unwrap_or(node.raw), closed)
     }
 
-    /// Whether a position's value is certain: the game is over, or each of its moves leads to such a position. One that is closed may have
-    /// moves that nobody has looked at.
+    /// True if a position's value is exact: the game is over, or every move leads to an exact position. A closed node
+    /// may still have unexpanded moves.
     pub fn is_known(&self, index: NodeIndex) -> bool {
         let node = self.node(index);
         let known = |edge| {
@@ -162,13 +160,13 @@ impl<G: Game> Tree<G> {
         node.mover.is_none() || (0..node.actions.len()).all(known)
     }
 
-    /// The value of a move, in the seats of the position it is played in; none without a visit.
+    /// Returns the value of a move in the parent's seating, or `None` if it is unvisited.
     pub fn edge_values(&self, index: NodeIndex, edge: usize) -> Option<SeatValues> {
         let child = self.node(self.child(index, edge)?);
         (child.visits > 0).then(|| child.value.seats_exchanged(child.exchanged))
     }
 
-    /// Visits behind each move of a node, and its value to the mover, 0 without a visit.
+    /// Returns each move's visit count and its value for the mover, which is 0 if unvisited.
     pub fn edge_statistics(&self, index: NodeIndex) -> (Vec<u32>, Vec<f64>) {
         let node = self.node(index);
         let mut visits = vec![0; node.actions.len()];

@@ -2,7 +2,7 @@
 
 use std::ops::{AddAssign, Index, IndexMut};
 
-/// The most seats a game may have.
+/// The maximum number of seats in a game.
 pub const SEATS_MAX: usize = 4;
 
 /// A value for each seat, counted from 0. Components of absent seats are zero.
@@ -12,10 +12,10 @@ pub const SEATS_MAX: usize = 4;
 pub struct SeatValues([f64; SEATS_MAX]);
 
 impl SeatValues {
-    /// The values of `seats` in order.
+    /// Creates a vector from one value per seat.
     ///
     /// # Panics
-    /// With more than [`SEATS_MAX`] seats: a game that claims so many is a bug.
+    /// Panics if there are more than [`SEATS_MAX`] seats.
     pub fn new(seats: &[f64]) -> Self {
         let mut values = Self::default();
         values.0[..seats.len()].copy_from_slice(seats);
@@ -44,7 +44,7 @@ impl SeatValues {
         Self(self.0.map(|value| value * factor))
     }
 
-    /// Components 0 and 1 exchanged when `exchanged`: the persons behind the two seats change places.
+    /// Swaps the values of seats 0 and 1 if `exchanged` (pie rule).
     pub fn seats_exchanged(mut self, exchanged: bool) -> Self {
         if exchanged {
             self.0.swap(0, 1);

@@ -1,4 +1,4 @@
-//! The search against mctx and an independent max^n reference: the same path in every simulation.
+//! Compares the search with mctx and an independent max^n reference. Every simulation must take the same path.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -79,7 +79,7 @@ fn transform(config: &TransformConfig) -> ValueTransform {
     }
 }
 
-/// Equal to the tolerance, relative to the magnitude where that is above 1.
+/// Asserts equality within `TOLERANCE`, which is relative for magnitudes above 1.
 fn assert_close(id: &str, what: &str, got: &[f64], expected: &[f64]) {
     assert_eq!(got.len(), expected.len(), "{id}: {what}");
     for (got, expected) in got.iter().zip(expected) {
@@ -110,7 +110,7 @@ fn schedules_match_mctx() {
     }
 }
 
-/// Every intermediate number of a node, so that a wrong search can be blamed on one formula.
+/// Checks every intermediate value of a node, so that a failure points to one formula.
 #[test]
 fn node_arithmetic_matches_mctx() {
     #[derive(Deserialize)]

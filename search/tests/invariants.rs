@@ -50,8 +50,8 @@ proptest! {
         prop_assert_eq!((outcome, paths), search(game, settings, seed));
     }
 
-    /// Names of seats mean nothing: renaming them renames the result. (The pie rule speaks of seats 0 and 1, so
-    /// it is left out.)
+    /// Permuting the seats permutes the values and changes nothing else. The pie rule is disabled because it is
+    /// specific to seats 0 and 1.
     #[test]
     fn renaming_seats_renames_values((players, mut states) in graphs(), algorithm in algorithms(), seed: u64) {
         states.iter_mut().for_each(|state| state.exchange = None);
@@ -65,8 +65,7 @@ proptest! {
         }
     }
 
-    /// Leaves gathered per round sit under the same root moves as often as single ones, and a round has one leaf
-    /// per considered move.
+    /// With round batching, the first round has one leaf under each considered root move.
     #[test]
     fn rounds_visit_each_considered_move_equally((players, states) in graphs(), seed: u64) {
         let gumbel = GumbelSettings { considered_max: 4, batching: RootBatching::Round, ..GumbelSettings::default() };
@@ -103,8 +102,7 @@ fn result(value: [f64; 2]) -> State {
     }
 }
 
-/// A certain win in one move is found and played by every search, whoever moves, even against a hopeful
-/// evaluation of the other moves.
+/// Every search plays an immediate win for either mover, even if the other moves are evaluated optimistically.
 #[test]
 fn proven_win_in_one_is_played() {
     for mover in 0..2 {
@@ -135,8 +133,7 @@ fn proven_win_in_one_is_played() {
     }
 }
 
-/// Behind a swap the mover is the other person: a position that is won for seat 0 is worth taking over for
-/// seat 1.
+/// If seat 0 is winning, the player in seat 1 chooses to swap.
 #[test]
 fn pie_rule_exchanges_the_first_two_seats() {
     let mut root = choice(1, [0.5, 0.5], &[1, 2]);
@@ -200,7 +197,6 @@ fn positions_are_evaluated_once() {
     assert_eq!(outcome.visits.iter().sum::<u32>(), 10);
 }
 
-/// A broken evaluator must not steer a search.
 #[test]
 #[should_panic(expected = "not finite")]
 fn evaluations_that_are_not_finite_stop_the_search() {

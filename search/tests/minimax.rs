@@ -1,4 +1,4 @@
-//! The searches that trust values, held to a plain recursion over the whole game graph.
+//! Compares the minimax searches with a plain recursion over the whole game graph.
 
 mod common;
 #[path = "common/graphs.rs"]
@@ -9,7 +9,7 @@ use graphs::{graphs, rotated, search};
 use proptest::prelude::*;
 use riftmesh_search::{Algorithm, FixedDepthSettings, SearchSettings, SeatValues};
 
-/// The value of a state when everybody looks at all moves, `depth` decisions deep; and the positions below it.
+/// Returns the full-width minimax value of a state to `depth`, and the number of positions below it.
 fn solve(states: &[State], at: usize, depth: u32) -> (SeatValues, usize) {
     let state = &states[at];
     let mut best = SeatValues::new(&state.value);
@@ -35,8 +35,7 @@ fn fixed_depth(depth: u32, simulations: u32) -> SearchSettings {
     }
 }
 
-/// The likeliest replies lose at once, and the one that wins was never looked at: the value of that move is not
-/// certain.
+/// All expanded replies lose, but a winning reply was never expanded. The move's value must not be treated as exact.
 #[test]
 fn unseen_replies_are_no_certainty() {
     const CHAIN: usize = 60;
@@ -62,8 +61,7 @@ fn unseen_replies_are_no_certainty() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
-    /// With budget enough for every move the root is worth exactly what the recursion says, and the move played is worth
-    /// as much to its mover.
+    /// If the budget covers every move, the root and the chosen move have the exact minimax value.
     #[test]
     fn a_fixed_depth_is_searched_exactly((players, states) in graphs(), depth in 1u32..4) {
         let (worth, positions) = solve(&states, 0, depth);
@@ -88,8 +86,8 @@ proptest! {
         prop_assert_eq!(outcome.move_values[outcome.chosen].unwrap()[mover], worth[mover]);
     }
 
-    /// With little budget: never more than it, a distribution as target, the same result again, and another naming of the
-    /// seats changes names only.
+    /// With a small budget, a search stays within it, returns a valid policy, is deterministic, and is unaffected by
+    /// permuting the seats.
     #[test]
     fn small_budgets_are_kept(
         (players, mut states) in graphs(), simulations in 0u32..80, best_first: bool, seed: u64,

@@ -54,7 +54,7 @@ fn state(at: usize, players: usize) -> BoxedStrategy<State> {
         .boxed()
 }
 
-/// Runs a search over the numbers of the graph; its outcome and the paths it took.
+/// Searches the graph using its stored evaluations. Returns the outcome and the simulation paths.
 pub fn search(
     game: GraphGame,
     settings: SearchSettings,

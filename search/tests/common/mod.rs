@@ -10,13 +10,13 @@ use serde::Deserialize;
 pub struct State {
     /// Seat to choose; ignored when terminal.
     pub mover: usize,
-    /// Whether the game is over.
+    /// True if the game is over.
     pub terminal: bool,
     /// The evaluator's values, or the exact result.
     pub value: Vec<f64>,
     /// The evaluator's logits.
     pub logits: Vec<f64>,
-    /// The state behind each move.
+    /// The state that each move leads to.
     pub children: Vec<usize>,
     /// The move that exchanges seats 0 and 1, if there is one.
     #[serde(default)]
@@ -74,7 +74,7 @@ impl Game for GraphGame {
     }
 }
 
-/// Answers with the numbers of the graph.
+/// Returns the logits and values stored in the graph.
 pub struct GraphEvaluator;
 
 impl Evaluator<GraphGame> for GraphEvaluator {
