@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn choices_parse_back() {
+    fn device_names_round_trip() {
         for text in ["auto", "cpu", "cuda:3", "cuda:3:bf16"] {
             let choice: DeviceChoice = text.parse().unwrap();
             assert_eq!(choice.to_string(), text);
@@ -308,7 +308,7 @@ mod tests {
 
     /// The self-test detects both a panic and a wrong result.
     #[test]
-    fn a_broken_device_is_found_out() {
+    fn self_test_detects_broken_device() {
         let device = Backend::Cuda(CudaDevice {
             number: 1,
             precision: Precision::F32,

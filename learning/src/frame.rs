@@ -110,7 +110,7 @@ mod tests {
 
     /// The cells are counted and numbered as in the rules.
     #[test]
-    fn hexagons_have_the_cells_of_the_rules() {
+    fn hexagon_cell_numbers_match_the_rules() {
         let hex8 = Frame::of(Board::Hex8);
         assert_eq!((hex8.side(), hex8.cells()), (9, 61));
         // Cell 0 is (0, -4), cell 5 is (-1, -3), cell 30 is (0, 0).

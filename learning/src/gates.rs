@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_favoured_seat_shows_after_five_hundred_games() {
+    fn seat_bias_is_reported_after_500_games() {
         let mut gate = DataGate::new();
         (gate.accepted, gate.wins) = (400, [400, 0, 0, 0]);
         assert_eq!(gate.favoured_seat(2), None);
@@ -218,7 +218,7 @@ mod tests {
 
     /// The report is a single line that names every finding.
     #[test]
-    fn a_report_reads_like_a_sentence() {
+    fn report_lists_all_findings() {
         let mut gate = DataGate::new();
         gate.accepted = 600;
         assert!(gate.report(2).is_clean());

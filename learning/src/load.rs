@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_follow_from_the_load() {
+    fn statistics_are_computed_from_counters() {
         let load = DeviceLoad {
             batches: 4,
             requests: 8,

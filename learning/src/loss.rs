@@ -116,7 +116,7 @@ mod tests {
 
     /// A hundred moves that were each too unlikely to be recorded make up most of the softened target.
     #[test]
-    fn the_softened_target_has_a_tail() {
+    fn softened_target_includes_unrecorded_moves() {
         let mut policy = vec![(0, 0.0); 101];
         policy[0].1 = 1.0;
         let target = softened(&policy);

@@ -236,7 +236,7 @@ mod tests {
 
     /// The header matches `numpy.lib.format`, except for a harmless trailing comma in the shape.
     #[test]
-    fn headers_are_those_of_numpy() {
+    fn header_matches_numpy_format() {
         let bytes = header("<f4", &[3, 36, 9, 9]);
         assert_eq!(bytes.len() % 64, 0);
         assert_eq!(&bytes[..10], b"\x93NUMPY\x01\x00\x76\x00");

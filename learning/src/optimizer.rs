@@ -218,7 +218,7 @@ mod tests {
 
     /// The rate is constant until `hold_steps`, then falls monotonically, to half at four times that step.
     #[test]
-    fn the_rate_is_held_and_then_falls() {
+    fn learning_rate_decays_after_hold_steps() {
         let settings = OptimizerSettings::of(NetShape::Parity);
         assert_eq!((settings.rate, settings.warmup_steps), (1e-3, 500));
         let rate = |step| settings.at(step).rate;

@@ -78,7 +78,7 @@ mod tests {
 
     /// Covers sizes that fill whole vectors and tiles, and sizes that do not.
     #[test]
-    fn products_are_those_of_the_definition() {
+    fn product_matches_naive_multiplication() {
         for side in [1, 7, 48] {
             let value = |seed: usize, index: usize| ((index * seed) % 11) as f32 - 5.0;
             let right: Vec<f32> = (0..side * side).map(|index| value(7, index)).collect();

@@ -251,7 +251,7 @@ mod tests {
     /// The scores are the expected results if the networks are 4 and 2 times as strong as a random player and the
     /// heuristic 1.5 times.
     #[test]
-    fn games_against_copies_agree_with_each_other() {
+    fn multiplayer_ratings_are_consistent() {
         let games = [
             pairing("strong", "random", 4_000, 2_000),
             pairing("weak", "random", 3_000, 3_000),
@@ -272,7 +272,7 @@ mod tests {
 
     /// Over a chain the differences add up, and the error grows along it.
     #[test]
-    fn chains_add_up() {
+    fn rating_differences_add_along_a_chain() {
         let parents = BTreeMap::from([("b", "a")]);
         let games = [
             pairing("a", "random", 640, 360),

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn write_then_read_round_trips() {
         for games in [0, 1, 5] {
             let read = Segment::from_bytes(&segment(games)).unwrap();
             assert_eq!(read.header, header());
@@ -406,7 +406,7 @@ mod tests {
 
     /// A crash while writing leaves a prefix. The complete games in any prefix are kept.
     #[test]
-    fn a_torn_tail_is_cut() {
+    fn torn_tail_is_dropped() {
         let bytes = segment(4);
         let first = Segment::from_bytes(&bytes[..bytes.len() - 1]);
         assert_eq!(
@@ -430,7 +430,7 @@ mod tests {
 
     /// A finished segment with one flipped bit is rejected, or read without loss if the bit is in the trailer.
     #[test]
-    fn damage_is_never_read_as_data() {
+    fn bit_flips_never_yield_wrong_games() {
         let bytes = segment(3);
         let whole = Segment::from_bytes(&bytes).unwrap();
         for position in 0..bytes.len() {

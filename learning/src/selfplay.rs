@@ -367,7 +367,7 @@ mod tests {
     /// The learning loop's jobs of 32 games need several threads. With one thread, CPU and GPU would wait for each
     /// other.
     #[test]
-    fn a_small_job_has_threads_enough_for_a_gpu() {
+    fn small_gpu_job_uses_several_threads() {
         let spread = |games, cores| {
             let job = SelfPlayJob {
                 configuration: "hex8_2p".parse().unwrap(),

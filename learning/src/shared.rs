@@ -161,7 +161,7 @@ mod tests {
 
     /// With concurrent requests, each thread gets its own responses.
     #[test]
-    fn answers_go_to_those_who_asked() {
+    fn responses_reach_the_requesting_thread() {
         let meter = LoadMeter::default();
         share(
             8,
@@ -191,7 +191,7 @@ mod tests {
 
     /// The device never takes the requests of all threads at once, so the next batch fills while it computes.
     #[test]
-    fn two_and_a_half_batches_are_under_way() {
+    fn requests_are_split_across_batches() {
         for threads in 3..100 {
             assert!(5 * requests_together(threads) <= 2 * threads, "{threads}");
         }

@@ -90,7 +90,7 @@ mod tests {
 
     /// Checks the minimum number of wins that puts the Wilson lower bound above 85 % and above 60 %.
     #[test]
-    fn wilson_floors_are_those_of_the_literature() {
+    fn wilson_bounds_match_known_values() {
         for (bar, table) in [
             (0.85, [(48, 50), (92, 100), (180, 200), (354, 400)]),
             (0.60, [(37, 50), (70, 100), (134, 200), (260, 400)]),

@@ -268,7 +268,7 @@ mod tests {
 
     /// The parameter counts, in millions, are close to the documented values.
     #[test]
-    fn shapes_have_the_sizes_their_names_promise() {
+    fn parameter_counts_match_documented_sizes() {
         let millions = NetShape::ALL.map(|shape| Layout::new(dims(shape)).len() as f64 / 1e6);
         let expected = [0.08, 0.34, 1.08, 3.1, 8.2];
         for (found, expected) in millions.into_iter().zip(expected) {
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn fresh_weights_follow_their_seed() {
+    fn initial_weights_depend_only_on_the_seed() {
         let first = Weights::fresh(dims(NetShape::Tiny), Seed(1));
         assert_eq!(first, Weights::fresh(dims(NetShape::Tiny), Seed(1)));
         assert_ne!(first, Weights::fresh(dims(NetShape::Tiny), Seed(2)));

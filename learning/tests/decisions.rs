@@ -265,7 +265,7 @@ fn allowed_symmetries_commute_with_playing_and_encoding() {
 
 /// State that is not visible on the board must still affect the input, or the network could not learn from it.
 #[test]
-fn hidden_fields_are_visible() {
+fn non_board_state_affects_the_encoding() {
     let look = |text: &str| {
         let position = Position::parse_partial(text, PLAIN).expect("a valid position");
         encoded(&Decision::after(position, &mut |_| {}))

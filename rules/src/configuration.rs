@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thresholds_are_those_of_the_rules() {
+    fn thresholds_match_the_rules() {
         let table = |f: fn(Configuration) -> usize| Configuration::ALL.map(f);
         assert_eq!(
             table(Configuration::elimination_threshold),

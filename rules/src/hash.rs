@@ -22,7 +22,7 @@ mod tests {
 
     /// The check values of the recorded games' format.
     #[test]
-    fn check_values() {
+    fn fnv1a_matches_test_vectors() {
         assert_eq!(text_hash(""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(text_hash("a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(text_hash("foobar"), 0x8594_4171_f739_67e8);

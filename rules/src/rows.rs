@@ -149,7 +149,7 @@ mod tests {
 
     /// The row-wise and cell-wise flood fills agree, on many connected and many disconnected sets.
     #[test]
-    fn rows_and_cells_see_the_same_pieces() {
+    fn connectivity_matches_naive_flood_fill() {
         let mut whole = 0;
         for (geometry, closed) in samples() {
             let rows = Rows::without(&closed, geometry);
@@ -162,7 +162,7 @@ mod tests {
 
     /// A wall that winds through the board needs more than one round.
     #[test]
-    fn a_winding_way_is_one_piece() {
+    fn winding_path_is_connected() {
         let geometry = Geometry::of(Board::Square8);
         let every_fourth = |cell: &Cell| match cell % 4 {
             1 => cell / 8 != 0,
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn clear_ways_are_those_of_the_rays() {
+    fn clear_paths_match_the_rays() {
         for (geometry, closed) in samples().step_by(10) {
             let ways = Rows::without(&closed, geometry).clear_ways(geometry);
             for (steps, way) in (1..).zip(ways) {

@@ -205,7 +205,7 @@ mod tests {
     /// Each board has the expected number of distinct symmetries, and each is a permutation that preserves all
     /// adjacency tables.
     #[test]
-    fn symmetries_keep_the_tables() {
+    fn symmetries_preserve_adjacency() {
         for (board, count) in Board::ALL.into_iter().zip([8, 8, 4, 12]) {
             let (geometry, symmetries) = (Geometry::of(board), Symmetry::of(board));
             assert_eq!(symmetries.len(), count);

@@ -324,7 +324,7 @@ fn every_type_of_move_is_read() {
 
 /// After a resignation or timeout, the opponent wins a two-player game, and a three-player game has no winner.
 #[test]
-fn a_player_who_leaves_ends_the_game() {
+fn resignation_or_timeout_ends_the_game() {
     for (players, winner) in [(2, json!("2")), (3, Value::Null)] {
         let mut case = Script::start(&format!("hex8_{players}p"))
             .play("P0x1")
@@ -339,7 +339,7 @@ fn a_player_who_leaves_ends_the_game() {
 
 /// A wrong expectation, an impossible move and an unknown type are each reported with the case's id.
 #[test]
-fn cases_that_do_not_hold_are_named() {
+fn failing_cases_are_reported_by_id() {
     let right = Script::board(2, "3:1,11:11;0-2/;/").play("np M3-4 L0,1,2,3");
     let with = |number: usize, change: &dyn Fn(&mut Value)| {
         let mut case = right[number].clone();

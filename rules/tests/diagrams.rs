@@ -134,7 +134,7 @@ fn differences_are_found() {
 
 /// The page that explains the game shows boards as the program draws them.
 #[test]
-fn the_boards_of_the_rules_page_are_drawn_like_that() {
+fn documented_boards_match_the_output() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/ringrift.md");
     let page = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{error}"));
     let mut shown = 0;

@@ -65,7 +65,7 @@ fn mutations_of_the_corpus_pass() {
 
 /// `catch_unwind` detects a failed assertion like those in the fuzz target.
 #[test]
-fn a_broken_promise_is_reported() {
+fn failed_assertion_is_caught() {
     let outcome = catch_unwind(|| {
         let start = riftmesh_rules::Position::start(
             riftmesh_rules::Configuration::ALL[0],

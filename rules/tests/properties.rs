@@ -117,7 +117,7 @@ proptest! {
 
     /// Random text never makes a parser panic.
     #[test]
-    fn parsers_take_garbage(text in ".{0,80}", near in "[PMCKRLOTEFS0-9x@=,\\-al]{0,20}", configuration in configurations()) {
+    fn parsers_do_not_panic_on_garbage(text in ".{0,80}", near in "[PMCKRLOTEFS0-9x@=,\\-al]{0,20}", configuration in configurations()) {
         let position = start(configuration);
         for text in [text, near] {
             let _ignored = notation::parse(&position, &text);
@@ -130,7 +130,7 @@ proptest! {
 
     /// A canonical text with a few bytes changed is either rejected or parsed as a valid position.
     #[test]
-    fn damaged_texts_do_no_harm(
+    fn corrupt_text_is_rejected_or_valid(
         configuration in configurations(),
         choices in choices(),
         damage in prop::collection::vec((any::<prop::sample::Index>(), "[ -~]"), 1..4),

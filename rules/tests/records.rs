@@ -55,7 +55,7 @@ fn mismatch(change: impl Fn(&mut RecordedGame)) -> Mismatch {
 
 /// A mismatch includes the recorded position, the computed position and the position before the move.
 #[test]
-fn a_divergence_has_both_states() {
+fn mismatch_includes_both_positions() {
     let right = short();
     let text = right.plies[9].s.clone().unwrap();
     let wrong = text.replacen(';', ";;", 1);
@@ -88,7 +88,7 @@ fn differing_lists_name_the_difference() {
 
 /// A move that is malformed or not legal is refused with its ply, its text and what would have been legal.
 #[test]
-fn wrong_moves_name_ply_text_and_alternatives() {
+fn invalid_move_error_lists_legal_moves() {
     for (wrong, problem) in [("M0-1", "is not legal"), ("nonsense", "cannot be read")] {
         let mut game = short();
         game.plies[4].m = wrong.to_owned();

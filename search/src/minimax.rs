@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hardly_visited_move_is_not_trusted_unless_it_is_known() {
+    fn rarely_visited_move_is_chosen_only_if_solved() {
         let node = TreeNodeView {
             logits: &[0.0, 1.0, 2.0],
             visits: &[5, 1, 1],

@@ -267,7 +267,7 @@ mod tests {
 
     /// Checks every kind of schedule at its start, middle and end.
     #[test]
-    fn schedules_start_and_end_where_they_say() {
+    fn schedules_have_expected_temperatures() {
         use TemperatureSchedule as T;
         let values = |schedule: T| [at(schedule, 0), at(schedule, 5), at(schedule, 10)];
         let close = |got: [f64; 3], expected: [f64; 3]| {
@@ -333,7 +333,7 @@ mod tests {
 
     /// Every kind of schedule round-trips through text, and invalid text is rejected.
     #[test]
-    fn schedules_read_like_they_print() {
+    fn schedules_round_trip_through_text() {
         for text in [
             "constant:0.7",
             "linear:1:30",
@@ -362,7 +362,7 @@ mod tests {
 
     /// Temperature 1 draws with the policy's own frequencies, a low one almost always the best move.
     #[test]
-    fn draws_follow_the_policy() {
+    fn samples_follow_the_policy() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(3);
         let policy = [0.1, 0.6, 0.0, 0.3];
         let mut counts = [0u32; 4];

@@ -37,7 +37,7 @@ fn fixed_depth(depth: u32, simulations: u32) -> SearchSettings {
 
 /// All expanded replies lose, but a winning reply was never expanded. The move's value must not be treated as exact.
 #[test]
-fn unseen_replies_are_no_certainty() {
+fn move_with_unexpanded_replies_is_not_solved() {
     const CHAIN: usize = 60;
     let state = |mover, value: f64, children: Vec<usize>| State {
         mover,
@@ -75,7 +75,7 @@ proptest! {
 
     /// Best-first search goes on until the game is solved, and stops there.
     #[test]
-    fn best_first_search_solves_what_it_can((players, states) in graphs()) {
+    fn best_first_search_solves_small_games((players, states) in graphs()) {
         let (worth, positions) = solve(&states, 0, u32::MAX);
         prop_assume!(positions < 3_000);
         let game = GraphGame::new(states.clone(), players);
@@ -89,7 +89,7 @@ proptest! {
     /// With a small budget, a search stays within it, returns a valid policy, is deterministic, and is unaffected by
     /// permuting the seats.
     #[test]
-    fn small_budgets_are_kept(
+    fn small_budgets_are_not_exceeded(
         (players, mut states) in graphs(), simulations in 0u32..80, best_first: bool, seed: u64,
     ) {
         states.iter_mut().for_each(|state| state.exchange = None);

@@ -5,7 +5,7 @@ use rand_xoshiro::rand_core::SeedableRng;
 use riftmesh_rules::{Configuration, Position, RuleOptions, Seat, text_hash};
 use riftmesh_search::{heuristic_action, random_action};
 
-/// Plays a game with the heuristic player on `ours`; returns whether it won and the final text.
+/// Plays a game with the heuristic player on `ours`; returns the winner and the final position text.
 fn play(configuration: Configuration, ours: &[Seat], seed: u64) -> (Seat, String) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut position = Position::start(configuration, RuleOptions::default());

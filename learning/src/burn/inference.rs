@@ -182,7 +182,7 @@ mod tests {
 
     /// Warm-up covers every batch size that can occur, and no larger size.
     #[test]
-    fn sizes_that_come_are_warm() {
+    fn warm_up_covers_every_batch_size() {
         for positions in [1, 9, 128, 300, 5_000] {
             let warm: Vec<_> = warm_sizes(positions).collect();
             for batch in 1..=positions.min(LARGEST) {

@@ -41,7 +41,7 @@ mod tests {
 
     /// The GPU self-test passes in every precision. burn's CPU device stands in for the GPU.
     #[test]
-    fn a_working_device_passes_the_trial() {
+    fn working_device_passes_self_test() {
         for precision in [Precision::F32, Precision::Bf16] {
             let device = Backend::Cuda(CudaDevice {
                 number: 0,

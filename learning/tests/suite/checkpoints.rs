@@ -18,7 +18,7 @@ fn checkpoint() -> Checkpoint {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn write_then_read_round_trips() {
     let folder = tempfile::tempdir().unwrap();
     let (manifest, weights) = (
         folder.path().join("m.json"),
@@ -56,7 +56,7 @@ fn altered(change: impl Fn(&mut Vec<(String, Vec<usize>, Vec<u8>)>)) -> Vec<u8> 
 
 /// Every error names the tensor.
 #[test]
-fn foreign_tensors_are_refused_by_name() {
+fn invalid_tensor_errors_name_the_tensor() {
     let layout = checkpoint().weights.layout;
     let load = |bytes: Vec<u8>| {
         weights_from_bytes(&bytes, layout.clone())
@@ -97,7 +97,7 @@ fn foreign_tensors_are_refused_by_name() {
 }
 
 #[test]
-fn a_manifest_belongs_to_its_weights() {
+fn wrong_hash_or_version_is_rejected() {
     let mut checkpoint = checkpoint();
     let weights = checkpoint.weights_bytes();
     let manifest = checkpoint.manifest_bytes();
@@ -114,7 +114,7 @@ fn a_manifest_belongs_to_its_weights() {
 }
 
 #[test]
-fn optimiser_state_round_trips_and_knows_its_model() {
+fn optimiser_state_round_trips_only_for_its_model() {
     let checkpoint = checkpoint();
     let mut state = OptimizerState::fresh(&checkpoint.weights);
     state.steps = 321;

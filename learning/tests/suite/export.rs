@@ -61,7 +61,7 @@ fn numbers<const N: usize, T>(member: &[u8], read: impl Fn([u8; N]) -> T) -> Vec
 
 /// The arrays match their summaries and contain the games' winners, move texts, decisions and targets.
 #[test]
-fn an_archive_has_the_games() {
+fn archive_matches_the_played_games() {
     let folder = tempfile::tempdir().unwrap();
     let job = job(configuration(Board::Square8, 3), 2, 2, 41);
     let path = folder.path().join("games.npz");
@@ -133,7 +133,7 @@ fn moves(first: &[GameRecord], configuration: Configuration, rest: &[GameRecord]
 /// Corrupt segments, segments of another configuration and duplicate games are counted by reason. If no valid game
 /// remains, the export fails and leaves no file.
 #[test]
-fn only_games_that_may_train_are_exported() {
+fn only_valid_games_are_exported() {
     let folder = tempfile::tempdir().unwrap();
     let good = segment(&job(hex8(), 1, 2, 42), folder.path(), "good");
     let other = segment(
@@ -248,7 +248,7 @@ fn python_reads_games_without_packages() {
 
 /// The network in PyTorch gives our logits and values for every row of real games, to 1e-4, on boards of both kinds.
 #[test]
-fn pytorch_computes_the_same() {
+fn pytorch_outputs_match() {
     if !has("numpy, torch") {
         return;
     }

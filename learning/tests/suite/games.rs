@@ -46,16 +46,16 @@ fn self_play_is_reproducible_to_the_bit() {
 
 /// Threads that share a network play the games that one thread would have played.
 #[test]
-fn threads_share_a_network_and_the_games() {
-    let order = job(hex8(), 7, 2, 8);
+fn threaded_self_play_matches_single_thread() {
+    let spec = job(hex8(), 7, 2, 8);
     let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
     let load = || infer::load(&weights, Frame::of(Board::Hex8), Backend::Cpu);
-    let earlier = games(&order).split_off(6);
+    let earlier = games(&spec).split_off(6);
     let (mut played, mut last) = (Vec::new(), SelfPlayProgress::default());
     let meter = LoadMeter::default();
     let done = share(3, &meter, load, |net| {
         play_on_threads(
-            &order,
+            &spec,
             earlier,
             3,
             || NetEvaluator::with_inference(Box::new(net.clone()), hex8()),
@@ -69,7 +69,7 @@ fn threads_share_a_network_and_the_games() {
         .unwrap()
     });
     played.sort_by_key(|game| game.number);
-    let mut alone = games(&order);
+    let mut alone = games(&spec);
     alone.sort_by_key(|game| game.number);
     assert_eq!(played, alone);
     assert_eq!((done, done.games), (last, 7));
@@ -80,14 +80,14 @@ fn threads_share_a_network_and_the_games() {
 #[test]
 fn every_engine_plays() {
     for engine in Engine::ALL {
-        let mut order = job(hex8(), 1, 12, 3);
-        order.settings.play = Play::Mix {
+        let mut spec = job(hex8(), 1, 12, 3);
+        spec.settings.play = Play::Mix {
             engines: EngineMix::only(engine),
             simulations: 12,
         };
-        let game = games(&order).remove(0);
+        let game = games(&spec).remove(0);
         let mut gate = DataGate::new();
-        gate.admit_game(&order.header(), hex8(), &game).unwrap();
+        gate.admit_game(&spec.header(), hex8(), &game).unwrap();
         let searches = engine >= Engine::Mcts;
         let rows = if searches { game.decisions.len() } else { 0 };
         assert_eq!(game.rows(), rows, "{engine:?}");
@@ -96,11 +96,11 @@ fn every_engine_plays() {
 
 /// A resumed job keeps its finished games, plays the same remaining games, and ignores duplicate or out-of-range games.
 #[test]
-fn stopped_self_play_goes_on() {
-    let mut order = job(hex8(), 4, 2, 6);
-    order.settings.concurrent = 1;
-    let whole = games(&order);
-    let play_on = |earlier: Vec<GameRecord>, stop_after: u64| {
+fn stopped_self_play_resumes() {
+    let mut spec = job(hex8(), 4, 2, 6);
+    spec.settings.concurrent = 1;
+    let whole = games(&spec);
+    let resume = |earlier: Vec<GameRecord>, stop_after: u64| {
         let mut played = Vec::new();
         let mut finished = |game: GameRecord| {
             played.push(game);
@@ -112,7 +112,7 @@ fn stopped_self_play_goes_on() {
         };
         let mut evaluator = evaluator(hex8(), 1);
         let done = play_rest(
-            &order,
+            &spec,
             earlier,
             &mut evaluator,
             &mut finished,
@@ -123,13 +123,13 @@ fn stopped_self_play_goes_on() {
         assert_eq!(done.games, played.len() as u64);
         played
     };
-    let part = play_on(Vec::new(), 2);
+    let part = resume(Vec::new(), 2);
     assert_eq!(part, whole[..2]);
     let mut earlier = vec![part[1].clone(), part[0].clone(), part[1].clone()];
     let mut foreign = part[0].clone();
     foreign.number = 4;
     earlier.push(foreign);
-    let mut all = play_on(earlier, u64::MAX);
+    let mut all = resume(earlier, u64::MAX);
     all.sort_by_key(|game| game.number);
     assert_eq!(all, whole);
 }
@@ -181,7 +181,7 @@ fn rows_are_consistent_under_symmetry() {
 
 /// Each kind of invalid record is rejected with the matching reason.
 #[test]
-fn the_gate_refuses_by_name() {
+fn invalid_records_get_specific_reasons() {
     let job = job(hex8(), 1, 4, 11);
     let good = games(&job).remove(0);
     let verdict = |change: &dyn Fn(&mut GameRecord)| {
@@ -230,7 +230,7 @@ fn the_gate_refuses_by_name() {
 }
 
 #[test]
-fn the_gate_counts_a_game_once_and_knows_its_segments() {
+fn duplicates_and_incompatible_segments_are_rejected() {
     let job = job(hex8(), 1, 4, 13);
     let game = games(&job).remove(0);
     let mut gate = DataGate::new();

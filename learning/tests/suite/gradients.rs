@@ -28,7 +28,7 @@ fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
 }
 
 /// Returns weights with added noise, so that biases and near-zero layers also affect the result.
-fn loud_weights(configuration: Configuration, channels: usize, blocks: usize) -> Weights {
+fn noisy_weights(configuration: Configuration, channels: usize, blocks: usize) -> Weights {
     let mut dims = dims_of(NetShape::Tiny, configuration);
     (dims.channels, dims.blocks) = (channels, blocks);
     let mut weights = Weights::fresh(dims, Seed(5));
@@ -94,15 +94,15 @@ fn the_gradient_agrees_with_burn() {
         (Board::Square8, 3, 5),
     ] {
         let configuration = configuration(board, players);
-        let weights = loud_weights(configuration, 32, 3);
+        let weights = noisy_weights(configuration, 32, 3);
         assert_agreement(configuration, &weights, &rows(configuration, count));
     }
 }
 
 /// With mixed precision on burn's CPU device, the gradient is within 3 % of `f32` and is non-zero for every tensor.
 #[test]
-fn sixteen_bits_lead_the_same_way() {
-    let weights = loud_weights(hex8(), 32, 3);
+fn bf16_gradient_is_close_to_f32() {
+    let weights = noisy_weights(hex8(), 32, 3);
     let (rows, loss, frame) = (
         rows(hex8(), 27),
         LossWeights::default(),
@@ -129,22 +129,22 @@ fn sixteen_bits_lead_the_same_way() {
 
 /// Covers a board with unused kernel taps, and a channel count that is not a multiple of the SIMD width.
 #[test]
-fn dead_taps_and_odd_widths_agree_with_burn() {
+fn unused_taps_and_odd_widths_agree_with_burn() {
     let large = configuration(Board::Hexagonal, 2);
-    assert_agreement(large, &loud_weights(large, 16, 2), &rows(large, 9));
-    assert_agreement(hex8(), &loud_weights(hex8(), 13, 1), &rows(hex8(), 9));
+    assert_agreement(large, &noisy_weights(large, 16, 2), &rows(large, 9));
+    assert_agreement(hex8(), &noisy_weights(hex8(), 13, 1), &rows(hex8(), 9));
 }
 
 /// Covers more chunks than the engine holds at once, and reusing an engine with different network dimensions.
 #[test]
 fn large_batches_agree_with_burn() {
-    let weights = loud_weights(hex8(), 16, 1);
+    let weights = noisy_weights(hex8(), 16, 1);
     let few = rows(hex8(), 60);
     let many: Vec<_> = few.iter().cycle().take(150).cloned().collect();
     assert_agreement(hex8(), &weights, &many);
     let mut engine = CpuGradient::new(Frame::of(Board::Hex8));
     let loss = LossWeights::default();
-    let other = loud_weights(hex8(), 32, 2);
+    let other = noisy_weights(hex8(), 32, 2);
     let fresh = CpuGradient::new(Frame::of(Board::Hex8)).gradient(&other, &few, &loss);
     engine.gradient(&weights, &few, &loss);
     assert_eq!(engine.gradient(&other, &few, &loss), fresh);
@@ -153,10 +153,10 @@ fn large_batches_agree_with_burn() {
 /// Checks the gradient without burn. Its dot product with a direction must equal the reference network's directional
 /// derivative, both along each tensor's own gradient and along a random direction.
 #[test]
-fn the_gradient_agrees_with_the_definition() {
+fn gradient_agrees_with_the_reference() {
     for (board, players) in [(Board::Hex8, 2), (Board::Square8, 3)] {
         let configuration = configuration(board, players);
-        let weights = loud_weights(configuration, 16, 1);
+        let weights = noisy_weights(configuration, 16, 1);
         let (rows, loss) = (rows(configuration, 9), LossWeights::default());
         let mut engine = CpuGradient::new(Frame::of(board));
         let (losses, gradient) = engine.gradient(&weights, &rows, &loss);
@@ -194,7 +194,7 @@ fn the_gradient_agrees_with_the_definition() {
 /// The result is bit-identical for any number of threads.
 #[test]
 fn threads_do_not_change_the_gradient() {
-    let weights = loud_weights(hex8(), 16, 1);
+    let weights = noisy_weights(hex8(), 16, 1);
     let rows = rows(hex8(), 60);
     let run = |threads: usize| {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads);

@@ -101,7 +101,7 @@ fn outcome(job: &TrainJob) -> Result<TrainOutcome, TrainError> {
 
 /// Corrupt segments are counted, and the trained network is bit-identical to training on the valid segment alone.
 #[test]
-fn damaged_segments_do_not_train() {
+fn corrupt_segments_do_not_affect_training() {
     let folder = tempfile::tempdir().unwrap();
     let good = segment(&played(), folder.path(), "good");
     let refused = damaged_segments().filter(|copy| Segment::from_bytes(copy).is_err());
@@ -131,7 +131,7 @@ fn forged(game: &GameRecord, rng: &mut Xoshiro256PlusPlus) -> Option<GameRecord>
 /// A valid checksum does not prove a valid game, so games are checked against the rules. An accepted game has the
 /// original moves and result. Every other game is counted under its rejection reason.
 #[test]
-fn forged_games_meet_the_rules() {
+fn mutated_games_are_checked_by_replay() {
     let job = played();
     let written = games(&job);
     let (mut passed, mut reasons) = (0, BTreeSet::new());
@@ -195,7 +195,7 @@ fn damaged_model(rng: &mut Xoshiro256PlusPlus) -> (Vec<u8>, Vec<u8>) {
 /// A corrupted model is either rejected with a specific error, or matches its manifest's hash, fits the configuration
 /// and plays a legal move.
 #[test]
-fn damaged_models_are_refused_or_play() {
+fn corrupt_models_are_rejected_or_play_legally() {
     let mut outcomes = BTreeMap::<String, u64>::new();
     let start = Decision::start(hex8(), RuleOptions::default());
     for number in 0..COPIES {
@@ -238,7 +238,7 @@ fn kind(error: &CheckpointError) -> String {
 
 /// A manifest that claims the largest network for a small file is rejected without allocating the claimed size.
 #[test]
-fn a_claimed_size_is_not_believed() {
+fn manifest_with_inflated_dimensions_is_rejected() {
     let mut model = model();
     model.manifest.dims.channels = 1_024;
     model.manifest.dims.blocks = 128;
@@ -249,7 +249,7 @@ fn a_claimed_size_is_not_believed() {
 
 /// A corrupted optimiser state is either rejected or gives finite weights after a step.
 #[test]
-fn damaged_optimisers_are_refused_or_step() {
+fn corrupt_optimiser_state_is_rejected_or_stays_finite() {
     let model = model();
     let mut state = OptimizerState::fresh(&model.weights);
     state.steps = 40;

@@ -59,7 +59,7 @@ impl RandomInput {
 }
 
 /// Returns weights with added noise, so that biases and near-zero layers also affect the result.
-fn loud_weights(board: Board, shape: NetShape) -> Weights {
+fn noisy_weights(board: Board, shape: NetShape) -> Weights {
     let mut weights = Weights::fresh(dims_of(shape, configuration(board, 2)), Seed(5));
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
     for value in &mut weights.values {
@@ -82,9 +82,9 @@ fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
 
 /// Covers square and hexagonal frames, with and without the diagonal taps, and a partial chunk.
 #[test]
-fn the_cpu_network_agrees_with_burn_and_the_definition() {
+fn cpu_network_agrees_with_burn_and_the_reference() {
     for board in Board::ALL {
-        let weights = loud_weights(board, NetShape::Tiny);
+        let weights = noisy_weights(board, NetShape::Tiny);
         let inputs: Vec<_> = (0..11)
             .map(|seed| RandomInput::new(&weights, board, seed))
             .collect();
@@ -130,9 +130,9 @@ fn odd_widths_agree_with_burn() {
 
 /// On burn's CPU device, `bf16` agrees with `f32` to two digits. The non-zero difference shows that 16 bits were used.
 #[test]
-fn sixteen_bits_agree_in_their_digits() {
+fn bf16_outputs_are_close_to_f32() {
     for board in [Board::Hex8, Board::Square19] {
-        let weights = loud_weights(board, NetShape::Tiny);
+        let weights = noisy_weights(board, NetShape::Tiny);
         let inputs: Vec<_> = (0..5)
             .map(|seed| RandomInput::new(&weights, board, seed))
             .collect();
@@ -153,7 +153,7 @@ fn sixteen_bits_agree_in_their_digits() {
 /// Reproducible self-play requires that a position's evaluation is independent of the rest of the batch.
 #[test]
 fn a_position_evaluates_to_the_same_bits_in_every_batch() {
-    let weights = loud_weights(Board::Hex8, NetShape::Tiny);
+    let weights = noisy_weights(Board::Hex8, NetShape::Tiny);
     let inputs: Vec<_> = (0..20)
         .map(|seed| RandomInput::new(&weights, Board::Hex8, seed))
         .collect();

@@ -41,7 +41,7 @@ fn run(job: &TrainJob) -> TrainOutcome {
 
 /// The network memorises four games: the policy loss gets within 0.05 of the target entropy, and the value loss is low.
 #[test]
-fn a_few_games_are_learned_by_heart() {
+fn network_can_overfit_a_few_games() {
     let folder = tempfile::tempdir().unwrap();
     let mut job = training(
         vec![segment(&job(hex8(), 4, 4, 1), folder.path(), "s")],
@@ -123,18 +123,18 @@ impl TrainFollower for SaveOnce {
 /// A stopped or saved run resumes to the same network, optimiser state and metrics as an uninterrupted run. Resuming
 /// with different data fails.
 #[test]
-fn a_stopped_run_goes_on_as_if_it_had_not_stopped() {
+fn resumed_run_matches_uninterrupted_run() {
     let folder = tempfile::tempdir().unwrap();
     let segments = vec![segment(&job(hex8(), 6, 2, 4), folder.path(), "s")];
-    let mut order = training(segments, 24);
-    order.settings.batch = 8;
-    order.settings.validation_share = 0.5;
-    order.settings.validate_every = 7;
-    let whole = run(&order);
+    let mut spec = training(segments, 24);
+    spec.settings.batch = 8;
+    spec.settings.validation_share = 0.5;
+    spec.settings.validate_every = 7;
+    let whole = run(&spec);
 
     let stop = AtomicBool::new(false);
     let mut reports = |_| stop.store(true, Ordering::Relaxed);
-    let part = train(&order, Backend::Cpu, &mut reports, &stop).unwrap();
+    let part = train(&spec, Backend::Cpu, &mut reports, &stop).unwrap();
     let pause = part.pause.unwrap();
     assert_eq!((part.steps, pause.steps()), (20, 20));
     let bytes = pause.to_bytes();
@@ -145,25 +145,24 @@ fn a_stopped_run_goes_on_as_if_it_had_not_stopped() {
         asked: 0,
         saved: None,
     };
-    let saved = train_on(&order, None, Backend::Cpu, &mut saving).unwrap();
+    let saved = train_on(&spec, None, Backend::Cpu, &mut saving).unwrap();
     assert_eq!(saved.checkpoint, whole.checkpoint);
     assert_eq!(saved.pause, None);
     let save = saving.saved.clone().unwrap();
     assert_eq!(save.steps(), 9);
-    let rest = train_on(&order, Some(save), Backend::Cpu, &mut saving).unwrap();
+    let rest = train_on(&spec, Some(save), Backend::Cpu, &mut saving).unwrap();
     assert_eq!(rest.checkpoint, whole.checkpoint);
 
-    let mut go_on =
-        |order: &TrainJob| train_on(order, Some(pause.clone()), Backend::Cpu, &mut saving);
-    let rest = go_on(&order).unwrap();
+    let mut resume =
+        |spec: &TrainJob| train_on(spec, Some(pause.clone()), Backend::Cpu, &mut saving);
+    let rest = resume(&spec).unwrap();
     assert_eq!(rest.checkpoint, whole.checkpoint);
     assert_eq!(rest.optimizer, whole.optimizer);
     assert_eq!((rest.steps, rest.pause), (24, None));
 
-    order
-        .segments
+    spec.segments
         .push(segment(&job(hex8(), 1, 2, 5), folder.path(), "t"));
-    assert!(matches!(go_on(&order), Err(TrainError::OtherRun("data"))));
+    assert!(matches!(resume(&spec), Err(TrainError::OtherRun("data"))));
     for cut in [0, 7, bytes.len() / 2, bytes.len() - 1] {
         assert!(TrainPause::from_bytes(&bytes[..cut], parameters).is_err());
     }
@@ -172,67 +171,67 @@ fn a_stopped_run_goes_on_as_if_it_had_not_stopped() {
 
 /// After early stopping, the result is the network with the lowest validation loss.
 #[test]
-fn who_stops_early_is_back_where_it_was_best() {
+fn early_stopping_restores_best_weights() {
     let folder = tempfile::tempdir().unwrap();
     let segments = vec![segment(&job(hex8(), 6, 2, 6), folder.path(), "s")];
-    let mut order = training(segments, 400);
-    order.settings.batch = 8;
-    order.settings.validation_share = 0.5;
-    (order.settings.validate_every, order.settings.patience) = (4, 2);
-    order.settings.optimizer = OptimizerSettings {
+    let mut spec = training(segments, 400);
+    spec.settings.batch = 8;
+    spec.settings.validation_share = 0.5;
+    (spec.settings.validate_every, spec.settings.patience) = (4, 2);
+    spec.settings.optimizer = OptimizerSettings {
         rate: 2e-2,
         warmup_steps: 1,
         ..OptimizerSettings::default()
     };
-    let stopped = run(&order);
+    let stopped = run(&spec);
     assert!(stopped.steps < 400, "it never got worse");
-    order.settings.steps_max = stopped.steps - 2 * 4;
-    order.settings.patience = u32::MAX;
-    let best = run(&order);
+    spec.settings.steps_max = stopped.steps - 2 * 4;
+    spec.settings.patience = u32::MAX;
+    let best = run(&spec);
     assert_eq!(stopped.checkpoint.weights, best.checkpoint.weights);
 }
 
 /// A trained parent gets a short warm-up even without its optimiser state. A parent of a different shape is rejected.
 #[test]
-fn a_trained_parent_is_warm() {
+fn trained_parent_shortens_warm_up() {
     let folder = tempfile::tempdir().unwrap();
     let segments = vec![segment(&job(hex8(), 1, 2, 7), folder.path(), "s")];
     let first = run(&training(segments.clone(), 2));
     let trained_on = |warmup_steps| {
-        let mut order = training(segments.clone(), 3);
-        order.parent = Some(first.checkpoint.clone());
-        order.settings.optimizer.warmup_steps = warmup_steps;
-        run(&order).checkpoint.weights
+        let mut spec = training(segments.clone(), 3);
+        spec.parent = Some(first.checkpoint.clone());
+        spec.settings.optimizer.warmup_steps = warmup_steps;
+        run(&spec).checkpoint.weights
     };
     assert_eq!(trained_on(50), trained_on(5_000));
-    let mut order = training(segments.clone(), 1);
-    order.parent = Some(untrained(hex8(), NetShape::Small, Seed(1), "test"));
-    let refused = train(&order, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false));
+    let mut spec = training(segments.clone(), 1);
+    spec.parent = Some(untrained(hex8(), NetShape::Small, Seed(1), "test"));
+    let refused = train(&spec, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false));
     assert!(matches!(refused, Err(TrainError::Parent(_))));
 }
 
 /// Without window settings all segments are used. With them, only the newest are.
 #[test]
-fn a_window_given_is_not_cut_again() {
+fn all_segments_are_used_without_window_settings() {
     let folder = tempfile::tempdir().unwrap();
     let segments = ["a", "b"].map(|name| {
         let seed = u64::from(name.as_bytes()[0]);
         segment(&job(hex8(), 1, 2, seed), folder.path(), name)
     });
-    let mut order = training(segments.to_vec(), 1);
-    let segments_used = |order: &TrainJob| run(order).checkpoint.manifest.data.segments;
-    order.settings.window = Some(WindowSettings {
+    let mut spec = training(segments.to_vec(), 1);
+    let segments_used = |spec: &TrainJob| run(spec).checkpoint.manifest.data.segments;
+    spec.settings.window = Some(WindowSettings {
         floor_rows: 1,
         power: 0.0,
     });
-    assert_eq!(segments_used(&order), 1);
-    order.settings.window = None;
-    assert_eq!(segments_used(&order), 2);
+    assert_eq!(segments_used(&spec), 1);
+    spec.settings.window = None;
+    assert_eq!(segments_used(&spec), 2);
 }
 
 /// A run without valid rows reports the reason instead of producing a network.
 #[test]
-fn nothing_to_learn_is_an_error() {
+fn training_without_valid_rows_fails() {
     let folder = tempfile::tempdir().unwrap();
     let path = segment(&job(hex8(), 1, 2, 4), folder.path(), "s");
     let mut bytes = std::fs::read(&path).unwrap();
