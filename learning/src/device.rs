@@ -195,7 +195,9 @@ impl Backend {
     pub fn try_out(self) -> Result<Self, DeviceError> {
         match self {
             Self::Cpu => Ok(self),
-            Self::Cuda(device) => tried(self, || device.runtime().product_of_ones(device, SIDE)),
+            Self::Cuda(device) => check_self_test(self, || {
+                device.runtime().product_of_ones(device, SELF_TEST_SIDE)
+            }),
         }
     }
 
@@ -218,15 +220,17 @@ impl Backend {
 }
 
 /// The side length of the matrices in the self-test.
-pub(crate) const SIDE: usize = 16;
+pub(crate) const SELF_TEST_SIDE: usize = 16;
 
 /// Checks that `product` returns the product of two all-ones matrices. Catches panics, because driver failures panic.
-pub(crate) fn tried(
+pub(crate) fn check_self_test(
     device: Backend,
     product: impl FnOnce() -> Vec<f32>,
 ) -> Result<Backend, DeviceError> {
     let reason = match catch_unwind(AssertUnwindSafe(product)) {
-        Ok(numbers) if numbers == vec![SIDE as f32; SIDE * SIDE] => return Ok(device),
+        Ok(numbers) if numbers == vec![SELF_TEST_SIDE as f32; SELF_TEST_SIDE * SELF_TEST_SIDE] => {
+            return Ok(device);
+        }
         Ok(_) => "a product of matrices came out wrong".to_owned(),
         Err(panic) => panic_text(panic.as_ref()),
     };
@@ -313,11 +317,14 @@ mod tests {
             number: 1,
             precision: Precision::F32,
         });
-        let right = tried(device, || vec![SIDE as f32; SIDE * SIDE]);
+        let right = check_self_test(device, || {
+            vec![SELF_TEST_SIDE as f32; SELF_TEST_SIDE * SELF_TEST_SIDE]
+        });
         assert_eq!(right, Ok(device));
-        let wrong = tried(device, || vec![0.0; SIDE * SIDE]).unwrap_err();
+        let wrong =
+            check_self_test(device, || vec![0.0; SELF_TEST_SIDE * SELF_TEST_SIDE]).unwrap_err();
         assert!(wrong.to_string().contains("came out wrong"), "{wrong}");
-        let gone = tried(device, || panic!("the driver is gone")).unwrap_err();
+        let gone = check_self_test(device, || panic!("the driver is gone")).unwrap_err();
         let said = "cuda:1 is there, but does not compute: the driver is gone";
         assert_eq!(gone.to_string(), said);
     }

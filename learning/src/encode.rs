@@ -115,13 +115,13 @@ impl Encoder {
             position: decision.position(),
             decider,
         };
-        let mut sheet = Sheet {
+        let mut writer = PlaneWriter {
             frame: self.frame,
             planes,
         };
-        sheet.planes.fill(0.0);
-        sheet.write_cells(view);
-        sheet.write_marks(decision);
+        writer.planes.fill(0.0);
+        writer.write_cells(view);
+        writer.write_marks(decision);
         let mut row = GlobalRow {
             values: globals,
             next: 0,
@@ -157,12 +157,12 @@ impl View<'_> {
 }
 
 /// The planes of one decision.
-struct Sheet<'a> {
+struct PlaneWriter<'a> {
     frame: &'static Frame,
     planes: &'a mut [f32],
 }
 
-impl Sheet<'_> {
+impl PlaneWriter<'_> {
     fn set(&mut self, plane: usize, cell: Cell, value: f32) {
         let square = usize::from(self.frame.squares()[usize::from(cell)]);
         self.planes[plane * self.frame.area() + square] = value;

@@ -108,11 +108,11 @@ impl NetEvaluator {
         Ok(Self::new(&checkpoint.weights, configuration, backend))
     }
 
-    fn remembered(&self, key: u64) -> Option<&Evaluation> {
+    fn cached(&self, key: u64) -> Option<&Evaluation> {
         self.young.get(&key).or_else(|| self.old.get(&key))
     }
 
-    fn remember(&mut self, key: u64, evaluation: Evaluation) {
+    fn insert_cached(&mut self, key: u64, evaluation: Evaluation) {
         if self.young.len() >= CACHE_POSITIONS {
             self.old = std::mem::take(&mut self.young);
         }
@@ -163,7 +163,7 @@ impl Evaluator<Decision> for NetEvaluator {
     fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
         let mut answers: Vec<Option<Evaluation>> = leaves
             .iter()
-            .map(|leaf| self.remembered(leaf.game.key()).cloned())
+            .map(|leaf| self.cached(leaf.game.key()).cloned())
             .collect();
         let missing: Vec<&Leaf<'_, Decision>> = leaves
             .iter()
@@ -184,7 +184,7 @@ impl Evaluator<Decision> for NetEvaluator {
         {
             *answer = computed.next();
             if let Some(evaluation) = answer {
-                self.remember(key, evaluation.clone());
+                self.insert_cached(key, evaluation.clone());
             }
         }
         answers.into_iter().flatten().collect()

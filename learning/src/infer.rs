@@ -33,7 +33,7 @@ pub trait Inference {
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation>;
 
     /// Returns the size of a batch of `positions` after padding to the device's fixed batch sizes.
-    fn places(&self, positions: usize) -> usize {
+    fn padded_len(&self, positions: usize) -> usize {
         positions
     }
 
@@ -51,7 +51,7 @@ pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Infer
 }
 
 /// Index of an action's logit in the network's row of logits, which has one for every square of the frame.
-pub fn place_of(action: u32, frame: &Frame, action_planes: usize) -> usize {
+pub fn logit_index(action: u32, frame: &Frame, action_planes: usize) -> usize {
     let action = action as usize;
     let (cells, area) = (frame.cells(), frame.area());
     if action >= action_planes * cells {

@@ -18,7 +18,7 @@ pub struct DeviceLoad {
     /// The number of positions in all batches, excluding padding.
     pub positions: u64,
     /// The number of positions in all batches, including padding.
-    pub places: u64,
+    pub padded_positions: u64,
     /// Time spent computing.
     pub busy: Duration,
     /// The total time that requests waited for the device.
@@ -51,7 +51,7 @@ impl DeviceLoad {
             evaluations: self.positions,
             evaluations_per_second: per(positions, seconds),
             batch: per(positions, self.batches as f64),
-            batch_fill: per(positions, self.places as f64),
+            batch_fill: per(positions, self.padded_positions as f64),
             queue_wait_ms: 1e3 * per(self.waited.as_secs_f64(), self.requests as f64),
             busy: per(self.busy.as_secs_f64(), seconds),
         }
@@ -118,7 +118,7 @@ impl LoadMeter {
         let mut load = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         load.batches += 1;
         load.positions += batch.len() as u64;
-        load.places += net.places(batch.len()) as u64;
+        load.padded_positions += net.padded_len(batch.len()) as u64;
         load.busy += busy;
         for made in made {
             load.requests += 1;
@@ -140,8 +140,8 @@ impl Inference for MeteredNet {
         self.meter.infer(self.net.as_mut(), batch, [now])
     }
 
-    fn places(&self, positions: usize) -> usize {
-        self.net.places(positions)
+    fn padded_len(&self, positions: usize) -> usize {
+        self.net.padded_len(positions)
     }
 
     fn warm_up(&mut self, positions: usize) {
@@ -159,7 +159,7 @@ mod tests {
             batches: 4,
             requests: 8,
             positions: 100,
-            places: 200,
+            padded_positions: 200,
             busy: Duration::from_secs(1),
             waited: Duration::from_secs(4),
         };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::table::PROBABILITY_MIN;
+use crate::running_game::PROBABILITY_MIN;
 
 /// The loss weights of the auxiliary heads. Policy and value have weight 1.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

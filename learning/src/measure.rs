@@ -22,8 +22,8 @@ use crate::gradient::{GradientEngine, engine};
 use crate::infer::{Inference, PositionInput, load};
 use crate::load::{EvaluatorFigures, LoadMeter};
 use crate::loss::LossWeights;
+use crate::matmul;
 use crate::optimizer::{OptimizerSettings, OptimizerState};
-use crate::product;
 use crate::reference::ReferenceNet;
 use crate::rows::{ABSENT, TrainingRow};
 use crate::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads};
@@ -101,15 +101,15 @@ impl MeasuredNet {
         let first = load(&self.weights, self.frame, self.backend).infer(&inputs);
         let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
         for (first, second) in first.iter().zip(second.infer(&inputs)) {
-            logits = furthest(&first.logits, &second.logits).max(logits);
-            largest = furthest(&second.logits, &vec![0.0; second.logits.len()]).max(largest);
-            values = furthest(&first.values, &second.values).max(values);
+            logits = max_difference(&first.logits, &second.logits).max(logits);
+            largest = max_difference(&second.logits, &vec![0.0; second.logits.len()]).max(largest);
+            values = max_difference(&first.values, &second.values).max(values);
         }
         let loss = LossWeights::default();
         let mut device = engine(self.backend, self.frame);
         let (_, gradient) = device.gradient(&self.weights, rows, &loss);
         let apart = match self.backend {
-            Backend::Cpu => self.distance_from_slopes(&gradient, rows, &loss),
+            Backend::Cpu => self.estimate_gradient_error(&gradient, rows, &loss),
             Backend::Cuda(_) => {
                 let mut cpu = CpuGradient::new(self.frame);
                 let (_, second) = cpu.gradient(&self.weights, rows, &loss);
@@ -125,7 +125,7 @@ impl MeasuredNet {
 
     /// Estimates the distance between `gradient` and the true gradient from directional derivatives. For a random
     /// direction of +1 and -1 entries, the expected squared dot product with the error equals the error's squared norm.
-    fn distance_from_slopes(
+    fn estimate_gradient_error(
         &self,
         gradient: &[f32],
         rows: &[TrainingRow],
@@ -138,7 +138,7 @@ impl MeasuredNet {
         for _ in 0..DIRECTIONS {
             let sign = |_| if rng.random::<bool>() { 1.0 } else { -1.0 };
             let direction: Vec<f32> = (0..gradient.len()).map(sign).collect();
-            let expected = reference.slope(rows, loss, &direction).slope;
+            let expected = reference.derivative(rows, loss, &direction).derivative;
             let terms = gradient.iter().zip(&direction);
             let found: f64 = terms.map(|(a, b)| f64::from(a * b)).sum();
             squares += (found - expected).powi(2);
@@ -248,7 +248,7 @@ pub fn matrix_product(backend: Backend, side: usize, time: Duration) -> f64 {
     /// The number of multiplications per read-back, to amortise launch and read overhead.
     const CHAIN: usize = 8;
     let products: Box<dyn FnMut()> = match backend {
-        Backend::Cpu => Box::new(product::chain(side, CHAIN)),
+        Backend::Cpu => Box::new(matmul::chain(side, CHAIN)),
         Backend::Cuda(device) => device.runtime().products(device, side, CHAIN),
     };
     let operations = 2.0 * (side as f64).powi(3) * CHAIN as f64;
@@ -282,7 +282,7 @@ fn operations(layout: &Layout, frame: &Frame) -> f64 {
     2.0 * count.sum::<usize>() as f64
 }
 
-fn furthest(a: &[f32], b: &[f32]) -> f32 {
+fn max_difference(a: &[f32], b: &[f32]) -> f32 {
     let distances = a.iter().zip(b).map(|(a, b)| (a - b).abs());
     distances.fold(0.0, f32::max)
 }

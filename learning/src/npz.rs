@@ -52,7 +52,7 @@ pub struct ArraySummary {
 
 /// The contents of `manifest.json`.
 #[derive(Serialize)]
-struct List<'a, T> {
+struct ArchiveManifest<'a, T> {
     #[serde(flatten)]
     description: &'a T,
     arrays: &'a [ArraySummary],
@@ -122,7 +122,7 @@ impl NpzWriter {
         let (mut crc32, mut length) = (0, 0);
         member(&mut self.archive, &format!("{name}.npy"), |out| {
             out.write_all(&header(dtype, shape))?;
-            let mut summed = Summed {
+            let mut summed = ChecksumWriter {
                 out,
                 hasher: crc32fast::Hasher::new(),
                 length: 0,
@@ -151,7 +151,7 @@ impl NpzWriter {
     /// If writing fails, the file keeps its temporary name.
     pub fn finish<T: Serialize>(mut self, description: &T) -> io::Result<(Vec<ArraySummary>, u64)> {
         let arrays = &self.arrays;
-        let list = serde_json::to_vec_pretty(&List {
+        let list = serde_json::to_vec_pretty(&ArchiveManifest {
             description,
             arrays,
         })?;
@@ -174,13 +174,13 @@ impl NpzWriter {
 }
 
 /// A writer that tracks the checksum and length of the bytes written through it.
-struct Summed<'a> {
+struct ChecksumWriter<'a> {
     out: &'a mut dyn Write,
     hasher: crc32fast::Hasher,
     length: usize,
 }
 
-impl Write for Summed<'_> {
+impl Write for ChecksumWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
         self.hasher.update(&bytes[..written]);

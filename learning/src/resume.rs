@@ -29,12 +29,12 @@ pub struct TrainPause {
     /// The parameters with the lowest validation loss so far.
     pub(crate) best: Vec<f32>,
     pub(crate) optimizer: OptimizerState,
-    pub(crate) notes: PauseNotes,
+    pub(crate) notes: ResumeMetadata,
 }
 
 /// The metadata of a saved run. The fields up to `first_step` must match the run that resumes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PauseNotes {
+pub(crate) struct ResumeMetadata {
     /// Seed of the job.
     pub seed: Seed,
     /// The model that the run started from.
@@ -116,10 +116,10 @@ impl TrainPause {
     }
 }
 
-fn read_notes(bytes: &[u8]) -> Result<PauseNotes, CheckpointError> {
+fn read_notes(bytes: &[u8]) -> Result<ResumeMetadata, CheckpointError> {
     let format = |error: riftmesh_base::DecodeError| CheckpointError::Format(error.to_string());
     let (notes, rest) = codec::open(MAGIC, VERSION, bytes).map_err(format)?;
-    let notes: PauseNotes = decode(notes).map_err(format)?;
+    let notes: ResumeMetadata = decode(notes).map_err(format)?;
     if !rest.is_empty() || notes.steps < notes.first_step {
         return Err(CheckpointError::Format(
             "the notes do not make sense".to_owned(),

@@ -57,8 +57,8 @@ pub fn rows(
         let decision = &replayed.decisions[number];
         let exchanged = number < replayed.before_swap;
         let identity = &symmetries[0];
-        let mut row = turned_row(decision, record, replayed, exchanged, symmetry)
-            .or_else(|| turned_row(decision, record, replayed, exchanged, identity))?;
+        let mut row = transformed_row(decision, record, replayed, exchanged, symmetry)
+            .or_else(|| transformed_row(decision, record, replayed, exchanged, identity))?;
         let expected = expected_values(decision, record)?;
         for (value, expected) in row.value.iter_mut().zip(expected) {
             *value += search_share * (expected - *value);
@@ -74,7 +74,7 @@ pub fn rows_as_played(game: &GameRecord, replayed: &ReplayedGame) -> Vec<(usize,
     let row = |(number, record): (usize, &DecisionRecord)| {
         let exchanged = number < replayed.before_swap;
         let decision = &replayed.decisions[number];
-        let row = turned_row(decision, record, replayed, exchanged, identity)?;
+        let row = transformed_row(decision, record, replayed, exchanged, identity)?;
         Some((number, row))
     };
     let records = game.decisions.iter().enumerate();
@@ -97,20 +97,20 @@ pub fn expected_values(decision: &Decision, record: &DecisionRecord) -> Option<[
 
 /// Returns the row transformed by `symmetry`, or `None` if an asymmetric rule (recovery uses the first axis) gives the
 /// transformed position different choices.
-fn turned_row(
+fn transformed_row(
     decision: &Decision,
     record: &DecisionRecord,
     replayed: &ReplayedGame,
     exchanged: bool,
     symmetry: &Symmetry,
 ) -> Option<TrainingRow> {
-    let turned = turn(decision, symmetry)?;
-    let policy = turned_policy(decision, record, &turned, symmetry)?;
+    let transformed = transform(decision, symmetry)?;
+    let policy = transformed_policy(decision, record, &transformed, symmetry)?;
     let configuration = decision.position().configuration();
     let encoder = Encoder::of(configuration.board());
     let mut planes = vec![0.0; encoder.planes_len()];
     let mut globals = vec![0.0; GLOBALS];
-    encoder.encode_into(&turned, &mut planes, &mut globals);
+    encoder.encode_into(&transformed, &mut planes, &mut globals);
     let decider = decision.decider()?;
     let ends = EndView {
         replayed,
@@ -131,30 +131,30 @@ fn turned_row(
 }
 
 /// Returns the decision transformed by `symmetry`, or `None` if its choices differ from the original's.
-fn turn(decision: &Decision, symmetry: &Symmetry) -> Option<Decision> {
+fn transform(decision: &Decision, symmetry: &Symmetry) -> Option<Decision> {
     let position = symmetry.position(decision.position());
     let mut forced = false;
-    let mut turned = Decision::after(position, &mut |_| forced = true);
+    let mut transformed = Decision::after(position, &mut |_| forced = true);
     if let Some(prefix) = decision.prefix() {
         let slide = Choice::Slide {
             from: symmetry.cell(prefix.from),
             to: symmetry.cell(prefix.to),
         };
-        if forced || !(turned.choices().contains(&slide) || turned.prefix().is_some()) {
+        if forced || !(transformed.choices().contains(&slide) || transformed.prefix().is_some()) {
             return None;
         }
-        if turned.prefix().is_none() {
-            turned.choose(slide, &mut |_| forced = true);
+        if transformed.prefix().is_none() {
+            transformed.choose(slide, &mut |_| forced = true);
         }
     }
-    let same = !forced && turned.choices().len() == decision.choices().len();
-    same.then_some(turned)
+    let same = !forced && transformed.choices().len() == decision.choices().len();
+    same.then_some(transformed)
 }
 
-fn turned_policy(
+fn transformed_policy(
     decision: &Decision,
     record: &DecisionRecord,
-    turned: &Decision,
+    transformed: &Decision,
     symmetry: &Symmetry,
 ) -> Option<Vec<(u32, f32)>> {
     let codec = Codec::of(decision.position().configuration().board());
@@ -169,8 +169,8 @@ fn turned_policy(
                 to: symmetry.cell(to),
             },
         };
-        let offered = turned.choices().contains(&choice);
-        offered.then(|| (codec.encode(turned, choice), probability))
+        let offered = transformed.choices().contains(&choice);
+        offered.then(|| (codec.encode(transformed, choice), probability))
     };
     decision.choices().iter().map(entry).collect()
 }

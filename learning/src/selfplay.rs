@@ -19,8 +19,8 @@ use crate::encode::ENCODER_VERSION;
 use crate::engine::Play;
 use crate::evaluator::{CountingEvaluator, EvaluatorCounts};
 use crate::record::{GameRecord, RULES_VERSION, SegmentHeader};
+use crate::running_game::{RunningGame, evaluate};
 use crate::segment::SegmentError;
-use crate::table::{Table, evaluate};
 
 /// Settings of self-play.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -73,10 +73,10 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
 /// GPU idles while a batch's results are processed.
 pub fn spread_for_gpu(mut job: SelfPlayJob, cores: usize) -> (SelfPlayJob, usize) {
     const THREADS_MIN: usize = 3;
-    const GAMES_WORTH_A_THREAD: usize = 8;
+    const GAMES_PER_THREAD: usize = 8;
     let games = usize::try_from(job.settings.games).unwrap_or(usize::MAX);
     let threads = games
-        .div_ceil(GAMES_WORTH_A_THREAD)
+        .div_ceil(GAMES_PER_THREAD)
         .clamp(THREADS_MIN, cores.max(THREADS_MIN))
         .min(games.max(1));
     let most = games_per_gpu_thread(job.settings.play.simulations());
@@ -169,7 +169,13 @@ pub fn play_rest(
     let mut tally = Tally::new(job, 1, finished, progress);
     let left = tally.take_earlier(earlier);
     if tally.failure.is_none() {
-        play_numbers(job, left, evaluator, &mut |news| tally.hear(0, news), stop);
+        play_numbers(
+            job,
+            left,
+            evaluator,
+            &mut |event| tally.handle(0, event),
+            stop,
+        );
     }
     tally.result()
 }
@@ -193,23 +199,23 @@ pub fn play_on_threads<E: CountingEvaluator>(
     if tally.failure.is_some() {
         return tally.result();
     }
-    let (teller, heard) = sync_channel(NEWS_MAX);
+    let (sender, receiver) = sync_channel(EVENTS_MAX);
     std::thread::scope(|scope| {
         for thread in 0..threads {
-            let (teller, evaluator) = (teller.clone(), &evaluator);
+            let (sender, evaluator) = (sender.clone(), &evaluator);
             let own = left.iter().copied().skip(thread).step_by(threads).collect();
             scope.spawn(move || {
-                let mut tell = |news| match teller.send((thread, news)) {
+                let mut emit = |event| match sender.send((thread, event)) {
                     Ok(()) => ControlFlow::Continue(()),
                     // The receiver is gone: the job has ended.
                     Err(_) => ControlFlow::Break(()),
                 };
-                play_numbers(job, own, &mut evaluator(), &mut tell, stop);
+                play_numbers(job, own, &mut evaluator(), &mut emit, stop);
             });
         }
-        drop(teller);
-        for (thread, news) in heard {
-            if tally.hear(thread, news).is_break() {
+        drop(sender);
+        for (thread, event) in receiver {
+            if tally.handle(thread, event).is_break() {
                 break;
             }
         }
@@ -218,10 +224,10 @@ pub fn play_on_threads<E: CountingEvaluator>(
 }
 
 /// The capacity of the event channel.
-const NEWS_MAX: usize = 64;
+const EVENTS_MAX: usize = 64;
 
 /// An event from a self-play thread.
-enum News {
+enum PlayEvent {
     /// A game is over.
     Game(GameRecord),
     /// A batch was evaluated.
@@ -237,31 +243,31 @@ fn play_numbers(
     job: &SelfPlayJob,
     numbers: Vec<u64>,
     evaluator: &mut dyn CountingEvaluator,
-    tell: &mut dyn FnMut(News) -> ControlFlow<()>,
+    emit: &mut dyn FnMut(PlayEvent) -> ControlFlow<()>,
     stop: &AtomicBool,
 ) {
     let mut left = numbers.into_iter();
-    let mut tables: Vec<Table> = Vec::new();
+    let mut running: Vec<RunningGame> = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let free = job.settings.concurrent.max(1) - tables.len();
-        tables.extend(
+        let free = job.settings.concurrent.max(1) - running.len();
+        running.extend(
             left.by_ref()
                 .take(free)
-                .map(|number| Table::new(job, number)),
+                .map(|number| RunningGame::new(job, number)),
         );
-        let decisions = tables.iter_mut().map(|table| table.advance(job)).sum();
-        for table in tables.extract_if(.., |table| table.is_over()) {
-            if tell(News::Game(table.into_record())).is_break() {
+        let decisions = running.iter_mut().map(|game| game.advance(job)).sum();
+        for game in running.extract_if(.., |game| game.is_over()) {
+            if emit(PlayEvent::Game(game.into_record())).is_break() {
                 return;
             }
         }
-        evaluate(&mut tables, evaluator);
+        evaluate(&mut running, evaluator);
         let evaluator = evaluator.counts();
-        let news = News::Batch {
+        let event = PlayEvent::Batch {
             decisions,
             evaluator,
         };
-        if tell(news).is_break() || tables.is_empty() && left.len() == 0 {
+        if emit(event).is_break() || running.is_empty() && left.len() == 0 {
             return;
         }
     }
@@ -303,7 +309,7 @@ impl<'a> Tally<'a> {
         for game in earlier {
             if game.number < planned
                 && played.insert(game.number)
-                && self.hear(0, News::Game(game)).is_break()
+                && self.handle(0, PlayEvent::Game(game)).is_break()
             {
                 break;
             }
@@ -313,9 +319,9 @@ impl<'a> Tally<'a> {
             .collect()
     }
 
-    fn hear(&mut self, thread: usize, news: News) -> ControlFlow<()> {
-        match news {
-            News::Game(game) => {
+    fn handle(&mut self, thread: usize, event: PlayEvent) -> ControlFlow<()> {
+        match event {
+            PlayEvent::Game(game) => {
                 self.done.games += 1;
                 self.done.rows += game.rows() as u64;
                 if let Err(error) = (self.finished)(game) {
@@ -323,7 +329,7 @@ impl<'a> Tally<'a> {
                     return ControlFlow::Break(());
                 }
             }
-            News::Batch {
+            PlayEvent::Batch {
                 decisions,
                 evaluator,
             } => {
@@ -350,13 +356,13 @@ pub fn play_again(
     stop: &AtomicBool,
 ) -> Option<GameRecord> {
     let mut played = None;
-    let mut tell = |news| {
-        if let News::Game(game) = news {
+    let mut emit = |event| {
+        if let PlayEvent::Game(game) = event {
             played = Some(game);
         }
         ControlFlow::Continue(())
     };
-    play_numbers(job, vec![number], evaluator, &mut tell, stop);
+    play_numbers(job, vec![number], evaluator, &mut emit, stop);
     played
 }
 

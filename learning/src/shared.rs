@@ -200,7 +200,7 @@ mod tests {
             .map(|_| {
                 let (answer, answered) = sync_channel(1);
                 let request = Request {
-                    positions: Positions::copy(&[question(&[], 2)]),
+                    positions: Positions::copy(&[input(&[], 2)]),
                     made: Instant::now(),
                     answer,
                 };
@@ -220,7 +220,7 @@ mod tests {
         assert_eq!((load.requests, load.batches), (10, 3));
     }
 
-    fn question(actions: &[u32], players: usize) -> PositionInput<'_> {
+    fn input(actions: &[u32], players: usize) -> PositionInput<'_> {
         PositionInput {
             planes: &[1.0],
             globals: &[1.0],

@@ -15,7 +15,7 @@ const TEMPERATURE: f64 = 3.0;
 /// The factor that converts the log-odds of winning after a choice to the choice's prior logit.
 const PRIOR_SCALE: f64 = 2.0;
 /// The limit on log-odds, which would be infinite for a finished game.
-const DECIDED: f64 = 6.0;
+const LOG_ODDS_MAX: f64 = 6.0;
 
 /// Computes values with the heuristic, and priors from a one-ply lookahead.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +27,7 @@ impl Evaluator<Decision> for HeuristicEvaluator {
     fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
         self.counts.batches += 1;
         self.counts.evaluations += leaves.len() as u64;
-        leaves.iter().map(|leaf| judge(leaf)).collect()
+        leaves.iter().map(|leaf| evaluate_leaf(leaf)).collect()
     }
 }
 
@@ -37,7 +37,7 @@ impl CountingEvaluator for HeuristicEvaluator {
     }
 }
 
-fn judge(leaf: &Leaf<'_, Decision>) -> Evaluation {
+fn evaluate_leaf(leaf: &Leaf<'_, Decision>) -> Evaluation {
     let logit = |choice: &Choice| PRIOR_SCALE * log_odds(leaf.game, *choice);
     Evaluation {
         logits: leaf.actions.iter().map(logit).collect(),
@@ -59,5 +59,7 @@ fn log_odds(decision: &Decision, choice: Choice) -> f64 {
         decider
     };
     let chance = heuristic_values(after.position(), TEMPERATURE)[seat.index()];
-    (chance / (1.0 - chance)).ln().clamp(-DECIDED, DECIDED)
+    (chance / (1.0 - chance))
+        .ln()
+        .clamp(-LOG_ODDS_MAX, LOG_ODDS_MAX)
 }

@@ -75,7 +75,7 @@ impl WindowGame {
     }
 
     /// True if the game is held out for validation. The split is deterministic and selects about `share` of all games.
-    pub fn validates(&self, share: f64) -> bool {
+    pub fn is_held_out(&self, share: f64) -> bool {
         let [a, b, c, d, ..] = self.id.0;
         let number = u32::from_le_bytes([a, b, c, d]);
         f64::from(number) < share * f64::from(u32::MAX)

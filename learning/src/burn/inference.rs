@@ -2,10 +2,10 @@
 
 use burn::tensor::{Device, Int, Tensor, TensorData};
 
-use super::network::{Net, NetInput, log_values, numbers};
+use super::network::{Net, NetInput, log_values, to_values};
 use crate::device::Precision;
 use crate::frame::Frame;
-use crate::infer::{Inference, NetEvaluation, PositionInput, place_of};
+use crate::infer::{Inference, NetEvaluation, PositionInput, logit_index};
 use crate::weights::{SEATS, Weights};
 
 /// Batches are padded to these sizes, because kernels are autotuned per size and each new size causes a stall. Above
@@ -48,9 +48,9 @@ impl BurnNet {
             .max()
             .unwrap_or(0);
         let width = fixed_size(&ACTION_SIZES, most);
-        let logits = numbers(output.policy.gather(1, self.indices(batch, size, width)));
+        let logits = to_values(output.policy.gather(1, self.indices(batch, size, width)));
         let present = self.present(batch, size);
-        let values = numbers(log_values(output.value, present).exp());
+        let values = to_values(log_values(output.value, present).exp());
         let rows = logits
             .chunks_exact(width)
             .zip(values.as_chunks::<SEATS>().0);
@@ -90,7 +90,7 @@ impl BurnNet {
         let mut indices = vec![0_i32; size * width];
         for (position, row) in batch.iter().zip(indices.chunks_exact_mut(width)) {
             for (action, place) in position.actions.iter().zip(row) {
-                *place = place_of(*action, &self.frame, self.action_planes) as i32;
+                *place = logit_index(*action, &self.frame, self.action_planes) as i32;
             }
         }
         Tensor::from_data(TensorData::new(indices, [size, width]), &self.device)
@@ -113,8 +113,8 @@ impl Inference for BurnNet {
             .collect()
     }
 
-    fn places(&self, positions: usize) -> usize {
-        places(positions)
+    fn padded_len(&self, positions: usize) -> usize {
+        padded_len(positions)
     }
 
     fn warm_up(&mut self, positions: usize) {
@@ -133,7 +133,7 @@ impl Inference for BurnNet {
 }
 
 /// Returns the number of positions computed, padding included: full batches of the largest size plus one padded batch.
-fn places(positions: usize) -> usize {
+fn padded_len(positions: usize) -> usize {
     let rest = match positions % LARGEST {
         0 => 0,
         rest => fixed_size(&BATCH_SIZES, rest),
@@ -167,15 +167,15 @@ mod tests {
     #[test]
     fn padding_is_bounded() {
         for positions in 1..=3 * LARGEST {
-            let places = places(positions);
-            assert!(places >= positions);
+            let padded_len = padded_len(positions);
+            assert!(padded_len >= positions);
             assert!(
-                positions <= 128 || places < 2 * positions,
-                "{positions}: {places}"
+                positions <= 128 || padded_len < 2 * positions,
+                "{positions}: {padded_len}"
             );
         }
         assert_eq!(
-            (places(0), places(LARGEST), places(LARGEST + 9)),
+            (padded_len(0), padded_len(LARGEST), padded_len(LARGEST + 9)),
             (0, LARGEST, LARGEST + 32)
         );
     }
@@ -186,9 +186,9 @@ mod tests {
         for positions in [1, 9, 128, 300, 5_000] {
             let warm: Vec<_> = warm_sizes(positions).collect();
             for batch in 1..=positions.min(LARGEST) {
-                assert!(warm.contains(&places(batch)), "{batch} of {positions}");
+                assert!(warm.contains(&padded_len(batch)), "{batch} of {positions}");
             }
-            assert_eq!(warm.last(), Some(&places(positions.min(LARGEST))));
+            assert_eq!(warm.last(), Some(&padded_len(positions.min(LARGEST))));
         }
     }
 }

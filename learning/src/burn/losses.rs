@@ -3,9 +3,9 @@
 use burn::tensor::activation::log_softmax;
 use burn::tensor::{Device, Int, Tensor, TensorData};
 
-use super::network::{Net, NetInput, TrainOutput, log_values, numbers};
+use super::network::{Net, NetInput, TrainOutput, log_values, to_values};
 use crate::frame::Frame;
-use crate::infer::place_of;
+use crate::infer::logit_index;
 use crate::loss::{HEADS, HeadLosses, LossWeights, softened};
 use crate::rows::{ABSENT, TrainingRow};
 use crate::weights::{NetDims, OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
@@ -44,7 +44,7 @@ pub struct BatchLoss {
 impl BatchLoss {
     /// Copies the losses from the device.
     pub fn read(&self) -> HeadLosses {
-        let heads = numbers(self.heads.clone());
+        let heads = to_values(self.heads.clone());
         HeadLosses {
             policy: heads[0],
             value: heads[1],
@@ -182,7 +182,7 @@ impl Actions {
             let start = number * most;
             let softened = softened(&row.policy);
             for ((place, (action, probability)), soft) in (start..).zip(&row.policy).zip(softened) {
-                actions.places[place] = place_of(*action, frame, dims.action_planes) as i32;
+                actions.places[place] = logit_index(*action, frame, dims.action_planes) as i32;
                 actions.legal[place] = 0.0;
                 actions.policy[place] = *probability;
                 actions.soft[place] = soft;

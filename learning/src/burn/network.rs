@@ -205,7 +205,7 @@ impl Net {
     pub fn train(&self, input: NetInput) -> TrainOutput {
         let body = self.body(input);
         let [batch, _, height, width] = body.trunk.dims();
-        let owner = full(self.owner.point(body.trunk.clone()));
+        let owner = to_f32(self.owner.point(body.trunk.clone()));
         TrainOutput {
             play: self.play_heads(&body),
             soft: join(
@@ -229,7 +229,7 @@ impl Net {
         let mut all = Vec::new();
         for leaf in &self.leaves {
             match leaf.grad(gradients) {
-                Some(gradient) => all.extend(numbers(gradient)),
+                Some(gradient) => all.extend(to_values(gradient)),
                 None => all.resize(all.len() + leaf.dims()[0], 0.0),
             }
         }
@@ -261,7 +261,7 @@ impl Net {
             .reshape([batch as i32, self.channels as i32, -1])
             .max_dim(2)
             .reshape([batch, self.channels]);
-        let pooled = Tensor::cat(vec![mean, full(max), input.globals], 1);
+        let pooled = Tensor::cat(vec![mean, to_f32(max), input.globals], 1);
         Body {
             policy: relu(self.policy_hidden.point(trunk.clone())),
             hidden: relu(self.value_hidden.apply(pooled.clone())),
@@ -286,7 +286,7 @@ impl Net {
     /// The mean over the board's cells of each channel, `[batch, channels]`.
     fn mean(&self, features: Tensor<4>) -> Tensor<2> {
         let [batch, channels, ..] = features.dims();
-        let sum = full(features)
+        let sum = to_f32(features)
             .reshape([batch as i32, channels as i32, -1])
             .sum_dim(2);
         sum.reshape([batch, channels]).div_scalar(self.cells as f32)
@@ -321,7 +321,7 @@ impl Affine {
 /// Concatenates spatial logits `[batch, planes, side, side]` and special logits into one row per position.
 fn join(spatial: Tensor<4>, special: Tensor<2>) -> Tensor<2> {
     let batch = spatial.dims()[0] as i32;
-    Tensor::cat(vec![full(spatial).reshape([batch, -1]), special], 1)
+    Tensor::cat(vec![to_f32(spatial).reshape([batch, -1]), special], 1)
 }
 
 /// Returns burn's float type for `precision`.
@@ -333,7 +333,7 @@ pub fn float_type(precision: Precision) -> FloatDType {
 }
 
 /// Converts to 32 bits.
-pub fn full<const D: usize>(tensor: Tensor<D>) -> Tensor<D> {
+pub fn to_f32<const D: usize>(tensor: Tensor<D>) -> Tensor<D> {
     tensor.cast(FloatDType::F32)
 }
 
@@ -361,7 +361,7 @@ fn load_leaves(weights: &Weights, device: &Device) -> Vec<Tensor<1>> {
 /// # Panics
 /// Panics if the device fails or the tensor is not `f32`. A caller cannot recover from a broken device, so the process
 /// exits and its job is retried elsewhere.
-pub fn numbers<const D: usize>(tensor: Tensor<D>) -> Vec<f32> {
+pub fn to_values<const D: usize>(tensor: Tensor<D>) -> Vec<f32> {
     #[expect(
         clippy::expect_used,
         reason = "documented: a failing device ends the process"

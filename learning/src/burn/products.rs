@@ -2,7 +2,7 @@
 
 use burn::tensor::{Device, Tensor, TensorData};
 
-use super::network::{float_type, full, numbers};
+use super::network::{float_type, to_f32, to_values};
 use crate::device::Precision;
 
 /// Returns a square matrix filled with `value`.
@@ -14,7 +14,7 @@ fn filled(device: &Device, precision: Precision, side: usize, value: f32) -> Ten
 /// Returns the elements of the product of two all-ones matrices. Small integers are exact in every precision.
 pub fn product_of_ones(device: &Device, precision: Precision, side: usize) -> Vec<f32> {
     let ones = filled(device, precision, side, 1.0);
-    numbers(full(ones.clone().matmul(ones)))
+    to_values(to_f32(ones.clone().matmul(ones)))
 }
 
 /// Returns a closure that runs a chain of `length` matrix multiplications and waits for the result.
@@ -30,14 +30,14 @@ pub fn chain(
     move || {
         let product = (0..length).fold(ones.clone(), |last, _| mean.clone().matmul(last));
         // Reading an element blocks until the device has finished.
-        numbers(full(product.narrow(0, 0, 1).narrow(1, 0, 1)));
+        to_values(to_f32(product.narrow(0, 0, 1).narrow(1, 0, 1)));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::device::{Backend, CudaDevice, SIDE, tried};
+    use crate::device::{Backend, CudaDevice, SELF_TEST_SIDE, check_self_test};
 
     /// The GPU self-test passes in every precision. burn's CPU device stands in for the GPU.
     #[test]
@@ -47,8 +47,8 @@ mod tests {
                 number: 0,
                 precision,
             });
-            let product = || product_of_ones(&Device::flex(), precision, SIDE);
-            assert_eq!(tried(device, product), Ok(device));
+            let product = || product_of_ones(&Device::flex(), precision, SELF_TEST_SIDE);
+            assert_eq!(check_self_test(device, product), Ok(device));
         }
     }
 }

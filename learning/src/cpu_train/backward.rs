@@ -6,7 +6,7 @@
 use pulp::Simd;
 
 use super::layers::add_scaled;
-use super::network::{BlockLayers, Gates, Slopes, TrainNet, Workspace};
+use super::network::{ActivationGrads, BlockLayers, Gates, TrainNet, Workspace};
 use crate::kernels::{Plain, Windows};
 use crate::rows::TrainingRow;
 
@@ -29,20 +29,20 @@ impl TrainNet<'_> {
         let Workspace {
             input,
             trunks,
-            slopes,
+            grads,
             ..
         } = work;
         for (slot, row) in rows.iter().enumerate() {
-            let slope = self.rectifier_back(slot, &trunks[0], &mut slopes.trunk);
-            self.stem.add_bias(&slope, sums);
-            let slope = &slope[..self.dims.channels];
-            let sums = sums[self.stem_globals.weight_sums.clone()].chunks_exact_mut(slope.len());
+            let grad = self.relu_back(slot, &trunks[0], &mut grads.trunk);
+            self.stem.add_bias(&grad, sums);
+            let grad = &grad[..self.dims.channels];
+            let sums = sums[self.stem_globals.weight_sums.clone()].chunks_exact_mut(grad.len());
             for (value, sums) in row.globals.iter().zip(sums) {
-                add_scaled(*value, slope, sums);
+                add_scaled(*value, grad, sums);
             }
         }
         self.stem
-            .add_weights(simd, &windows, input, &slopes.trunk, sums);
+            .add_weights(simd, &windows, input, &grads.trunk, sums);
     }
 
     #[inline(always)]
@@ -57,24 +57,24 @@ impl TrainNet<'_> {
             trunks,
             hidden,
             owner,
-            slopes,
+            grads,
             ..
         } = work;
         let trunk = &trunks[self.blocks.len()];
         for slot in 0..windows.centres.len() / windows.cells {
-            let slope = self.rectifier_back(slot, hidden, &mut slopes.hidden);
-            self.policy_hidden.add_bias(&slope, sums);
+            let grad = self.relu_back(slot, hidden, &mut grads.hidden);
+            self.policy_hidden.add_bias(&grad, sums);
             for &centre in self.grid.of(slot) {
-                let slope = &owner[centre * self.owner_width..][..self.owner_width];
-                self.owner.add_bias(slope, sums);
+                let grad = &owner[centre * self.owner_width..][..self.owner_width];
+                self.owner.add_bias(grad, sums);
             }
         }
         self.policy_hidden
-            .add_weights(simd, windows, trunk, &slopes.hidden, sums);
+            .add_weights(simd, windows, trunk, &grads.hidden, sums);
         self.policy_hidden
-            .back_add(simd, windows, &slopes.hidden, &mut slopes.trunk);
+            .back_add(simd, windows, &grads.hidden, &mut grads.trunk);
         self.owner.add_weights(simd, windows, trunk, owner, sums);
-        self.owner.back_add(simd, windows, owner, &mut slopes.trunk);
+        self.owner.back_add(simd, windows, owner, &mut grads.trunk);
     }
 
     #[inline(always)]
@@ -89,39 +89,39 @@ impl TrainNet<'_> {
         let Workspace {
             trunks,
             blocks,
-            slopes,
+            grads,
             ..
         } = work;
         let kept = &blocks[index];
         let positions = windows.centres.len() / windows.cells;
         for (slot, gates) in kept.gates.iter().enumerate().take(positions) {
-            let total = self.rectifier_back(slot, &trunks[index + 1], &mut slopes.trunk);
+            let total = self.relu_back(slot, &trunks[index + 1], &mut grads.trunk);
             self.gates_back(
                 simd,
                 block,
                 (slot, gates, &kept.branch),
                 &total,
-                slopes,
+                grads,
                 sums,
             );
         }
         let input = &trunks[index];
         block
             .conv2
-            .add_weights(simd, windows, &kept.inner, &slopes.branch, sums);
+            .add_weights(simd, windows, &kept.inner, &grads.branch, sums);
         block
             .conv2
-            .back::<S, Plain>(simd, windows, &slopes.branch, &mut slopes.inner);
+            .back::<S, Plain>(simd, windows, &grads.branch, &mut grads.inner);
         for slot in 0..positions {
-            let slope = self.rectifier_back(slot, &kept.inner, &mut slopes.inner);
-            block.conv1.add_bias(&slope, sums);
+            let grad = self.relu_back(slot, &kept.inner, &mut grads.inner);
+            block.conv1.add_bias(&grad, sums);
         }
         block
             .conv1
-            .add_weights(simd, windows, input, &slopes.inner, sums);
+            .add_weights(simd, windows, input, &grads.inner, sums);
         block
             .conv1
-            .back_add(simd, windows, &slopes.inner, &mut slopes.trunk);
+            .back_add(simd, windows, &grads.inner, &mut grads.trunk);
     }
 
     /// Backpropagates to the branch through `after = before + gain * branch + shift` and the squeeze-excitation layers.
@@ -134,29 +134,29 @@ impl TrainNet<'_> {
         block: &BlockLayers,
         (slot, gates, branch): (usize, &Gates, &[f32]),
         total: &[f32],
-        slopes: &mut Slopes,
+        grads: &mut ActivationGrads,
         sums: &mut [f32],
     ) {
         let (width, channels) = (self.width, self.dims.channels);
         let mut gain = vec![0.0; width];
         for &centre in self.grid.of(slot) {
             let cell = centre * width..(centre + 1) * width;
-            let features = branch[cell.clone()].iter().zip(&slopes.trunk[cell]);
-            for (gain, (branch, slope)) in gain.iter_mut().zip(features) {
-                *gain += branch * slope;
+            let features = branch[cell.clone()].iter().zip(&grads.trunk[cell]);
+            for (gain, (branch, grad)) in gain.iter_mut().zip(features) {
+                *gain += branch * grad;
             }
         }
         let mut excited: Vec<f32> = gain[..channels]
             .iter()
             .zip(&gates.gain)
-            .map(|(slope, gain)| slope * gain * (1.0 - gain))
+            .map(|(grad, gain)| grad * gain * (1.0 - gain))
             .collect();
         excited.extend(&total[..channels]);
         let mut squeezed = vec![0.0; gates.squeezed.len()];
         block
             .excite
             .back(simd, &gates.squeezed, &excited, sums, &mut squeezed);
-        close(&gates.squeezed, &mut squeezed);
+        relu_mask(&gates.squeezed, &mut squeezed);
         let mut mean = vec![0.0; width];
         block
             .squeeze
@@ -171,9 +171,9 @@ impl TrainNet<'_> {
         for &centre in self.grid.of(slot) {
             let cell = centre * width..(centre + 1) * width;
             let gates = gates.gain.iter().zip(&mean);
-            let from = slopes.trunk[cell.clone()].iter().zip(gates);
-            for (branch, (slope, (gain, mean))) in slopes.branch[cell].iter_mut().zip(from) {
-                *branch = slope * gain + mean;
+            let from = grads.trunk[cell.clone()].iter().zip(gates);
+            for (branch, (grad, (gain, mean))) in grads.branch[cell].iter_mut().zip(from) {
+                *branch = grad * gain + mean;
             }
         }
     }
@@ -181,15 +181,15 @@ impl TrainNet<'_> {
     /// Zeroes the gradients where the ReLU output is not positive. Returns their sum over the position's cells,
     /// `[width]`.
     #[inline(always)]
-    fn rectifier_back(&self, slot: usize, output: &[f32], slopes: &mut [f32]) -> Vec<f32> {
+    fn relu_back(&self, slot: usize, output: &[f32], grads: &mut [f32]) -> Vec<f32> {
         let width = self.width;
         let mut total = vec![0.0; width];
         for &centre in self.grid.of(slot) {
             let cell = centre * width..(centre + 1) * width;
-            let cells = output[cell.clone()].iter().zip(&mut slopes[cell]);
-            for (total, (output, slope)) in total.iter_mut().zip(cells) {
-                *slope = if *output > 0.0 { *slope } else { 0.0 };
-                *total += *slope;
+            let cells = output[cell.clone()].iter().zip(&mut grads[cell]);
+            for (total, (output, grad)) in total.iter_mut().zip(cells) {
+                *grad = if *output > 0.0 { *grad } else { 0.0 };
+                *total += *grad;
             }
         }
         total
@@ -198,10 +198,10 @@ impl TrainNet<'_> {
 
 /// Zeroes the gradients where the ReLU output is not positive.
 #[inline(always)]
-pub(super) fn close(outputs: &[f32], slopes: &mut [f32]) {
-    for (output, slope) in outputs.iter().zip(slopes) {
+pub(super) fn relu_mask(outputs: &[f32], grads: &mut [f32]) {
+    for (output, grad) in outputs.iter().zip(grads) {
         if *output <= 0.0 {
-            *slope = 0.0;
+            *grad = 0.0;
         }
     }
 }

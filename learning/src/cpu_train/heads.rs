@@ -2,7 +2,7 @@
 
 use pulp::Simd;
 
-use super::backward::close;
+use super::backward::relu_mask;
 use super::layers::{MatrixLayer, add_scaled};
 use super::losses::{cross_entropy, losses};
 use super::network::{TrainNet, Workspace};
@@ -172,22 +172,22 @@ impl TrainNet<'_> {
     ) {
         let (width, channels) = (self.width, self.dims.channels);
         for &centre in self.grid.of(slot) {
-            work.slopes.hidden[centre * width..][..width].fill(0.0);
+            work.grads.hidden[centre * width..][..width].fill(0.0);
         }
         let heads = [
             (&self.policy_out, &outputs.policy),
             (&self.soft_out, &outputs.soft),
         ];
-        for (layer, slopes) in heads {
-            for ((action, _), slope) in row.policy.iter().zip(slopes) {
+        for (layer, grads) in heads {
+            for ((action, _), grad) in row.policy.iter().zip(grads) {
                 if let ActionPlace::Spatial { plane, centre } = self.place(slot, *action) {
                     let cell = centre * width..centre * width + channels;
                     let plane_at = plane * channels..(plane + 1) * channels;
                     let weights = &layer.values[plane_at.clone()];
-                    add_scaled(*slope, weights, &mut work.slopes.hidden[cell.clone()]);
+                    add_scaled(*grad, weights, &mut work.grads.hidden[cell.clone()]);
                     let weights = &mut sums[layer.weight_sums.clone()][plane_at];
-                    add_scaled(*slope, &work.hidden[cell], weights);
-                    sums[layer.bias_sums.clone()][plane] += slope;
+                    add_scaled(*grad, &work.hidden[cell], weights);
+                    sums[layer.bias_sums.clone()][plane] += grad;
                 }
             }
         }
@@ -211,10 +211,10 @@ impl TrainNet<'_> {
             (&self.rank, &outputs.rank),
             (&self.scores, &outputs.scores),
         ];
-        for (layer, slopes) in heads {
-            layer.back(simd, &pooled.hidden, slopes, sums, &mut hidden);
+        for (layer, grads) in heads {
+            layer.back(simd, &pooled.hidden, grads, sums, &mut hidden);
         }
-        close(&pooled.hidden, &mut hidden);
+        relu_mask(&pooled.hidden, &mut hidden);
         let mut values = vec![0.0; pooled.values.len()];
         let policy = self.specials(row, &outputs.policy);
         let soft = self.specials(row, &outputs.soft);
@@ -223,27 +223,27 @@ impl TrainNet<'_> {
             (&self.policy_special, &policy),
             (&self.soft_special, &soft),
         ];
-        for (layer, slopes) in heads {
-            layer.back(simd, &pooled.values, slopes, sums, &mut values);
+        for (layer, grads) in heads {
+            layer.back(simd, &pooled.values, grads, sums, &mut values);
         }
         let (means, largest) = values.split_at_mut(self.dims.channels);
         let share = 1.0 / self.grid.cells() as f32;
         means.iter_mut().for_each(|mean| *mean *= share);
-        let slopes = &mut work.slopes.trunk;
+        let grads = &mut work.grads.trunk;
         for &centre in self.grid.of(slot) {
-            slopes[centre * self.width..][..means.len()].copy_from_slice(means);
+            grads[centre * self.width..][..means.len()].copy_from_slice(means);
         }
-        for (channel, (centre, slope)) in pooled.largest_at.iter().zip(largest).enumerate() {
-            slopes[centre * self.width + channel] += *slope;
+        for (channel, (centre, grad)) in pooled.largest_at.iter().zip(largest).enumerate() {
+            grads[centre * self.width + channel] += *grad;
         }
     }
 
     /// Returns the gradients of the special actions' logits, with zero for illegal actions.
-    fn specials(&self, row: &TrainingRow, slopes: &[f32]) -> Vec<f32> {
+    fn specials(&self, row: &TrainingRow, grads: &[f32]) -> Vec<f32> {
         let mut specials = vec![0.0; self.dims.specials];
-        for ((action, _), slope) in row.policy.iter().zip(slopes) {
+        for ((action, _), grad) in row.policy.iter().zip(grads) {
             if let ActionPlace::Special(number) = self.place(0, *action) {
-                specials[number] += slope;
+                specials[number] += grad;
             }
         }
         specials

@@ -1,7 +1,7 @@
 //! Layers with forward and backward passes, and the location of each layer's gradient.
 //!
 //! Every chunk of rows accumulates its gradient in one flat slice, `sums`. Convolutions accumulate in the order of
-//! their packed weights. [`Place`] converts that to [`Layout`](crate::weights::Layout) order once per batch.
+//! their packed weights. [`GradientMapping`] converts that to [`Layout`](crate::weights::Layout) order once per batch.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use crate::kernels::{Added, PackedConv, Windows, convolve, dot, padded};
 use crate::weights::{TensorSpec, Weights};
 
 /// Maps one tensor's range in `sums` to its range in the final gradient.
-pub(super) enum Place {
+pub(super) enum GradientMapping {
     /// Both ranges have the same element order.
     Same {
         sums: Range<usize>,
@@ -32,7 +32,7 @@ pub(super) enum Place {
     },
 }
 
-impl Place {
+impl GradientMapping {
     /// Copies the tensor from `sums` to `gradient`.
     pub(super) fn copy(&self, sums: &[f32], gradient: &mut [f32]) {
         match self {
@@ -78,17 +78,17 @@ impl ConvLayer {
         simd: S,
         windows: &Windows<'_>,
         input: &[f32],
-        slopes: &[f32],
+        grads: &[f32],
         sums: &mut [f32],
     ) {
         let sums = &mut sums[self.weight.clone()];
-        add_weight_gradient(simd, &self.forward, windows, input, slopes, sums);
+        add_weight_gradient(simd, &self.forward, windows, input, grads, sums);
     }
 
     /// Adds `grad`, the output gradient summed over cells, to the gradient of the bias.
     #[inline(always)]
-    pub(super) fn add_bias(&self, slope: &[f32], sums: &mut [f32]) {
-        add(slope, &mut sums[self.bias.clone()]);
+    pub(super) fn add_bias(&self, grad: &[f32], sums: &mut [f32]) {
+        add(grad, &mut sums[self.bias.clone()]);
     }
 
     /// Computes the input gradient from the output gradient. `Plain` overwrites `input`; [`Added`] adds to it.
@@ -97,11 +97,11 @@ impl ConvLayer {
         &self,
         simd: S,
         windows: &Windows<'_>,
-        slopes: &[f32],
+        grads: &[f32],
         input: &mut [f32],
     ) {
         if let Some(backward) = &self.backward {
-            convolve::<S, F>(simd, backward, windows, &backward.bias, slopes, input);
+            convolve::<S, F>(simd, backward, windows, &backward.bias, grads, input);
         }
     }
 
@@ -111,10 +111,10 @@ impl ConvLayer {
         &self,
         simd: S,
         windows: &Windows<'_>,
-        slopes: &[f32],
+        grads: &[f32],
         input: &mut [f32],
     ) {
-        self.back::<S, Added>(simd, windows, slopes, input);
+        self.back::<S, Added>(simd, windows, grads, input);
     }
 }
 
@@ -145,17 +145,17 @@ impl MatrixLayer {
         &self,
         simd: S,
         input: &[f32],
-        slope: &[f32],
+        grad: &[f32],
         sums: &mut [f32],
         back: &mut [f32],
     ) {
-        add(slope, &mut sums[self.bias_sums.clone()]);
-        let sums = sums[self.weight_sums.clone()].chunks_exact_mut(slope.len());
-        let rows = self.values.chunks_exact(slope.len()).zip(sums);
+        add(grad, &mut sums[self.bias_sums.clone()]);
+        let sums = sums[self.weight_sums.clone()].chunks_exact_mut(grad.len());
+        let rows = self.values.chunks_exact(grad.len()).zip(sums);
         for ((value, back), (row, sums)) in input.iter().zip(back).zip(rows) {
-            *back += dot(simd, row, slope);
+            *back += dot(simd, row, grad);
             if *value != 0.0 {
-                add_scaled(*value, slope, sums);
+                add_scaled(*value, grad, sums);
             }
         }
     }
@@ -184,7 +184,7 @@ pub(super) struct Loader<'a> {
     pub(super) lanes: usize,
     /// The length of `sums` allocated so far.
     pub(super) len: usize,
-    pub(super) places: Vec<Place>,
+    pub(super) mappings: Vec<GradientMapping>,
 }
 
 impl<'a> Loader<'a> {
@@ -198,15 +198,15 @@ impl<'a> Loader<'a> {
         (spec, &weights.values[spec.range.clone()])
     }
 
-    fn room(&mut self, length: usize) -> Range<usize> {
+    fn allocate(&mut self, length: usize) -> Range<usize> {
         let start = self.len;
         self.len += length;
         start..self.len
     }
 
-    fn same(&mut self, spec: &TensorSpec) -> Range<usize> {
-        let sums = self.room(spec.range.len());
-        self.places.push(Place::Same {
+    fn allocate_unpacked(&mut self, spec: &TensorSpec) -> Range<usize> {
+        let sums = self.allocate(spec.range.len());
+        self.mappings.push(GradientMapping::Same {
             sums: sums.clone(),
             values: spec.range.clone(),
         });
@@ -226,8 +226,8 @@ impl<'a> Loader<'a> {
         };
         let (lanes, corner) = (self.lanes, self.grid.corner());
         let wide = padded(out, lanes);
-        let sums = self.room(wide * taps.len() * inputs);
-        self.places.push(Place::Packed {
+        let sums = self.allocate(wide * taps.len() * inputs);
+        self.mappings.push(GradientMapping::Packed {
             sums: sums.clone(),
             values: spec.range.clone(),
             shape: [out, inputs, kernel],
@@ -239,7 +239,7 @@ impl<'a> Loader<'a> {
             backward: back.then(transposed),
             forward: PackedConv::new(spec, weight, bias, &taps, stride, lanes),
             weight: sums,
-            bias: self.same(bias_spec),
+            bias: self.allocate_unpacked(bias_spec),
         }
     }
 
@@ -250,18 +250,18 @@ impl<'a> Loader<'a> {
         MatrixLayer {
             values: values.to_vec(),
             bias: bias.to_vec(),
-            weight_sums: self.same(spec),
-            bias_sums: self.same(bias_spec),
+            weight_sums: self.allocate_unpacked(spec),
+            bias_sums: self.allocate_unpacked(bias_spec),
         }
     }
 
     /// The matrix called `name`, without a bias.
-    pub(super) fn bare(&mut self, name: &str) -> MatrixLayer {
+    pub(super) fn matrix_without_bias(&mut self, name: &str) -> MatrixLayer {
         let (spec, values) = self.find(name);
         MatrixLayer {
             values: values.to_vec(),
             bias: Vec::new(),
-            weight_sums: self.same(spec),
+            weight_sums: self.allocate_unpacked(spec),
             bias_sums: 0..0,
         }
     }

@@ -129,7 +129,7 @@ fn total(parts: &[HeadLosses]) -> HeadLosses {
 }
 
 /// Adds every chunk's gradient to `into`, in chunk order.
-fn gather(into: &mut [f32], chunks: &[Vec<f32>]) {
+fn accumulate(into: &mut [f32], chunks: &[Vec<f32>]) {
     let parts = into.par_chunks_mut(PART).enumerate();
     parts.for_each(|(number, into)| {
         for chunk in chunks {
@@ -168,7 +168,7 @@ impl GradientEngine for CpuGradient {
                 run(&net, rows, objective, workspaces, Some(sums))
             };
             losses.extend(tasks.with_max_len(1).map(task).collect::<Vec<_>>());
-            gather(&mut all, &sums[..chunks]);
+            accumulate(&mut all, &sums[..chunks]);
         }
         (total(&losses), net.gradient(weights, &all))
     }

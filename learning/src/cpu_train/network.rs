@@ -1,7 +1,7 @@
 //! The network packed for training, and the buffers for its activations and gradients.
 
 use super::ROWS;
-use super::layers::{ConvLayer, Loader, MatrixLayer, Place};
+use super::layers::{ConvLayer, GradientMapping, Loader, MatrixLayer};
 use crate::grid::Grid;
 use crate::kernels::{Lanes, dispatch, padded};
 use crate::weights::{NetDims, OWNER_CLASSES, Weights};
@@ -39,7 +39,7 @@ pub(super) struct TrainNet<'a> {
     pub(super) soft_special: MatrixLayer,
     /// The length of a chunk's gradient accumulator.
     pub(super) sums_len: usize,
-    places: Vec<Place>,
+    mappings: Vec<GradientMapping>,
 }
 
 impl<'a> TrainNet<'a> {
@@ -51,7 +51,7 @@ impl<'a> TrainNet<'a> {
             grid,
             lanes,
             len: 0,
-            places: Vec::new(),
+            mappings: Vec::new(),
         };
         let block = |index: usize| BlockLayers {
             conv1: load.conv(&format!("block.{index}.conv1"), width, true),
@@ -62,7 +62,7 @@ impl<'a> TrainNet<'a> {
         Self {
             blocks: (0..dims.blocks).map(block).collect(),
             stem: load.conv("stem.conv", dims.planes, false),
-            stem_globals: load.bare("stem.globals.weight"),
+            stem_globals: load.matrix_without_bias("stem.globals.weight"),
             policy_hidden: load.conv("policy.conv1", width, true),
             policy_out: load.matrix("policy.conv2"),
             policy_special: load.matrix("policy.special"),
@@ -74,7 +74,7 @@ impl<'a> TrainNet<'a> {
             soft_out: load.matrix("aux.soft"),
             soft_special: load.matrix("aux.soft_special"),
             sums_len: load.len,
-            places: load.places,
+            mappings: load.mappings,
             dims,
             grid,
             width,
@@ -85,7 +85,7 @@ impl<'a> TrainNet<'a> {
     /// Converts the accumulated `sums` of all chunks to a gradient in layout order.
     pub(super) fn gradient(&self, weights: &Weights, sums: &[f32]) -> Vec<f32> {
         let mut gradient = vec![0.0; weights.values.len()];
-        for place in &self.places {
+        for place in &self.mappings {
             place.copy(sums, &mut gradient);
         }
         gradient
@@ -129,11 +129,11 @@ pub(super) struct Workspace {
     pub(super) hidden: Vec<f32>,
     /// `[grid cell][owner_width]`: logits, later overwritten with their gradients.
     pub(super) owner: Vec<f32>,
-    pub(super) slopes: Slopes,
+    pub(super) grads: ActivationGrads,
 }
 
 /// The gradients of the loss with respect to the activations.
-pub(super) struct Slopes {
+pub(super) struct ActivationGrads {
     pub(super) trunk: Vec<f32>,
     pub(super) inner: Vec<f32>,
     pub(super) branch: Vec<f32>,
@@ -157,7 +157,7 @@ impl Workspace {
             blocks: (0..net.dims.blocks).map(block).collect(),
             hidden: wide(),
             owner: zeros(net.owner_width),
-            slopes: Slopes {
+            grads: ActivationGrads {
                 trunk: wide(),
                 inner: wide(),
                 branch: wide(),

@@ -32,7 +32,7 @@ pub(super) fn add_weight_gradient<S: Simd>(
     conv: &PackedConv,
     windows: &Windows<'_>,
     input: &[f32],
-    slopes: &[f32],
+    grads: &[f32],
     sums: &mut [f32],
 ) {
     let (width, outputs) = (2 * S::F32_LANES, conv.outputs());
@@ -48,7 +48,7 @@ pub(super) fn add_weight_gradient<S: Simd>(
         let sums = sums.chunks_exact_mut(conv.offsets().len() * tap_values);
         for (number, sums) in sums.enumerate() {
             for (place, centre) in panel.chunks_exact_mut(width).zip(centres) {
-                place.copy_from_slice(&slopes[centre * outputs + number * width..][..width]);
+                place.copy_from_slice(&grads[centre * outputs + number * width..][..width]);
             }
             let panel = S::as_simd_f32s(&panel).0;
             for (offset, sums) in conv.offsets().iter().zip(sums.chunks_exact_mut(tap_values)) {

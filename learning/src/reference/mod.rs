@@ -9,8 +9,7 @@ mod number;
 use rayon::prelude::*;
 
 use self::number::{
-    Dual, Number, all_rectified, class, cross_entropy, largest, log_softmax, mean, rectified,
-    sigmoid, sum,
+    Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
 };
 use crate::frame::{Frame, TAPS};
 use crate::infer::{Inference, NetEvaluation, PositionInput};
@@ -20,11 +19,11 @@ use crate::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
 
 /// A loss and its directional derivative.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct LossSlope {
+pub struct LossDerivative {
     /// The mean over the rows of the weighted sum of all heads' losses.
     pub loss: f64,
     /// The directional derivative: the dot product of the loss gradient and the direction.
-    pub slope: f64,
+    pub derivative: f64,
 }
 
 /// The reference implementation of the network.
@@ -44,23 +43,23 @@ impl ReferenceNet {
 
     /// Returns the loss on `rows` and its derivative along `direction`. `rows` must not be empty. `direction` has one
     /// value per parameter, in layout order.
-    pub fn slope(
+    pub fn derivative(
         &self,
         rows: &[TrainingRow],
         weights: &LossWeights,
         direction: &[f32],
-    ) -> LossSlope {
+    ) -> LossDerivative {
         let values = self.weights.values.iter().zip(direction);
-        let moving = values.map(|(value, slope)| Dual {
+        let moving = values.map(|(value, derivative)| Dual {
             value: (*value).into(),
-            slope: (*slope).into(),
+            derivative: (*derivative).into(),
         });
-        let net = Definition::new(&self.weights.layout, moving.collect(), &self.frame);
+        let net = GenericNet::new(&self.weights.layout, moving.collect(), &self.frame);
         let losses: Vec<Dual> = rows.par_iter().map(|row| net.loss(row, weights)).collect();
         let mean = sum(losses) / Dual::constant(rows.len() as f64);
-        LossSlope {
+        LossDerivative {
             loss: mean.value,
-            slope: mean.slope,
+            derivative: mean.derivative,
         }
     }
 }
@@ -68,7 +67,7 @@ impl ReferenceNet {
 impl Inference for ReferenceNet {
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
         let values: Vec<f64> = self.weights.values.iter().map(|v| (*v).into()).collect();
-        let net = Definition::new(&self.weights.layout, values, &self.frame);
+        let net = GenericNet::new(&self.weights.layout, values, &self.frame);
         let evaluate = |position: &PositionInput<'_>| {
             let heads = net.heads(position.planes, position.globals);
             let mut values = [0.0; SEATS];
@@ -89,7 +88,7 @@ impl Inference for ReferenceNet {
 }
 
 /// The network with its weights as numbers of type `T`.
-struct Definition<'a, T> {
+struct GenericNet<'a, T> {
     layout: &'a Layout,
     values: Vec<T>,
     frame: &'a Frame,
@@ -131,7 +130,7 @@ impl<T: Number> ActionLogits<T> {
     }
 }
 
-impl<'a, T: Number> Definition<'a, T> {
+impl<'a, T: Number> GenericNet<'a, T> {
     fn new(layout: &'a Layout, values: Vec<T>, frame: &'a Frame) -> Self {
         Self {
             layout,
@@ -185,17 +184,15 @@ impl<'a, T: Number> Definition<'a, T> {
         let mut trunk = self.convolution("stem.conv", &input);
         for cell in &mut trunk {
             let sums = cell.iter().zip(&shared);
-            *cell = sums
-                .map(|(value, shared)| rectified(*value + *shared))
-                .collect();
+            *cell = sums.map(|(value, shared)| relu(*value + *shared)).collect();
         }
         for block in 0..self.layout.dims.blocks {
             trunk = self.block(block, &trunk);
         }
         let pooled = [mean(&trunk), largest(&trunk), globals].concat();
-        let hidden = all_rectified(self.dense("value.hidden", &pooled));
+        let hidden = relu_all(self.dense("value.hidden", &pooled));
         let policy = self.convolution("policy.conv1", &trunk);
-        let policy: Vec<_> = policy.into_iter().map(all_rectified).collect();
+        let policy: Vec<_> = policy.into_iter().map(relu_all).collect();
         Heads {
             policy: ActionLogits {
                 cells: self.convolution("policy.conv2", &policy),
@@ -216,16 +213,16 @@ impl<'a, T: Number> Definition<'a, T> {
     fn block(&self, number: usize, input: &[Vec<T>]) -> Vec<Vec<T>> {
         let name = |layer: &str| format!("block.{number}.{layer}");
         let inner = self.convolution(&name("conv1"), input);
-        let inner: Vec<_> = inner.into_iter().map(all_rectified).collect();
+        let inner: Vec<_> = inner.into_iter().map(relu_all).collect();
         let branch = self.convolution(&name("conv2"), &inner);
-        let squeezed = all_rectified(self.dense(&name("squeeze"), &mean(&branch)));
+        let squeezed = relu_all(self.dense(&name("squeeze"), &mean(&branch)));
         let excited = self.dense(&name("excite"), &squeezed);
         let (gain, shift) = excited.split_at(excited.len() / 2);
         let gain: Vec<T> = gain.iter().map(|logit| sigmoid(*logit)).collect();
         let cell = |(input, branch): (&Vec<T>, &Vec<T>)| -> Vec<T> {
             let channels = 0..input.len();
             let sum = |c: usize| input[c] + branch[c] * gain[c] + shift[c];
-            channels.map(|channel| rectified(sum(channel))).collect()
+            channels.map(|channel| relu(sum(channel))).collect()
         };
         input.iter().zip(&branch).map(cell).collect()
     }

@@ -43,7 +43,7 @@ impl Number for f64 {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Dual {
     pub(super) value: f64,
-    pub(super) slope: f64,
+    pub(super) derivative: f64,
 }
 
 impl Add for Dual {
@@ -52,7 +52,7 @@ impl Add for Dual {
     fn add(self, other: Self) -> Self {
         Self {
             value: self.value + other.value,
-            slope: self.slope + other.slope,
+            derivative: self.derivative + other.derivative,
         }
     }
 }
@@ -63,7 +63,7 @@ impl Sub for Dual {
     fn sub(self, other: Self) -> Self {
         Self {
             value: self.value - other.value,
-            slope: self.slope - other.slope,
+            derivative: self.derivative - other.derivative,
         }
     }
 }
@@ -74,7 +74,7 @@ impl Mul for Dual {
     fn mul(self, other: Self) -> Self {
         Self {
             value: self.value * other.value,
-            slope: self.slope * other.value + self.value * other.slope,
+            derivative: self.derivative * other.value + self.value * other.derivative,
         }
     }
 }
@@ -86,14 +86,17 @@ impl Div for Dual {
         let value = self.value / other.value;
         Self {
             value,
-            slope: (self.slope - value * other.slope) / other.value,
+            derivative: (self.derivative - value * other.derivative) / other.value,
         }
     }
 }
 
 impl Number for Dual {
     fn constant(value: f64) -> Self {
-        Self { value, slope: 0.0 }
+        Self {
+            value,
+            derivative: 0.0,
+        }
     }
 
     fn value(self) -> f64 {
@@ -104,14 +107,14 @@ impl Number for Dual {
         let value = self.value.exp();
         Self {
             value,
-            slope: self.slope * value,
+            derivative: self.derivative * value,
         }
     }
 
     fn ln(self) -> Self {
         Self {
             value: self.value.ln(),
-            slope: self.slope / self.value,
+            derivative: self.derivative / self.value,
         }
     }
 }
@@ -121,7 +124,7 @@ pub(super) fn sum<T: Number>(terms: impl IntoIterator<Item = T>) -> T {
     terms.fold(T::constant(0.0), |sum, term| sum + term)
 }
 
-pub(super) fn rectified<T: Number>(number: T) -> T {
+pub(super) fn relu<T: Number>(number: T) -> T {
     if number.value() > 0.0 {
         number
     } else {
@@ -129,8 +132,8 @@ pub(super) fn rectified<T: Number>(number: T) -> T {
     }
 }
 
-pub(super) fn all_rectified<T: Number>(numbers: Vec<T>) -> Vec<T> {
-    numbers.into_iter().map(rectified).collect()
+pub(super) fn relu_all<T: Number>(numbers: Vec<T>) -> Vec<T> {
+    numbers.into_iter().map(relu).collect()
 }
 
 pub(super) fn sigmoid<T: Number>(logit: T) -> T {
@@ -188,18 +191,21 @@ mod tests {
     fn dual_numbers_differentiate() {
         let x = Dual {
             value: 0.7,
-            slope: 1.0,
+            derivative: 1.0,
         };
         let two = Dual::constant(2.0);
         let expected = 1.0 / (1.0 + (-0.7_f64).exp());
-        for (name, result, slope) in [
+        for (name, result, derivative) in [
             ("x² - 2x", x * x - two * x, 2.0 * 0.7 - 2.0),
             ("2 / x", two / x, -2.0 / 0.49),
             ("exp", (x * two).exp(), 2.0 * 1.4_f64.exp()),
             ("ln", x.ln(), 1.0 / 0.7),
             ("sigmoid", sigmoid(x), expected * (1.0 - expected)),
         ] {
-            assert!((result.slope - slope).abs() < 1e-12, "{name}: {result:?}");
+            assert!(
+                (result.derivative - derivative).abs() < 1e-12,
+                "{name}: {result:?}"
+            );
         }
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
     };
     let share = job.settings.validation_share;
     let (validation, training): (Vec<_>, Vec<_>) =
-        games.into_iter().partition(|game| game.validates(share));
+        games.into_iter().partition(|game| game.is_held_out(share));
     if training.iter().all(|game| game.record.rows() == 0) {
         return Err(TrainError::NoRows {
             segments: job.segments.len(),

@@ -182,12 +182,12 @@ pub trait TrainFollower {
 }
 
 /// Adapts a progress callback and a stop flag to [`TrainFollower`].
-struct Listener<'a> {
+struct CallbackObserver<'a> {
     progress: &'a mut dyn FnMut(TrainProgress),
     stop: &'a AtomicBool,
 }
 
-impl TrainFollower for Listener<'_> {
+impl TrainFollower for CallbackObserver<'_> {
     fn progress(&mut self, progress: TrainProgress) {
         (self.progress)(progress);
     }
@@ -214,7 +214,7 @@ pub fn train(
     progress: &mut dyn FnMut(TrainProgress),
     stop: &AtomicBool,
 ) -> Result<TrainOutcome, TrainError> {
-    train_on(job, None, backend, &mut Listener { progress, stop })
+    train_on(job, None, backend, &mut CallbackObserver { progress, stop })
 }
 
 /// Like [`train`], but controlled by `observer` and resumed from `pause` if given. On the CPU the outcome is identical
@@ -226,7 +226,7 @@ pub fn train_on(
     job: &TrainJob,
     pause: Option<TrainPause>,
     backend: Backend,
-    follower: &mut dyn TrainFollower,
+    observer: &mut dyn TrainFollower,
 ) -> Result<TrainOutcome, TrainError> {
     if let Some(parent) = &job.parent {
         check_fits(parent, job.configuration)?;
@@ -240,9 +240,9 @@ pub fn train_on(
     let data = load_data(job)?;
     let mut run = Run::new(job, &data, backend);
     if let Some(pause) = pause {
-        run.go_on(pause, data.range)?;
+        run.resume(pause, data.range)?;
     }
-    run.finish(planned_steps(job, &data), &data, follower)
+    run.finish(planned_steps(job, &data), &data, observer)
 }
 
 /// Returns the checkpoint of a randomly initialised network.

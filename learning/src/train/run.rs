@@ -13,7 +13,7 @@ use crate::frame::Frame;
 use crate::gradient::{GradientEngine, engine};
 use crate::loss::HeadLosses;
 use crate::optimizer::OptimizerState;
-use crate::resume::{PauseNotes, TrainPause};
+use crate::resume::{ResumeMetadata, TrainPause};
 use crate::rows::TrainingRow;
 use crate::weights::Weights;
 use crate::window::RowStream;
@@ -22,7 +22,7 @@ use super::data::Data;
 use super::{TrainError, TrainFollower, TrainJob, TrainOutcome, TrainProgress, TrainWish};
 
 /// The maximum number of warm-up steps when continuing from a trained network.
-const WARMUP_AGAIN: u64 = 50;
+const PARENT_WARMUP_STEPS: u64 = 50;
 
 pub(super) struct Run<'a> {
     job: &'a TrainJob,
@@ -86,7 +86,7 @@ impl<'a> Run<'a> {
     }
 
     /// Restores the saved state of an earlier attempt of this job.
-    pub fn go_on(&mut self, pause: TrainPause, data: DataRange) -> Result<(), TrainError> {
+    pub fn resume(&mut self, pause: TrainPause, data: DataRange) -> Result<(), TrainError> {
         let own = self.notes(data);
         let TrainPause {
             average,
@@ -122,9 +122,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn notes(&self, data: DataRange) -> PauseNotes {
+    fn notes(&self, data: DataRange) -> ResumeMetadata {
         let parent = self.job.parent.as_ref();
-        PauseNotes {
+        ResumeMetadata {
             seed: self.job.seed,
             parent: parent.map(|parent| parent.manifest.weights),
             data,
@@ -152,11 +152,11 @@ impl<'a> Run<'a> {
         mut self,
         steps: u64,
         data: &Data,
-        follower: &mut dyn TrainFollower,
+        observer: &mut dyn TrainFollower,
     ) -> Result<TrainOutcome, TrainError> {
         let (backend, engine, from) = (self.backend, self.engine.name(), self.taken());
         tracing::info!(%backend, engine, steps, from, "training starts");
-        let stopped = self.steps(steps, data.range, follower)?;
+        let stopped = self.steps(steps, data.range, observer)?;
         let training = match mean(&self.recent) {
             Some(recent) if stopped => recent,
             _ => self.last,
@@ -179,13 +179,13 @@ impl<'a> Run<'a> {
         &mut self,
         steps: u64,
         data: DataRange,
-        follower: &mut dyn TrainFollower,
+        observer: &mut dyn TrainFollower,
     ) -> Result<bool, TrainError> {
         const REPORT_EVERY: u64 = 20;
         for step in self.taken() + 1..=steps {
-            match follower.wish() {
+            match observer.wish() {
                 TrainWish::GoOn => {}
-                TrainWish::Save => follower.save(self.pause(data)),
+                TrainWish::Save => observer.save(self.pause(data)),
                 TrainWish::Stop => return Ok(true),
             }
             let losses = self.step()?;
@@ -193,13 +193,13 @@ impl<'a> Run<'a> {
             if step % REPORT_EVERY == 0 || step == steps {
                 self.last = mean(&self.recent).unwrap_or(self.last);
                 self.recent.clear();
-                follower.progress(TrainProgress {
+                observer.progress(TrainProgress {
                     steps: step,
                     steps_planned: steps,
                     losses: self.last,
                 });
             }
-            if step % self.job.settings.validate_every == 0 && self.is_worse() {
+            if step % self.job.settings.validate_every == 0 && self.check_early_stop() {
                 break;
             }
         }
@@ -224,7 +224,7 @@ impl<'a> Run<'a> {
         if before > 0 {
             // The parent's optimiser state may be on another machine. A short warm-up is enough to re-estimate the
             // moments, because the network is already trained.
-            schedule.warmup_steps = schedule.warmup_steps.min(WARMUP_AGAIN);
+            schedule.warmup_steps = schedule.warmup_steps.min(PARENT_WARMUP_STEPS);
         }
         self.optimizer
             .step(&schedule, &live.layout, &gradient, &mut self.average.values);
@@ -233,7 +233,7 @@ impl<'a> Run<'a> {
 
     /// Measures the validation loss. After `patience` measurements without improvement, restores the best weights and
     /// returns true.
-    fn is_worse(&mut self) -> bool {
+    fn check_early_stop(&mut self) -> bool {
         let Some(losses) = self.validate() else {
             return false;
         };

@@ -122,8 +122,12 @@ fn bf16_gradient_is_close_to_f32() {
         "{full} {half_total}"
     );
     for tensor in weights.layout.tensors() {
-        let slope = &half[tensor.range.clone()];
-        assert!(slope.iter().any(|value| *value != 0.0), "{}", tensor.name);
+        let derivative = &half[tensor.range.clone()];
+        assert!(
+            derivative.iter().any(|value| *value != 0.0),
+            "{}",
+            tensor.name
+        );
     }
 }
 
@@ -166,14 +170,14 @@ fn gradient_agrees_with_the_reference() {
             let mut direction = vec![0.0; gradient.len()];
             direction[tensor.range.clone()].copy_from_slice(&gradient[tensor.range.clone()]);
             let length = norm(direction.iter().copied());
-            let found = reference.slope(&rows, &loss, &direction);
+            let found = reference.derivative(&rows, &loss, &direction);
             assert!((found.loss - f64::from(losses.total(&loss))).abs() < 1e-5 * found.loss);
-            let apart = (found.slope - length * length).abs();
+            let apart = (found.derivative - length * length).abs();
             assert!(
                 apart <= (1e-4 * length + 1e-7 * whole) * length,
                 "{board}, {}: {} for {}",
                 tensor.name,
-                found.slope,
+                found.derivative,
                 length * length
             );
         }
@@ -186,7 +190,7 @@ fn gradient_agrees_with_the_reference() {
             .iter()
             .zip(&direction)
             .map(|(a, b)| f64::from(a * b));
-        let found = reference.slope(&rows, &loss, &direction).slope;
+        let found = reference.derivative(&rows, &loss, &direction).derivative;
         assert!((found - expected.sum::<f64>()).abs() < 1e-4 * whole);
     }
 }

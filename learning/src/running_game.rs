@@ -15,24 +15,24 @@ use crate::selfplay::{SelfPlayJob, SelfPlaySettings};
 use crate::weights::SEATS;
 
 /// Evaluates the pending leaves of all searches in one batch.
-pub(crate) fn evaluate(tables: &mut [Table], evaluator: &mut dyn CountingEvaluator) {
-    let leaves: Vec<Leaf<'_, Decision>> = tables
+pub(crate) fn evaluate(running: &mut [RunningGame], evaluator: &mut dyn CountingEvaluator) {
+    let leaves: Vec<Leaf<'_, Decision>> = running
         .iter()
-        .filter_map(|table| table.search.as_ref())
+        .filter_map(|game| game.search.as_ref())
         .flat_map(Search::leaves)
         .collect();
     if leaves.is_empty() {
         return;
     }
     let mut evaluations = evaluator.evaluate(&leaves).into_iter();
-    for search in tables.iter_mut().filter_map(|table| table.search.as_mut()) {
+    for search in running.iter_mut().filter_map(|game| game.search.as_mut()) {
         let count = search.leaves().len();
         let own: Vec<Evaluation> = evaluations.by_ref().take(count).collect();
         search.resume(own);
     }
 }
 
-pub(crate) struct Table {
+pub(crate) struct RunningGame {
     number: u64,
     decision: Decision,
     /// The search for the next decision, once it has begun.
@@ -44,7 +44,7 @@ pub(crate) struct Table {
     rng: Xoshiro256PlusPlus,
 }
 
-impl Table {
+impl RunningGame {
     pub(crate) fn new(job: &SelfPlayJob, number: u64) -> Self {
         let options = RuleOptions {
             swap: job.settings.swap,
