@@ -133,7 +133,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
         let open = Rows::without(&closed, self.geometry);
         // Fast path: the board is nearly always connected, and then no totals are needed.
-        if open.in_one_piece(self.geometry) {
+        if open.is_connected(self.geometry) {
             return None;
         }
         let mut components = Components {

@@ -63,7 +63,7 @@ impl<const RINGS: usize> Pool<RINGS> {
         node
     }
 
-    fn give_back(&mut self, node: u16) {
+    fn release(&mut self, node: u16) {
         self.below[usize::from(node)] = self.free;
         self.free = node;
     }
@@ -303,7 +303,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         } else if stack.cap == 0 {
             stack.cap = self.cap_from(stack.top);
         }
-        self.pool.give_back(node);
+        self.pool.release(node);
         self.rings_of[colour.index()] -= 1;
         colour
     }
@@ -333,7 +333,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         }
         stack.height -= 1;
         stack.cap = self.cap_from(stack.top);
-        self.pool.give_back(found);
+        self.pool.release(found);
         self.rings_of[colour.index()] -= 1;
         true
     }

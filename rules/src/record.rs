@@ -101,14 +101,14 @@ pub struct RecordedEnd {
     /// True if rings in hand counted as eliminated.
     pub hand_counted: bool,
     /// The final counts of each seat.
-    pub players: Vec<RecordedStanding>,
+    pub players: Vec<RecordedScore>,
     /// Rank per seat.
     pub rank: Vec<u8>,
 }
 
 /// The final counts of one seat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordedStanding {
+pub struct RecordedScore {
     /// Eliminated rings credited.
     pub elim: u16,
     /// The number of territory cells.
@@ -186,9 +186,9 @@ fn hex(hash: u64) -> String {
 pub fn end_of(position: &Position) -> Option<RecordedEnd> {
     let outcome = position.outcome()?;
     let seats = || position.configuration().seats();
-    let standing = |seat: Seat| {
+    let final_score = |seat: Seat| {
         let score = position.score(seat);
-        RecordedStanding {
+        RecordedScore {
             elim: score.eliminated,
             terr: score.territory,
             markers: position.markers_of(seat).len() as u16,
@@ -201,7 +201,7 @@ pub fn end_of(position: &Position) -> Option<RecordedEnd> {
         reason: outcome.rule.reason().to_owned(),
         rule: outcome.rule.name().to_owned(),
         hand_counted: outcome.hand_counted,
-        players: seats().map(standing).collect(),
+        players: seats().map(final_score).collect(),
         rank: seats().map(|seat| outcome.rank(seat)).collect(),
     })
 }

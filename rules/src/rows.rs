@@ -33,27 +33,27 @@ impl Rows {
     }
 
     /// Returns, for 1, 2 and 3 steps, the cells that have a straight path of that length through cells of this set.
-    pub(crate) fn clear_ways(&self, geometry: &Geometry) -> [Self; 3] {
+    pub(crate) fn clear_paths(&self, geometry: &Geometry) -> [Self; 3] {
         let board = MARGIN..MARGIN + geometry.size();
-        let mut ways = [Self::EMPTY; 3];
+        let mut paths = [Self::EMPTY; 3];
         for direction in 0..geometry.directions() {
             let mut onward = *self;
-            for way in &mut ways {
+            for path in &mut paths {
                 // A path one step longer is a path from the neighbour, which must also be in the set.
-                onward = onward.seen_from(geometry.step(direction), geometry.size());
+                onward = onward.shifted(geometry.step(direction), geometry.size());
                 for i in board.clone() {
-                    way.0[i] |= onward.0[i];
+                    path.0[i] |= onward.0[i];
                     onward.0[i] &= self.0[i];
                 }
             }
         }
-        ways
+        paths
     }
 
     /// Returns the squares, possibly off the board, whose neighbour at offset `(dx, dy)` is in this set of `height`
     /// rows.
     #[inline]
-    fn seen_from(&self, (dx, dy): (i32, i32), height: usize) -> Self {
+    fn shifted(&self, (dx, dy): (i32, i32), height: usize) -> Self {
         let (left, right) = (u32::from(dx < 0), u32::from(dx > 0));
         let first = MARGIN.wrapping_add_signed(dy as isize);
         let mut seen = Self::EMPTY;
@@ -68,7 +68,7 @@ impl Rows {
     ///
     /// Flood-fills from the first cell, sweeping down and up until the set is covered or a round adds nothing. One
     /// round is enough unless a path winds.
-    pub(crate) fn in_one_piece(&self, geometry: &Geometry) -> bool {
+    pub(crate) fn is_connected(&self, geometry: &Geometry) -> bool {
         let hex = u32::from(geometry.board().is_hex());
         let end = MARGIN + geometry.size();
         let Some(first) = self.0.iter().position(|&columns| columns != 0) else {
@@ -132,7 +132,7 @@ mod tests {
         })
     }
 
-    fn in_one_piece_by_cells(geometry: &Geometry, closed: &CellSet) -> bool {
+    fn is_connected_by_cells(geometry: &Geometry, closed: &CellSet) -> bool {
         let open = CellSet::first_cells(geometry.cells()) - *closed;
         let mut reached: CellSet = open.first().into_iter().collect();
         let mut waiting: Vec<Cell> = reached.iter().collect();
@@ -153,8 +153,8 @@ mod tests {
         let mut whole = 0;
         for (geometry, closed) in samples() {
             let rows = Rows::without(&closed, geometry);
-            let expected = in_one_piece_by_cells(geometry, &closed);
-            assert_eq!(rows.in_one_piece(geometry), expected, "{closed:?}");
+            let expected = is_connected_by_cells(geometry, &closed);
+            assert_eq!(rows.is_connected(geometry), expected, "{closed:?}");
             whole += usize::from(expected);
         }
         assert!((1_000..7_000).contains(&whole), "{whole} of 8000 are whole");
@@ -170,22 +170,22 @@ mod tests {
             _ => false,
         };
         let mut closed: CellSet = (0..64).filter(every_fourth).collect();
-        assert!(Rows::without(&closed, geometry).in_one_piece(geometry));
+        assert!(Rows::without(&closed, geometry).is_connected(geometry));
         closed.insert(1);
-        assert!(!Rows::without(&closed, geometry).in_one_piece(geometry));
+        assert!(!Rows::without(&closed, geometry).is_connected(geometry));
     }
 
     #[test]
     fn clear_paths_match_the_rays() {
         for (geometry, closed) in samples().step_by(10) {
-            let ways = Rows::without(&closed, geometry).clear_ways(geometry);
-            for (steps, way) in (1..).zip(ways) {
+            let paths = Rows::without(&closed, geometry).clear_paths(geometry);
+            for (steps, path) in (1..).zip(paths) {
                 for cell in 0..geometry.cells() as Cell {
                     let mut rays = geometry.rays(cell);
                     let clear = rays.any(|ray| {
                         ray.len() >= steps && !ray[..steps].iter().any(|&on| closed.contains(on))
                     });
-                    assert_eq!(way.contains(cell, geometry), clear, "{steps} from {cell}");
+                    assert_eq!(path.contains(cell, geometry), clear, "{steps} from {cell}");
                 }
             }
         }

@@ -25,11 +25,11 @@ pub struct TextError {
 
 impl From<Inconsistency> for TextError {
     fn from(inconsistency: Inconsistency) -> Self {
-        wrong("all", inconsistency)
+        invalid("all", inconsistency)
     }
 }
 
-fn wrong(field: &'static str, problem: impl fmt::Display) -> TextError {
+fn invalid(field: &'static str, problem: impl fmt::Display) -> TextError {
     TextError {
         field,
         problem: problem.to_string(),
@@ -45,7 +45,7 @@ pub(crate) struct Fields<'a> {
 impl<'a> Fields<'a> {
     pub(crate) fn split(text: &'a str) -> Result<Self, TextError> {
         if text.len() > TEXT_BYTES_MAX {
-            return Err(wrong(
+            return Err(invalid(
                 "all",
                 format_args!("{} bytes, more than any position has", text.len()),
             ));
@@ -59,29 +59,32 @@ impl<'a> Fields<'a> {
             count += 1;
         }
         if count != fields.len() {
-            return Err(wrong("all", format_args!("{count} of them instead of 14")));
+            return Err(invalid(
+                "all",
+                format_args!("{count} of them instead of 14"),
+            ));
         }
         if fields[0] != "RR1" {
-            return Err(wrong(
+            return Err(invalid(
                 "version",
                 format_args!("expected RR1, found `{}`", fields[0]),
             ));
         }
-        let board: Board = fields[1].parse().map_err(|e| wrong("board", e))?;
+        let board: Board = fields[1].parse().map_err(|e| invalid("board", e))?;
         let configuration = number("players", fields[2])
             .ok()
             .and_then(|players| Configuration::new(board, usize::from(players)))
-            .ok_or_else(|| wrong("players", "expected 2, 3 or 4"))?;
+            .ok_or_else(|| invalid("players", "expected 2, 3 or 4"))?;
         match fields[3] {
             "A" => Ok(Self {
                 configuration,
                 fields,
             }),
-            "F" => Err(wrong(
+            "F" => Err(invalid(
                 "status",
                 "the game is over; only games in progress can be read",
             )),
-            _ => Err(wrong("status", "expected A or F")),
+            _ => Err(invalid("status", "expected A or F")),
         }
     }
 
@@ -89,7 +92,7 @@ impl<'a> Fields<'a> {
         let players = self.configuration.players() as u16;
         match number(field, text)? {
             n if (1..=players).contains(&n) => Ok(Seat(n as u8 - 1)),
-            n => Err(wrong(field, format_args!("seat {n} of {players}"))),
+            n => Err(invalid(field, format_args!("seat {n} of {players}"))),
         }
     }
 
@@ -106,7 +109,7 @@ impl<'a> Fields<'a> {
         let cells = self.configuration.board().cells();
         match number(field, text)? {
             cell if usize::from(cell) < cells => Ok(cell),
-            cell => Err(wrong(
+            cell => Err(invalid(
                 field,
                 format_args!("cell {cell} of a board of {cells}"),
             )),
@@ -119,7 +122,7 @@ impl<'a> Fields<'a> {
             return Ok(flags);
         }
         if self.fields[7].is_empty() {
-            return Err(wrong("flags", "empty; `-` says that none is set"));
+            return Err(invalid("flags", "empty; `-` says that none is set"));
         }
         let mut previous = ' ';
         for letter in self.fields[7].chars() {
@@ -128,11 +131,11 @@ impl<'a> Fields<'a> {
                 'l' => &mut flags.line_due,
                 'r' => &mut flags.recovered,
                 't' => &mut flags.territory_due,
-                _ => return Err(wrong("flags", format_args!("unknown flag `{letter}`"))),
+                _ => return Err(invalid("flags", format_args!("unknown flag `{letter}`"))),
             };
             *flag = true;
             if letter <= previous {
-                return Err(wrong("flags", "not in alphabetical order"));
+                return Err(invalid("flags", "not in alphabetical order"));
             }
             previous = letter;
         }
@@ -149,7 +152,7 @@ impl<'a> Fields<'a> {
             parts.next(),
             parts.next(),
         ) else {
-            return Err(wrong(FIELD, "expected four parts"));
+            return Err(invalid(FIELD, "expected four parts"));
         };
         let mut tracker = Tracker {
             first: self.seat_or_none(FIELD, first)?,
@@ -158,18 +161,18 @@ impl<'a> Fields<'a> {
             ..Tracker::default()
         };
         for (i, pair) in mask.as_bytes().chunks(2).enumerate() {
-            let pair = std::str::from_utf8(pair).map_err(|e| wrong(FIELD, e))?;
+            let pair = std::str::from_utf8(pair).map_err(|e| invalid(FIELD, e))?;
             let (seat, acted) = match (pair.strip_suffix('+'), pair.strip_suffix('-')) {
                 (Some(seat), _) => (self.seat(FIELD, seat)?, true),
                 (_, Some(seat)) => (self.seat(FIELD, seat)?, false),
-                _ => return Err(wrong(FIELD, "a seat without + or -")),
+                _ => return Err(invalid(FIELD, "a seat without + or -")),
             };
             if tracker.had_action[seat.index()..]
                 .iter()
                 .any(Option::is_some)
                 || seat.index() < i
             {
-                return Err(wrong(FIELD, "seats not in ascending order"));
+                return Err(invalid(FIELD, "seats not in ascending order"));
             }
             tracker.had_action[seat.index()] = Some(acted);
         }
@@ -184,7 +187,7 @@ impl<'a> Fields<'a> {
     ) -> Result<Vec<(Seat, &'a str)>, TextError> {
         let parts: Vec<_> = (0..).map(Seat).zip(text.split('/').take(8)).collect();
         if parts.len() != self.configuration.players() {
-            return Err(wrong(field, "not one part per player"));
+            return Err(invalid(field, "not one part per player"));
         }
         Ok(parts)
     }
@@ -195,7 +198,7 @@ impl<'a> Fields<'a> {
         let (Some(hand), Some(eliminated), Some(territory), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(wrong(FIELD, "expected hand, eliminated and territory"));
+            return Err(invalid(FIELD, "expected hand, eliminated and territory"));
         };
         let score = Score {
             hand: number(FIELD, hand)?,
@@ -207,7 +210,10 @@ impl<'a> Fields<'a> {
             || usize::from(score.eliminated) > self.configuration.rings()
             || usize::from(score.territory) > board.cells()
         {
-            return Err(wrong(FIELD, format_args!("`{text}` is more than there is")));
+            return Err(invalid(
+                FIELD,
+                format_args!("`{text}` is more than there is"),
+            ));
         }
         Ok(score)
     }
@@ -217,7 +223,7 @@ impl<'a> Fields<'a> {
 fn number(field: &'static str, text: &str) -> Result<u16, TextError> {
     ranges::number(text).ok_or_else(|| {
         let shown: String = text.chars().take(20).collect();
-        wrong(field, format_args!("`{shown}` is not a number"))
+        invalid(field, format_args!("`{shown}` is not a number"))
     })
 }
 
@@ -244,7 +250,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         state.mover = fields.seat("player to move", mover)?;
         state.phase = Phase::from_code(phase)
             .filter(|&phase| phase != Phase::Over)
-            .ok_or_else(|| wrong("phase", "unknown"))?;
+            .ok_or_else(|| invalid("phase", "unknown"))?;
         if anchor != "-" {
             state.anchor = fields.cell("anchor", anchor)?;
         }
@@ -253,7 +259,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         state.swapped = match swapped {
             "0" => false,
             "1" => true,
-            _ => return Err(wrong("swap", "expected 0 or 1")),
+            _ => return Err(invalid("swap", "expected 0 or 1")),
         };
         for (seat, text) in fields.per_player("counts", counts)? {
             state.scores[seat.index()] = fields.score(text)?;
@@ -290,10 +296,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         for part in text.split(',').filter(|_| !text.is_empty()) {
             let (cell, rings) = part
                 .split_once(':')
-                .ok_or_else(|| wrong(FIELD, "expected `cell:rings`"))?;
+                .ok_or_else(|| invalid(FIELD, "expected `cell:rings`"))?;
             let cell = self.empty_cell(FIELD, fields.cell(FIELD, cell)?)?;
             if previous.replace(cell) > Some(cell) {
-                return Err(wrong(
+                return Err(invalid(
                     FIELD,
                     format_args!("cell {cell} is not above the one before it"),
                 ));
@@ -301,7 +307,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             rings_left = rings_left
                 .checked_sub(rings.len())
                 .filter(|_| !rings.is_empty())
-                .ok_or_else(|| wrong(FIELD, "an empty stack, or more rings than there are"))?;
+                .ok_or_else(|| invalid(FIELD, "an empty stack, or more rings than there are"))?;
             let colours: Result<Vec<_>, _> = rings
                 .char_indices()
                 .map(|(at, digit)| fields.seat(FIELD, &rings[at..at + digit.len_utf8()]))
@@ -317,7 +323,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         text: &str,
         put: impl Fn(&mut Self, Cell),
     ) -> Result<(), TextError> {
-        let cells = ranges::parse(text, self.geometry.cells()).map_err(|e| wrong(field, e))?;
+        let cells = ranges::parse(text, self.geometry.cells()).map_err(|e| invalid(field, e))?;
         for cell in cells {
             let cell = self.empty_cell(field, cell)?;
             put(self, cell);
@@ -329,7 +335,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         if self.pieces.content(cell) == Content::EMPTY {
             Ok(cell)
         } else {
-            Err(wrong(field, format_args!("cell {cell} is named twice")))
+            Err(invalid(field, format_args!("cell {cell} is named twice")))
         }
     }
 

@@ -172,7 +172,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     }
 
     pub(crate) fn won_by(&self, winner: Seat, rule: VictoryRule) -> Outcome {
-        let standing = |seat: Seat| {
+        let final_score = |seat: Seat| {
             let score = self.score(seat);
             (
                 score.territory,
@@ -191,7 +191,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             } else {
                 let ahead = others
                     .by_ref()
-                    .filter(|&other| standing(other) > standing(seat));
+                    .filter(|&other| final_score(other) > final_score(seat));
                 2 + ahead.count() as u8
             };
         }

@@ -6,7 +6,7 @@ use crate::text::TextError;
 use crate::{Action, Position, notation};
 
 /// The maximum number of legal moves listed in an error.
-const MOVES_NAMED: usize = 40;
+const LISTED_MOVES_MAX: usize = 40;
 
 /// The moves of a recorded game, each of them legal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,12 +107,12 @@ fn read(position: &mut Position, ply: usize, text: &str) -> Result<Action, Repla
     })
 }
 
-/// Returns the notation of the first [`MOVES_NAMED`] legal moves, followed by a count of the rest.
+/// Returns the notation of the first [`LISTED_MOVES_MAX`] legal moves, followed by a count of the rest.
 fn legal_texts(position: &Position) -> Vec<String> {
     let mut legal = Vec::new();
     position.legal(&mut legal);
-    let more = legal.len().saturating_sub(MOVES_NAMED);
-    legal.truncate(MOVES_NAMED);
+    let more = legal.len().saturating_sub(LISTED_MOVES_MAX);
+    legal.truncate(LISTED_MOVES_MAX);
     let mut texts: Vec<_> = legal
         .iter()
         .map(|&action| notation::format(position, action))

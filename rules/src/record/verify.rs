@@ -6,7 +6,7 @@ use crate::hash::text_hash;
 use crate::{Action, Outcome, Position, notation};
 
 /// The maximum number of moves listed when two lists of legal moves differ.
-const MOVES_NAMED: usize = 20;
+const LISTED_MOVES_MAX: usize = 20;
 
 /// A summary of a game that passed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -280,10 +280,10 @@ impl Replay {
     }
 }
 
-/// Formats the first [`MOVES_NAMED`] moves, followed by a count of the rest.
+/// Formats the first [`LISTED_MOVES_MAX`] moves, followed by a count of the rest.
 fn named<'a>(moves: impl IntoIterator<Item = &'a str>) -> String {
     let mut moves = moves.into_iter();
-    let first: Vec<&str> = moves.by_ref().take(MOVES_NAMED).collect();
+    let first: Vec<&str> = moves.by_ref().take(LISTED_MOVES_MAX).collect();
     match moves.count() {
         0 => first.join(" "),
         more => format!("{} and {more} more", first.join(" ")),
