@@ -127,15 +127,15 @@ fn position_score(position: &Position, seat: Seat) -> f64 {
     if let Some(outcome) = position.outcome() {
         return if outcome.winner == seat { WON } else { -WON };
     }
-    let standings = standings(position);
+    let seat_scores = seat_scores(position);
     let rivals = position
         .configuration()
         .seats()
         .filter(|other| *other != seat);
     let strongest = rivals
-        .map(|other| standings[other.index()])
+        .map(|other| seat_scores[other.index()])
         .fold(f64::NEG_INFINITY, f64::max);
-    standings[seat.index()] - strongest
+    seat_scores[seat.index()] - strongest
 }
 
 /// Estimates each seat's win probability as the softmax of the heuristic scores at `temperature`. A finished game gives
@@ -145,37 +145,37 @@ pub fn heuristic_values(position: &Position, temperature: f64) -> SeatValues {
         return SeatValues::winner(outcome.winner.index());
     }
     let players = position.configuration().players();
-    let standings = standings(position);
-    let best = standings[..players]
+    let seat_scores = seat_scores(position);
+    let best = seat_scores[..players]
         .iter()
         .copied()
         .fold(f64::NEG_INFINITY, f64::max);
-    let weights = standings.map(|standing| ((standing - best) / temperature).exp());
+    let weights = seat_scores.map(|score| ((score - best) / temperature).exp());
     let sum: f64 = weights[..players].iter().sum();
     SeatValues::new(&weights[..players]).scaled(1.0 / sum)
 }
 
 /// Returns the weighted sum of features for every seat.
-fn standings(position: &Position) -> [f64; PLAYERS_MAX] {
-    let mut standings = [0.0; PLAYERS_MAX];
+fn seat_scores(position: &Position) -> [f64; PLAYERS_MAX] {
+    let mut seat_scores = [0.0; PLAYERS_MAX];
     for seat in position.configuration().seats() {
-        let mut sum = counted(position, seat);
+        let mut sum = material_score(position, seat);
         for cell in position.stacks_of(seat).iter() {
             sum += WEIGHTS.stack + WEIGHTS.cap * f64::from(position.cap(cell));
             let buried = position.rings(cell).skip(1);
-            buried.for_each(|owner| standings[owner.index()] += WEIGHTS.buried);
-            survey_rays(position, seat, cell, &mut standings);
+            buried.for_each(|owner| seat_scores[owner.index()] += WEIGHTS.buried);
+            add_ray_scores(position, seat, cell, &mut seat_scores);
         }
-        standings[seat.index()] += sum;
+        seat_scores[seat.index()] += sum;
     }
     if let Some(mover) = position.to_move() {
-        standings[mover.index()] += WEIGHTS.region * best_region(position);
+        seat_scores[mover.index()] += WEIGHTS.region * best_region(position);
     }
     let tracker = position.tracker();
     if let Some(seat) = tracker.exclusive {
-        standings[seat.index()] += WEIGHTS.alone * f64::from(tracker.rounds);
+        seat_scores[seat.index()] += WEIGHTS.alone * f64::from(tracker.rounds);
     }
-    standings
+    seat_scores
 }
 
 /// The gain of the player to move from its best region: the cells, and the rings on them.
@@ -195,7 +195,7 @@ fn best_region(position: &Position) -> f64 {
 }
 
 /// Scores the material of `seat`: eliminated rings, territory, markers and rings in hand.
-fn counted(position: &Position, seat: Seat) -> f64 {
+fn material_score(position: &Position, seat: Seat) -> f64 {
     let configuration = position.configuration();
     let score = position.score(seat);
     let share = |part: u16, whole: usize| f64::from(part) / whole as f64;
@@ -221,7 +221,12 @@ fn counted(position: &Position, seat: Seat) -> f64 {
 }
 
 /// Adds the mobility and capture threats of the stack on `cell` to the scores.
-fn survey_rays(position: &Position, seat: Seat, cell: Cell, standings: &mut [f64; PLAYERS_MAX]) {
+fn add_ray_scores(
+    position: &Position,
+    seat: Seat,
+    cell: Cell,
+    seat_scores: &mut [f64; PLAYERS_MAX],
+) {
     let height = usize::from(position.height(cell));
     let passable = |cell: Cell| {
         matches!(
@@ -232,7 +237,7 @@ fn survey_rays(position: &Position, seat: Seat, cell: Cell, standings: &mut [f64
     for ray in position.geometry().rays(cell) {
         let open = ray.iter().take_while(|cell| passable(**cell)).count();
         if open >= height {
-            standings[seat.index()] += WEIGHTS.mobility;
+            seat_scores[seat.index()] += WEIGHTS.mobility;
         }
         let Some(&target) = ray.get(open) else {
             continue;
@@ -247,8 +252,8 @@ fn survey_rays(position: &Position, seat: Seat, cell: Cell, standings: &mut [f64
         // The farthest landing is `open + 1 + beyond` steps away, the stack itself at `open + 1`.
         let lands = beyond > 0 && open + 1 + beyond >= height;
         if rival != seat && lands && position.cap(cell) >= position.cap(target) {
-            standings[seat.index()] += WEIGHTS.target;
-            standings[rival.index()] += WEIGHTS.exposed;
+            seat_scores[seat.index()] += WEIGHTS.target;
+            seat_scores[rival.index()] += WEIGHTS.exposed;
         }
     }
 }

@@ -46,7 +46,7 @@ fn widest(positions: usize, layers: u32) -> usize {
 }
 
 /// Returns the leaf of the principal variation, skipping closed nodes. Returns `None` if nothing is left to expand.
-pub(crate) fn best_line_end<G: Game>(tree: &Tree<G>) -> Option<NodeIndex> {
+pub(crate) fn principal_leaf<G: Game>(tree: &Tree<G>) -> Option<NodeIndex> {
     let mut at = ROOT;
     while !tree.node(at).closed {
         if tree.node(at).visits == 1 {
@@ -87,11 +87,14 @@ pub(crate) fn most_valuable(node: TreeNodeView<'_>) -> usize {
 }
 
 /// Returns the move to play after a best-first search: the most visited move, unless a move whose exact value is
-/// `known` is better. A rarely visited move may look best only because its refutation has not been found.
-pub(crate) fn most_trusted(node: TreeNodeView<'_>, known: impl Fn(usize) -> bool) -> usize {
+/// `solved` is better. A rarely visited move may look best only because its refutation has not been found.
+pub(crate) fn most_visited_or_solved(
+    node: TreeNodeView<'_>,
+    solved: impl Fn(usize) -> bool,
+) -> usize {
     let visits: Vec<f64> = node.visits.iter().copied().map(f64::from).collect();
     let most = argmax(&visits);
-    choose(node, |edge| edge == most || known(edge))
+    choose(node, |edge| edge == most || solved(edge))
 }
 
 fn choose(node: TreeNodeView<'_>, allowed: impl Fn(usize) -> bool) -> usize {
@@ -130,8 +133,8 @@ mod tests {
             q: &[0.6, 0.9, 0.7],
             raw: 0.5,
         };
-        assert_eq!(most_trusted(node, |_| false), 0);
-        assert_eq!(most_trusted(node, |edge| edge == 2), 2);
+        assert_eq!(most_visited_or_solved(node, |_| false), 0);
+        assert_eq!(most_visited_or_solved(node, |edge| edge == 2), 2);
         assert_eq!(most_valuable(node), 1);
     }
 }

@@ -131,7 +131,7 @@ impl<G: Game> Search<G> {
     pub fn step(&mut self) -> Step {
         while self.pending.is_empty() {
             let left = self.simulations as usize - self.leaves.len();
-            if left == 0 || !self.look_further(left) {
+            if left == 0 || !self.start_simulations(left) {
                 return Step::Done;
             }
         }
@@ -139,7 +139,7 @@ impl<G: Game> Search<G> {
     }
 
     /// Begins the next simulations, at most `left`. False when there is nothing to search.
-    fn look_further(&mut self, left: usize) -> bool {
+    fn start_simulations(&mut self, left: usize) -> bool {
         let expansion = match self.algorithm {
             Algorithm::Gumbel(settings) => {
                 let choose =
@@ -160,7 +160,7 @@ impl<G: Game> Search<G> {
                 minimax::next_layer(&self.tree, settings.depth, left)
             }
             Algorithm::BestFirst(settings) => {
-                minimax::best_line_end(&self.tree).map(|node| Expansion {
+                minimax::principal_leaf(&self.tree).map(|node| Expansion {
                     nodes: vec![node],
                     width: left.min(settings.width_max as usize),
                 })
@@ -217,11 +217,14 @@ impl<G: Game> Search<G> {
             Algorithm::Puct(_) => puct_result(view),
             Algorithm::FixedDepth(_) => (minimax::most_valuable(view), improved_policy(view)),
             Algorithm::BestFirst(_) => {
-                let known = |edge| {
+                let solved = |edge| {
                     let child = self.tree.child(ROOT, edge);
-                    child.is_some_and(|child| self.tree.is_known(child))
+                    child.is_some_and(|child| self.tree.is_solved(child))
                 };
-                (minimax::most_trusted(view, known), improved_policy(view))
+                (
+                    minimax::most_visited_or_solved(view, solved),
+                    improved_policy(view),
+                )
             }
         };
         SearchOutcome {

@@ -151,13 +151,13 @@ impl<G: Game> Tree<G> {
 
     /// True if a position's value is exact: the game is over, or every move leads to an exact position. A closed node
     /// may still have unexpanded moves.
-    pub fn is_known(&self, index: NodeIndex) -> bool {
+    pub fn is_solved(&self, index: NodeIndex) -> bool {
         let node = self.node(index);
-        let known = |edge| {
+        let solved = |edge| {
             let child = self.child(index, edge);
-            child.is_some_and(|child| self.is_known(child))
+            child.is_some_and(|child| self.is_solved(child))
         };
-        node.mover.is_none() || (0..node.actions.len()).all(known)
+        node.mover.is_none() || (0..node.actions.len()).all(solved)
     }
 
     /// Returns the value of a move in the parent's seating, or `None` if it is unvisited.
