@@ -45,7 +45,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (held, seen) = (outcome.validation.unwrap_or_default(), outcome.training);
     writeln!(
         std::io::stdout(),
-        "{} games {} rows, {} steps: policy {:.3} kept apart {:.3} (targets {:.3}), value {:.3} kept apart {:.4}, rank {:.3}, scores {:.3}",
+        "{} games {} rows, {} steps: policy {:.3} validation {:.3} (targets {:.3}), value {:.3} validation {:.4}, rank {:.3}, scores {:.3}",
         range.games,
         range.rows,
         outcome.steps,

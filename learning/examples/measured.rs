@@ -104,7 +104,7 @@ impl Server {
             let answer = match words[..] {
                 ["run", batch, seconds] => self.run(batch.parse()?, seconds.parse()?)?,
                 ["outputs", batch] => self.outputs(batch.parse()?)?,
-                _ => return Err(format!("`{line}` is no question").into()),
+                _ => return Err(format!("unknown request `{line}`").into()),
             };
             let mut out = std::io::stdout().lock();
             writeln!(out, "{answer}")?;

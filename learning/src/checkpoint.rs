@@ -362,7 +362,7 @@ pub(crate) fn check_state(state: &OptimizerState) -> Result<(), CheckpointError>
         return impossible("second_moment", "a negative mean of squares");
     }
     if state.steps > STEPS_MAX {
-        return impossible("steps", "more steps than any run takes");
+        return impossible("steps", "an implausibly large step count");
     }
     Ok(())
 }

@@ -132,7 +132,7 @@ pub enum DeviceError {
         found: usize,
     },
     /// The device exists but fails or returns wrong results.
-    #[error("{device} is there, but does not compute: {reason}")]
+    #[error("{device} failed its self-test: {reason}")]
     Broken {
         /// The device that failed.
         device: Backend,
@@ -231,7 +231,7 @@ pub(crate) fn check_self_test(
         Ok(numbers) if numbers == vec![SELF_TEST_SIDE as f32; SELF_TEST_SIDE * SELF_TEST_SIDE] => {
             return Ok(device);
         }
-        Ok(_) => "a product of matrices came out wrong".to_owned(),
+        Ok(_) => "a matrix product had a wrong result".to_owned(),
         Err(panic) => panic_text(panic.as_ref()),
     };
     Err(DeviceError::Broken { device, reason })
@@ -241,7 +241,7 @@ pub(crate) fn check_self_test(
 pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    text.unwrap_or("a panic without words").to_owned()
+    text.unwrap_or("a panic without a message").to_owned()
 }
 
 /// Returns the number of visible CUDA devices, or `None` if this build has no CUDA support.
@@ -323,9 +323,9 @@ mod tests {
         assert_eq!(right, Ok(device));
         let wrong =
             check_self_test(device, || vec![0.0; SELF_TEST_SIDE * SELF_TEST_SIDE]).unwrap_err();
-        assert!(wrong.to_string().contains("came out wrong"), "{wrong}");
+        assert!(wrong.to_string().contains("wrong result"), "{wrong}");
         let gone = check_self_test(device, || panic!("the driver is gone")).unwrap_err();
-        let said = "cuda:1 is there, but does not compute: the driver is gone";
+        let said = "cuda:1 failed its self-test: the driver is gone";
         assert_eq!(gone.to_string(), said);
     }
 

@@ -103,7 +103,7 @@ impl Encoder {
         assert_eq!(
             (planes.len(), globals.len()),
             (self.planes_len(), GLOBALS),
-            "a slot of this board"
+            "buffer lengths must match the board"
         );
         let Some(decider) = decision.decider() else {
             panic!(

@@ -93,7 +93,11 @@ impl TrainPause {
         let notes = file
             .tensor(NOTES)
             .map_err(|_| CheckpointError::MissingTensor(NOTES.to_owned()))?;
-        bounded("the notes", notes.data().len() as u64, NOTES_BYTES_MAX)?;
+        bounded(
+            "the saved run's metadata",
+            notes.data().len() as u64,
+            NOTES_BYTES_MAX,
+        )?;
         let notes = read_notes(notes.data())?;
         let tensor = |name| read_tensor(&file, name, &[parameters]);
         let average = tensor("average")?;
@@ -122,7 +126,7 @@ fn read_notes(bytes: &[u8]) -> Result<ResumeMetadata, CheckpointError> {
     let notes: ResumeMetadata = decode(notes).map_err(format)?;
     if !rest.is_empty() || notes.steps < notes.first_step {
         return Err(CheckpointError::Format(
-            "the notes do not make sense".to_owned(),
+            "the saved run has inconsistent metadata".to_owned(),
         ));
     }
     Ok(notes)

@@ -161,7 +161,10 @@ impl<'a> RowStream<'a> {
                 self.pool
                     .extend(rows(&game.record, &replayed, share, &mut self.rng));
             }
-            Err(reject) => panic!("game {} passed the gate and fails now: {reject}", game.id),
+            Err(reject) => panic!(
+                "game {} passed validation but fails to replay: {reject}",
+                game.id
+            ),
         }
     }
 }

@@ -158,7 +158,7 @@ fn possible(position: &Position, action: Action) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "{action:?} takes up pieces that are not there, in {position}"
+            "{action:?} uses pieces that do not exist, in {position}"
         ))
     }
 }
@@ -230,7 +230,7 @@ fn observe(
         "pendingDecisionType" if after.phase() == Phase::Lines => {
             "select_line_to_process".to_owned()
         }
-        _ => return Err(format!("no answer for `{name}`")),
+        _ => return Err(format!("unsupported assertion `{name}`")),
     };
     Ok(value)
 }

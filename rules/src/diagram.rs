@@ -88,7 +88,7 @@ impl Diagram {
         let mut out = String::new();
         // Writing to a string does not fail.
         let written = self.write(&mut out, ink);
-        debug_assert!(written.is_ok(), "strings take any text");
+        debug_assert!(written.is_ok(), "writing to a String cannot fail");
         out
     }
 

@@ -22,7 +22,7 @@ pub enum NotationError {
         cells: usize,
     },
     /// Names a line, window or region that the position does not have.
-    #[error("`{0}` names cells that are no line, window or region in this position")]
+    #[error("`{0}` names cells that are not a line, window or region in this position")]
     NoSuchCells(String),
 }
 
@@ -31,7 +31,7 @@ pub fn format(position: &Position, action: Action) -> String {
     let mut text = String::new();
     // Writing to a string does not fail.
     let written = write_action(&mut text, position, action);
-    debug_assert!(written.is_ok(), "strings take any text");
+    debug_assert!(written.is_ok(), "writing to a String cannot fail");
     text
 }
 

@@ -157,7 +157,10 @@ mod tests {
             assert_eq!(rows.is_connected(geometry), expected, "{closed:?}");
             whole += usize::from(expected);
         }
-        assert!((1_000..7_000).contains(&whole), "{whole} of 8000 are whole");
+        assert!(
+            (1_000..7_000).contains(&whole),
+            "{whole} of 8000 are connected"
+        );
     }
 
     /// A wall that winds through the board needs more than one round.

@@ -59,10 +59,7 @@ impl<'a> Fields<'a> {
             count += 1;
         }
         if count != fields.len() {
-            return Err(invalid(
-                "all",
-                format_args!("{count} of them instead of 14"),
-            ));
+            return Err(invalid("all", format_args!("{count} fields instead of 14")));
         }
         if fields[0] != "RR1" {
             return Err(invalid(
@@ -212,7 +209,7 @@ impl<'a> Fields<'a> {
         {
             return Err(invalid(
                 FIELD,
-                format_args!("`{text}` is more than there is"),
+                format_args!("`{text}` exceeds the number of rings or cells"),
             ));
         }
         Ok(score)

@@ -77,12 +77,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             let clean = self.flags == Flags::default() && self.tracker == Tracker::default();
             ensure!(
                 clean && self.anchor == NO_CELL && !self.swap_open,
-                "a finished game with a turn going on"
+                "a finished game with leftover turn state"
             );
             ensure!(self.outcome.is_some(), "a finished game without an outcome");
             return Ok(());
         }
-        ensure!(self.outcome.is_none(), "an outcome in a game that goes on");
+        ensure!(self.outcome.is_none(), "an outcome in an unfinished game");
         let Flags {
             line_due,
             recovered,
@@ -99,7 +99,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         );
         ensure!(
             acted || !(line_due || recovered || territory_due),
-            "a turn with effects that did nothing"
+            "a price or recovery flag without the acted flag"
         );
         let anchored = match self.phase {
             Phase::Movement => self.anchor == NO_CELL || self.own_stacks().contains(self.anchor),
@@ -112,7 +112,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         };
         ensure!(
             anchored,
-            "phase {} does not go with its anchor",
+            "phase {} has an invalid anchor",
             self.phase.code()
         );
         let mut actions = Vec::new();

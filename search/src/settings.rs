@@ -70,7 +70,7 @@ pub fn parse_budget(text: &str) -> Result<u32, String> {
     number.filter(|n| *n <= SIMULATIONS_MAX).ok_or_else(|| {
         let names = BUDGETS.map(|(name, number)| format!("{name} ({number})"));
         format!(
-            "`{text}` is no budget: expected a number of simulations up to {SIMULATIONS_MAX}, or {}",
+            "`{text}` is not a budget: expected a number of simulations up to {SIMULATIONS_MAX}, or {}",
             names.join(", ")
         )
     })

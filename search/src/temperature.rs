@@ -125,7 +125,7 @@ impl fmt::Display for UnknownSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "`{}` is no temperature schedule: expected constant:VALUE, linear:START:UNTIL, exponential:START:HALF_LIFE, \
+            "`{}` is not a temperature schedule: expected constant:VALUE, linear:START:UNTIL, exponential:START:HALF_LIFE, \
              step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or curriculum:START:END:UNTIL, with temperatures \
              from 0 to {TEMPERATURE_MAX} and numbers of decisions from 1",
             self.0

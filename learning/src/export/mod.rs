@@ -69,7 +69,7 @@ pub enum ExportError {
     #[error("{0}")]
     Configuration(#[from] UnknownConfiguration),
     /// No game passed validation.
-    #[error("none of {segments} segments has a game that may be exported; refused: {rejected:?}")]
+    #[error("none of {segments} segments has a valid game; refused: {rejected:?}")]
     NoGames {
         /// The number of input segments.
         segments: usize,
@@ -90,7 +90,7 @@ pub enum ExportError {
         reason: io::Error,
     },
     /// The stop flag was set.
-    #[error("stopped before the archive was whole; nothing was kept")]
+    #[error("stopped before the archive was complete; nothing was kept")]
     Stopped,
 }
 

@@ -145,7 +145,7 @@ pub enum TrainError {
     #[error("{0}")]
     Segment(SegmentError),
     /// The segments contain no valid training rows.
-    #[error("none of {segments} segments has a row that may train; refused: {rejected:?}")]
+    #[error("none of {segments} segments has a valid training row; refused: {rejected:?}")]
     NoRows {
         /// The number of input segments.
         segments: usize,
@@ -156,7 +156,7 @@ pub enum TrainError {
     #[error("the loss is not finite at step {0}; lower the learning rate")]
     Diverged(u64),
     /// The saved state is from a run that differs in the named property. The job can start from the beginning.
-    #[error("the paused run is not this one: its {0} differs")]
+    #[error("the saved state is from another run: its {0} differs")]
     OtherRun(&'static str),
 }
 

@@ -1,8 +1,5 @@
 //! Tests the public API: networks, checkpoints, self-play, game validation, training and matches.
-#![expect(
-    clippy::unwrap_used,
-    reason = "what the tests share may fail the test that calls it"
-)]
+#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
 mod checkpoints;
 mod common;

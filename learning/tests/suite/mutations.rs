@@ -269,7 +269,7 @@ fn corrupt_optimiser_state_is_rejected_or_stays_finite() {
                 let mut average = model.weights.values.clone();
                 state.step(&settings, &layout, &gradient, &mut average);
                 let finite = average.iter().all(|value| value.is_finite());
-                assert!(finite, "copy {number} makes a network of no numbers");
+                assert!(finite, "copy {number} produces non-finite weights");
             }
             Err(error) => {
                 refused.insert(kind(&error));

@@ -54,7 +54,7 @@ fn new_slots_start_from_the_mean() {
             assert_eq!(
                 row(after, 0, channel),
                 row(before, 0, channel),
-                "nobody stays nobody"
+                "the unowned class is unchanged"
             );
         }
         let changed: Vec<&str> = child

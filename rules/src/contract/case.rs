@@ -399,7 +399,7 @@ impl Input {
             let cell = self.cell(marker.position)?;
             markers
                 .get_mut(usize::from(marker.player))
-                .ok_or("a marker of nobody")?
+                .ok_or("a marker has an unknown owner")?
                 .push(cell);
         }
         let mut collapsed = markers.iter().map(|_| Vec::new()).collect::<Vec<_>>();
@@ -407,7 +407,7 @@ impl Input {
             let cell = self.cell(point_of(key)?)?;
             collapsed
                 .get_mut(usize::from(owner))
-                .ok_or("territory of nobody")?
+                .ok_or("a collapsed cell has an unknown owner")?
                 .push(cell);
         }
         let counts = configuration.seats().map(|seat| {
@@ -454,7 +454,7 @@ fn per_player(lists: Vec<Vec<Cell>>) -> String {
         cells.sort_unstable();
         // Writing to a string does not fail.
         let written = ranges::write(&mut out, cells.into_iter());
-        debug_assert!(written.is_ok(), "strings take any text");
+        debug_assert!(written.is_ok(), "writing to a String cannot fail");
         out
     };
     lists
@@ -470,6 +470,6 @@ fn point_of(key: &str) -> Result<Point, String> {
     let mut numbers = key.split(',').map(str::parse);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(x)), Some(Ok(y))) => Ok(Point { x, y }),
-        _ => Err(format!("`{key}` is no cell key")),
+        _ => Err(format!("`{key}` is not a cell key")),
     }
 }
