@@ -1,22 +1,22 @@
-//! Addresses of nodes as people write them: a host name or an IP address, with or without a port.
+//! Parses node addresses: a host name or an IP address, with an optional port.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-/// The port of nodes that were given none.
+/// The default port of a node.
 pub const NODE_PORT: u16 = 7700;
 /// Longest host name in the domain name system.
 const NAME_BYTES_MAX: usize = 253;
-/// Longest part of a host name between two dots.
+/// Longest DNS label (the part of a host name between two dots).
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Where a node can be found. A name is looked up by whoever dials it, since the addresses behind a name change.
+/// The address of a node. The dialling side resolves host names, because their IP addresses can change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HostAddress {
     /// An IP address with a port.
     Ip(SocketAddr),
-    /// A name that the system's resolver knows, in small letters, and a port.
+    /// A lower-case host name and a port.
     Name(String, u16),
 }
 
@@ -35,34 +35,34 @@ impl fmt::Display for HostAddress {
     }
 }
 
-/// Why a text is no [`HostAddress`].
+/// An error from parsing a [`HostAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HostAddressError {
-    /// Nothing was written.
+    /// The input is empty.
     #[error(
         "an address is missing: expected a host and a port, such as node-a:7700 or 10.0.0.1:7700"
     )]
     Empty,
-    /// A URL, of which the scheme and the path mean nothing to nodes.
+    /// The input is a URL. Node addresses have no scheme or path.
     #[error("`{0}` is a URL: expected a host and a port alone, such as node-a:7700")]
     Url(String),
-    /// The number behind the last colon can be a port or the end of an IPv6 address.
+    /// The number after the last colon could be a port or the last group of an IPv6 address.
     #[error(
         "`{address}:{port}` can be read in two ways: write [{address}]:{port} if {port} is the port, or [{address}:{port}]"
     )]
     Ambiguous {
         /// The address if the number is a port.
         address: Ipv6Addr,
-        /// The number.
+        /// The number after the last colon.
         port: u16,
     },
-    /// The text behind the host is no port.
+    /// The port is invalid.
     #[error("`{0}` is no port: expected a number up to 65535, such as node-a:7700")]
     Port(String),
-    /// A host that consists of numbers and is no IP address.
+    /// The host looks like an IP address but is not a valid one.
     #[error("`{0}` is no IP address: expected one such as 10.0.0.1 or [fd00::1], or a host name")]
     Ip(String),
-    /// A character or a length that no host name has.
+    /// The host name has an invalid character or length.
     #[error(
         "`{0}` is no host name: expected letters, digits, `-`, `_` and dots, such as node-a or gpu-1.example.org"
     )]
@@ -72,7 +72,7 @@ pub enum HostAddressError {
 impl FromStr for HostAddress {
     type Err = HostAddressError;
 
-    /// Blanks around the address are passed over, and a missing port is [`NODE_PORT`].
+    /// Ignores surrounding whitespace. The port defaults to [`NODE_PORT`].
     fn from_str(text: &str) -> Result<Self, HostAddressError> {
         let text = text.trim();
         if text.is_empty() {
@@ -105,14 +105,14 @@ impl FromStr for HostAddress {
     }
 }
 
-/// Digits alone: `u16` would also take a sign.
+/// Accepts only digits, whereas `u16::from_str` also accepts a sign.
 fn parse_port(text: &str) -> Result<u16, HostAddressError> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     let port = text.parse().ok().filter(|_| is_number);
     port.ok_or_else(|| HostAddressError::Port(text.to_owned()))
 }
 
-/// An IPv6 address that lacks its brackets. With a number at its end there may be two ways to read it.
+/// Parses an IPv6 address without brackets. Fails if the last group could also be a port.
 fn without_brackets(text: &str) -> Result<SocketAddr, HostAddressError> {
     let whole = text.parse::<Ipv6Addr>().ok();
     let with_port = text.rsplit_once(':').and_then(|(address, port)| {
@@ -127,9 +127,9 @@ fn without_brackets(text: &str) -> Result<SocketAddr, HostAddressError> {
     }
 }
 
-/// A host name in small letters, so that two lists that mean the same are equal.
+/// Validates a host name and converts it to lower case, so that equivalent addresses compare equal.
 fn check_name(host: &str) -> Result<String, HostAddressError> {
-    // A dot at the end says that the name is complete.
+    // A trailing dot marks a fully qualified name.
     let mut labels = host.strip_suffix('.').unwrap_or(host).split('.');
     let fits = |label: &str| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -140,7 +140,7 @@ fn check_name(host: &str) -> Result<String, HostAddressError> {
     if host.len() > NAME_BYTES_MAX || !labels.clone().all(fits) {
         return Err(HostAddressError::Name(host.to_owned()));
     }
-    // Resolvers take `10.1` for 10.0.0.1, which nobody means who writes it.
+    // Resolvers expand `10.1` to 10.0.0.1, but such input is almost certainly a typo.
     let last = labels.next_back().unwrap_or_default();
     if last.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(HostAddressError::Ip(host.to_owned()));

@@ -1,12 +1,12 @@
-//! Values to bytes and back. Everything read from a network or a disk comes through here.
+//! Binary encoding and decoding of everything that is sent over the network or stored on disk.
 //!
-//! The encoding is postcard: compact, stable across platforms, without self-description. What lies on a disk is
-//! wrapped in a [`seal`], so that a torn, flipped or foreign file is recognised before it is interpreted.
+//! The format is postcard: compact, stable across platforms and not self-describing. Records on disk are wrapped by
+//! [`seal`], so that a truncated, corrupt or unrelated file is detected before it is decoded.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Why bytes were refused. Nothing was changed; the sender or the disk is at fault.
+/// An error from decoding invalid bytes that came from a peer or from disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes do not describe a value of the expected type.
@@ -15,12 +15,12 @@ pub enum DecodeError {
     /// A value was read and bytes were left over.
     #[error("{0} bytes left over behind the value")]
     Trailing(usize),
-    /// A sealed record starts with other magic bytes than expected.
+    /// A sealed record starts with the wrong magic bytes.
     #[error("not a {expected} file: it starts with {found:?}")]
     Magic {
         /// The magic that was expected.
         expected: String,
-        /// What was found, shown as text.
+        /// The bytes that were found, escaped as ASCII.
         found: String,
     },
     /// A sealed record has a format version this build cannot read.
@@ -36,9 +36,9 @@ pub enum DecodeError {
     /// A sealed record is shorter than its header says.
     #[error("cut off: {expected} bytes announced, {found} found")]
     Short {
-        /// Bytes announced.
+        /// The expected length in bytes.
         expected: usize,
-        /// Bytes found.
+        /// The actual length in bytes.
         found: usize,
     },
     /// A sealed record's checksum does not match its payload.
@@ -46,11 +46,10 @@ pub enum DecodeError {
     Checksum,
 }
 
-/// The bytes of `value`.
+/// Encodes `value`.
 ///
 /// # Panics
-/// Never for types whose sequences know their length and whose maps have ordered keys; only such types are
-/// encoded in this workspace.
+/// Panics if `value` contains a sequence of unknown length. No type encoded in this workspace does.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     #[expect(
         clippy::expect_used,
@@ -72,7 +71,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
-/// Reads the value that `bytes` begin with; gives the rest too. The first fields of a structure are such a value.
+/// Decodes a value from the start of `bytes` and returns it with the remaining bytes. This can be used to read only the
+/// leading fields of a struct.
 ///
 /// # Errors
 /// [`DecodeError::Malformed`].
@@ -80,13 +80,13 @@ pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Dec
     postcard::take_from_bytes(bytes).map_err(|e| DecodeError::Malformed(e.to_string()))
 }
 
-/// Bytes in front of a sealed payload: magic (4), version (2), length (4), CRC-32 of version, length and payload (4).
+/// The header size of a sealed record: magic (4), version (2), length (4), CRC-32 of version, length and payload (4).
 pub const SEAL_BYTES: usize = 14;
 
-/// Wraps `payload` so that [`open`] can tell whether it is whole and what it is.
+/// Prefixes `payload` with a header that lets [`open`] verify its type, version and integrity.
 ///
 /// # Panics
-/// When the payload is 4 GiB or longer; callers bound their payloads far below.
+/// Panics if the payload is 4 GiB or longer. All callers have much lower limits.
 pub fn seal(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
     #[expect(
         clippy::expect_used,
@@ -102,10 +102,10 @@ pub fn seal(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Checks and strips the seal at the start of `bytes`; gives the payload and what follows it.
+/// Verifies the sealed record at the start of `bytes`. Returns its payload and the bytes after the record.
 ///
 /// # Errors
-/// Says which check failed; see [`DecodeError`].
+/// Returns the [`DecodeError`] of the check that failed.
 pub fn open(magic: [u8; 4], version: u16, bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let found = &bytes[..bytes.len().min(4)];
@@ -161,7 +161,7 @@ mod tests {
     const MAGIC: [u8; 4] = *b"RMxx";
 
     proptest! {
-        /// A sealed payload opens to itself, and what was appended comes back as the rest.
+        /// `open` returns the original payload and any bytes appended after the record.
         #[test]
         fn seals_round_trip(payload: Vec<u8>, rest: Vec<u8>) {
             let mut bytes = seal(MAGIC, 3, &payload);
@@ -178,7 +178,7 @@ mod tests {
             prop_assert!(open(MAGIC, 3, &bytes).is_err());
         }
 
-        /// Every prefix of a sealed record is refused, never a panic.
+        /// Every truncated record is rejected without a panic.
         #[test]
         fn prefixes_are_refused(payload in prop::collection::vec(any::<u8>(), 0..32), cut: prop::sample::Index) {
             let bytes = seal(MAGIC, 3, &payload);

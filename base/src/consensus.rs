@@ -1,4 +1,4 @@
-//! What a node tells about its consensus group, and what it can be asked to change there.
+//! Status reports and membership change requests for the Raft group.
 
 use std::fmt;
 
@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LogIndex, Millis, NodeId, Term};
 
-/// A leader whose quorum is confirmed, and where to find it.
+/// The id and address of a leader whose quorum is confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
-    /// Who.
+    /// The leader's id.
     pub node: NodeId,
-    /// `host:port` of its QUIC endpoint.
+    /// `host:port` of the leader's QUIC endpoint.
     pub address: String,
 }
 
-/// What a node is in its group now.
+/// A node's current role in the Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RaftRole {
-    /// Takes proposals.
+    /// Accepts proposals.
     Leader,
     /// Follows a leader, and votes.
     Follower,
@@ -27,7 +27,7 @@ pub enum RaftRole {
     Candidate,
     /// Follows without a vote, or belongs to no group yet.
     Learner,
-    /// Has stopped.
+    /// Raft has shut down on this node.
     Stopped,
 }
 
@@ -43,48 +43,49 @@ impl fmt::Display for RaftRole {
     }
 }
 
-/// A member of the group. What only a leader knows is `None` elsewhere.
+/// A member of the Raft group. Replication progress is `None` unless the leader made the report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Who.
+    /// The member's id.
     pub node: NodeId,
-    /// `host:port`: as written in the log, or in answers for people where the member is now.
+    /// The member's `host:port` as recorded in the log. User-facing responses hold its current address instead.
     pub address: String,
-    /// Whether it votes.
+    /// True for a voter, false for a learner.
     pub voter: bool,
-    /// The last entry it is known to have.
+    /// The last entry known to be replicated to the member.
     pub matched: Option<LogIndex>,
-    /// How many entries it is behind the leader's last.
+    /// The number of entries by which the member trails the leader's log.
     pub lag: Option<u64>,
-    /// How long ago it last answered the leader.
+    /// The time since the member last responded to the leader.
     pub contact_age: Option<Millis>,
 }
 
-/// What a node knows about its group.
+/// One node's view of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftStatus {
-    /// This node.
+    /// The id of the reporting node.
     pub node: NodeId,
-    /// What it is now.
+    /// The node's current role.
     pub role: RaftRole,
-    /// The epoch of its cluster, which changes when a cluster begins anew from one node.
+    /// The cluster's epoch, which changes with each forced recovery from a single node.
     #[serde(default)]
     pub epoch: u64,
     /// The current term.
     pub term: Term,
-    /// Who leads this term, as far as known; see `has_quorum` before believing it.
+    /// The leader of this term, if known. May be stale unless `has_quorum` is true.
     pub leader: Option<NodeId>,
-    /// On the leader: how long ago a quorum last answered. On others: how long ago the leader was last heard.
+    /// On the leader, the time since the last ack from a quorum. On other nodes, the time since the last message from
+    /// the leader.
     pub quorum_ack_age: Option<Millis>,
-    /// Whether the leader's quorum is confirmed: `quorum_ack_age` is known and shorter than an election timeout.
+    /// True if the leader's quorum is confirmed: `quorum_ack_age` is known and shorter than an election timeout.
     pub has_quorum: bool,
-    /// Whether this node belongs to a group; a fresh node does not until it is initialised or added.
+    /// True if this node belongs to a group. False for a new node until it is initialised or added.
     pub initialised: bool,
-    /// The members, in the order of their ids.
+    /// The members, sorted by id.
     pub members: Vec<MemberStatus>,
-    /// Log index of the entry that holds the members, to compare before changing them.
+    /// The index of the current membership entry, used to compare-and-set membership changes.
     pub members_index: Option<LogIndex>,
-    /// Whether a change of the members is half done: the old and the new voters both have to agree until it is whole.
+    /// True during joint consensus, when commits need a quorum of both the old and the new voters.
     #[serde(default)]
     pub joint: bool,
     /// The last entry in this node's log.
@@ -97,27 +98,29 @@ pub struct RaftStatus {
     pub snapshot: Option<LogIndex>,
     /// The last entry removed from this node's log.
     pub purged: Option<LogIndex>,
-    /// Half of this node's last log writes took at most this many microseconds, syncs included.
+    /// The median duration of this node's recent log writes in microseconds, including fsync.
     pub sync_p50_micros: u64,
-    /// All but a hundredth took at most this many.
+    /// The 99th percentile of the same durations, in microseconds.
     pub sync_p99_micros: u64,
-    /// Why consensus died on this node, if it did; the process should end then.
+    /// The fatal error that stopped Raft on this node, if any. The process should then exit.
     pub dead: Option<String>,
 }
 
 impl RaftStatus {
-    /// Whether this node leads and its quorum is confirmed. One that merely leads does not know whether another was elected since.
+    /// Returns true if this node is the leader and its quorum is confirmed. A leader without a confirmed quorum may
+    /// already have been replaced.
     pub fn leads(&self) -> bool {
         self.role == RaftRole::Leader && self.has_quorum
     }
 
-    /// How many voters may fail before the group stops: known members only, whether they answer or not.
+    /// Returns the number of voters that can fail without losing the quorum. Counts all configured voters, including
+    /// unresponsive ones.
     pub fn failure_tolerance(&self) -> usize {
         let voters = self.members.iter().filter(|member| member.voter).count();
         voters.saturating_sub(1) / 2
     }
 
-    /// The leader with its address, when its quorum is confirmed.
+    /// Returns the leader and its address if its quorum is confirmed.
     pub fn hint(&self) -> Option<LeaderHint> {
         let leader = self.leader.filter(|_| self.has_quorum)?;
         let member = self.members.iter().find(|member| member.node == leader)?;
@@ -151,51 +154,51 @@ impl fmt::Display for RaftStatus {
     }
 }
 
-/// An order to change who belongs to the group, or who leads it.
+/// An order to change the Raft group's members or its leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberOrder {
     /// Adds a member that follows the log without a vote.
     AddLearner {
-        /// Who.
+        /// The node to add.
         node: NodeId,
         /// `host:port` of its QUIC endpoint.
         address: String,
     },
-    /// Gives a node a vote: adds it as a learner, and once it has caught up and stayed close, promotes it.
+    /// Adds a node as a learner, and makes it a voter once it has caught up and stayed caught up.
     AddVoter {
-        /// Who.
+        /// The node to add.
         node: NodeId,
         /// `host:port` of its QUIC endpoint.
         address: String,
     },
-    /// Removes a member, voter or not. A leader that is to remove itself hands leadership over first.
+    /// Removes a voter or learner. A leader transfers leadership before it is removed.
     Remove {
-        /// Who.
+        /// The node to remove.
         node: NodeId,
     },
-    /// Hands leadership to another voter.
+    /// Transfers leadership to another voter.
     MoveLeader {
-        /// To whom; none for the voter that is closest behind.
+        /// The new leader, or `None` for the most up-to-date voter.
         to: Option<NodeId>,
     },
-    /// Gives the vote of one member to another in one change, whose quorum needs neither of them. The new one is a
-    /// learner already, and gets it once it has caught up and stayed close; the other one is a learner from then on.
+    /// Swaps a voter and a learner in one membership change, whose quorum needs neither of them. The change starts once
+    /// the learner has caught up and stayed caught up.
     Replace {
-        /// Whose vote ends.
+        /// The voter that becomes a learner.
         gone: NodeId,
-        /// Who votes instead.
+        /// The learner that becomes a voter.
         by: NodeId,
     },
 }
 
-/// What autopilot last did or waits for, for people.
+/// A human-readable status of autopilot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotReport {
-    /// Whether it changes members; `autopilot.enabled` switches it.
+    /// True if autopilot may change the members (the `autopilot.enabled` setting).
     pub enabled: bool,
-    /// What it waits for, or what an operator has to mend; none while the voters are as they should be.
+    /// The condition that autopilot is waiting for or that an operator must fix. `None` while the voters are healthy.
     pub problem: Option<String>,
-    /// The last change that it ordered while this node led, in words.
+    /// A description of the last change that autopilot requested while this node was the leader.
     pub last: Option<String>,
 }

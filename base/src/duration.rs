@@ -1,11 +1,11 @@
-//! Lengths of time as people write them.
+//! Parses human-readable durations.
 
 use std::time::Duration;
 
-/// `90s`, `15m`, `2h`, or plain seconds.
+/// Parses `90s`, `15m`, `2h` or a plain number of seconds.
 ///
 /// # Errors
-/// Says what was expected.
+/// Returns a message that describes the expected format.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = text.split_at(
         text.find(|c: char| !c.is_ascii_digit())

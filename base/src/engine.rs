@@ -1,16 +1,16 @@
-//! Names for the ways in which a player makes its decisions.
+//! Names of the algorithms that players use to choose actions.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A way to make a decision. How strong and how fast each is was measured: `docs/learning.md`.
+/// An algorithm for choosing an action. See `docs/learning.md` for measured strength and speed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Engine {
-    /// Any legal choice.
+    /// A random legal action. Needs no network.
     Random,
-    /// The best choice by weighted features, one ahead. Needs no network, as the one before.
+    /// The best action by weighted features, looking one move ahead. Needs no network.
     Heuristic,
     /// The network's policy without a search.
     PolicyOnly,
@@ -25,7 +25,7 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// All of them.
+    /// All engines, in declaration order.
     pub const ALL: [Self; 7] = [
         Self::Random,
         Self::Heuristic,
@@ -36,7 +36,7 @@ impl Engine {
         Self::NnDescent,
     ];
 
-    /// As it is written on the command line and in jobs.
+    /// Returns the name used on the command line and in jobs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Random => "random",
@@ -50,12 +50,12 @@ impl Engine {
     }
 }
 
-/// The engine of a player, or several with shares: every decision is then made by one of them, drawn anew.
+/// A weighted mix of engines. Each decision uses one engine, drawn at random in proportion to its share.
 ///
-/// Written as `gumbel`, or as `gumbel=9,random=1`; `mixed` is short for equal shares of the four searches.
+/// Written as `gumbel` or `gumbel=9,random=1`. `mixed` is short for equal shares of the four searches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EngineMix {
-    /// By the order of [`Engine::ALL`], without a common divisor; not all zero.
+    /// Indexed like [`Engine::ALL`] and reduced to lowest terms. At least one share is non-zero.
     shares: [u16; Engine::ALL.len()],
 }
 
@@ -63,20 +63,20 @@ pub struct EngineMix {
 const SHARE_MAX: u16 = 1_000;
 
 impl EngineMix {
-    /// One engine for every decision.
+    /// Returns a mix that always uses `engine`.
     pub fn only(engine: Engine) -> Self {
         Self {
             shares: Engine::ALL.map(|other| u16::from(other == engine)),
         }
     }
 
-    /// The engines with a share, and what each has of how many.
+    /// Returns each engine that has a non-zero share, with that share.
     pub fn shares(&self) -> impl Iterator<Item = (Engine, u16)> {
         let shares = Engine::ALL.into_iter().zip(self.shares);
         shares.filter(|(_, share)| *share > 0)
     }
 
-    /// The engine, if it is one alone.
+    /// Returns the engine if the mix has exactly one.
     pub fn sole(&self) -> Option<Engine> {
         let mut shares = self.shares();
         let (first, _) = shares.next()?;
@@ -101,7 +101,7 @@ fn common_divisor(a: u16, b: u16) -> u16 {
     if b == 0 { a } else { common_divisor(b, a % b) }
 }
 
-/// A text that names no engines.
+/// An error from parsing an [`EngineMix`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` names no engine: expected random, heuristic, policy-only, mcts, gumbel, nnue-guided, nn-descent or mixed, or \
@@ -161,7 +161,7 @@ impl<'de> Deserialize<'de> for EngineMix {
 mod tests {
     use super::*;
 
-    /// Every name reads back, and the same mix has one text only.
+    /// Every name round-trips, and equal mixes are displayed identically.
     #[test]
     fn engines_have_one_text_each() {
         for engine in Engine::ALL {

@@ -1,4 +1,4 @@
-//! Newtypes for every noun that crosses a crate boundary, with one text form each.
+//! Identifier newtypes shared between crates, each with one text form.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,15 +7,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::CONFIGURATION_NAME_BYTES_MAX;
 
-/// A text that is not the identifier it was read as.
+/// An error from parsing an identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a {kind}: expected {expected}")]
 pub struct ParseIdError {
-    /// What was being read, such as `node id`.
+    /// The kind of identifier, such as `node id`.
     pub kind: &'static str,
-    /// The text that was given, cut to 80 characters.
+    /// The input, truncated to 80 characters.
     pub text: String,
-    /// The form that would have been accepted.
+    /// A description of the expected format.
     pub expected: &'static str,
 }
 
@@ -54,7 +54,7 @@ macro_rules! serde_by_text {
     };
 }
 
-/// A number written as sixteen hexadecimal digits.
+/// Defines an id that is displayed as sixteen hexadecimal digits.
 macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
@@ -80,7 +80,7 @@ macro_rules! hex_id {
     };
 }
 
-/// A number written in decimal behind a letter, such as `j42`.
+/// Defines an id that is displayed as a letter and a decimal number, such as `j42`.
 macro_rules! decimal_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal, $prefix:literal) => {
         $(#[$doc])*
@@ -108,33 +108,33 @@ macro_rules! decimal_id {
 }
 
 hex_id!(
-    /// A node: one data directory, for as long as it exists. Never reused; a wiped disk is a new node.
+    /// Identifies a node for the lifetime of its data directory. Never reused: a node with a wiped disk gets a new id.
     NodeId, "node id"
 );
 hex_id!(
-    /// A join token, which lets machines into a cluster. Not a secret; what goes with it in the token's text is.
+    /// Identifies a join token. The id is public, unlike the secret that the token also contains.
     JoinTokenId, "join token id"
 );
 decimal_id!(
-    /// A job in the replicated queue. Rises in submission order within a cluster.
+    /// Identifies a job in the replicated queue. Increases in submission order within a cluster.
     JobId, "job id", "j"
 );
 decimal_id!(
-    /// One life of a node as the leader sees it.
+    /// Identifies a worker's session with the leader.
     SessionId, "session id", "s"
 );
 decimal_id!(
-    /// A fencing token: `log index << 16 | ordinal` of the grant it belongs to. Strictly rises in log order.
+    /// The fencing token of a grant: `log index << 16 | ordinal`. Strictly increases in log order.
     Token, "token", "t"
 );
 
 impl Token {
-    /// The token of the `ordinal`-th grant made by the entry at `index`.
+    /// Returns the token of the `ordinal`-th grant made by the entry at `index`.
     pub fn new(index: LogIndex, ordinal: u16) -> Self {
         Self(index.0 << 16 | u64::from(ordinal))
     }
 
-    /// The entry that made the grant.
+    /// Returns the index of the entry that made the grant.
     pub fn index(self) -> LogIndex {
         LogIndex(self.0 >> 16)
     }
@@ -166,7 +166,7 @@ impl fmt::Display for Term {
     }
 }
 
-/// Bytes written as lower-case hexadecimal digits.
+/// Defines a byte array id that is displayed in lower-case hexadecimal.
 macro_rules! hex_bytes {
     ($(#[$doc:meta])* $name:ident, $len:literal, $kind:literal, $expected:literal) => {
         $(#[$doc])*
@@ -202,7 +202,7 @@ macro_rules! hex_bytes {
 }
 
 hex_bytes!(
-    /// A cluster, minted once when its voters first meet.
+    /// Identifies a cluster. Generated once, when the cluster is created.
     ClusterId, 16, "cluster id", "32 hexadecimal digits"
 );
 hex_bytes!(
@@ -211,21 +211,21 @@ hex_bytes!(
 );
 
 impl BlobHash {
-    /// The name of `bytes`.
+    /// Returns the hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
     }
 
-    /// The first eight hexadecimal digits, for people.
+    /// Returns the first eight hexadecimal digits, for display.
     pub fn short(&self) -> String {
         self.to_string()[..8].to_owned()
     }
 }
 
-/// A configuration's name, a board type and a player count such as `hex8_2p`.
+/// The name of a configuration (a board type and a player count), such as `hex8_2p`.
 ///
-/// This crate checks only the form (lower-case letters, digits and `_`, 1 to
-/// [`CONFIGURATION_NAME_BYTES_MAX`] bytes); which names exist is known to the rules.
+/// This crate checks only the syntax: 1 to [`CONFIGURATION_NAME_BYTES_MAX`] lower-case letters, digits or `_`. The
+/// rules crate defines which names exist.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigurationName(String);
 
@@ -282,7 +282,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Every identifier survives its text form, its JSON form and its binary form.
+        /// Identifiers round-trip through their text and binary forms.
         #[test]
         fn ids_round_trip(n: u64, bytes: [u8; 32]) {
             let hash = BlobHash(bytes);
@@ -293,7 +293,6 @@ mod tests {
             prop_assert_eq!(crate::decode::<(NodeId, JobId, BlobHash)>(&binary).unwrap(), (NodeId(n), JobId(n), hash));
         }
 
-        /// No text makes a parser panic.
         #[test]
         fn parsing_never_panics(text: String) {
             prop_assert!(text.parse::<NodeId>().is_ok_and(|id| id.to_string() == text.to_lowercase()) || text.parse::<NodeId>().is_err());

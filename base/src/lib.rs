@@ -1,7 +1,7 @@
-//! What every riftmesh crate shares and nothing else: names for things, time, seeds, bounds and the byte codec.
+//! Types shared by all riftmesh crates: identifiers, time, seeds, limits and the binary codec.
 //!
-//! This crate does no I/O, starts no threads and depends on no other riftmesh crate. The operating system's
-//! clock is read in [`time`] and nowhere else.
+//! This crate does no I/O, starts no threads and depends on no other riftmesh crate. Only [`time`] reads the operating
+//! system's clock.
 
 pub mod address;
 pub mod codec;

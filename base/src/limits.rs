@@ -1,4 +1,4 @@
-//! Every bound of the system, with the relations between them checked when the code is compiled.
+//! System-wide limits, with compile-time checks of the relations between them.
 
 use crate::time::Millis;
 
@@ -13,54 +13,54 @@ pub const ZONE_BYTES_MAX: usize = 64;
 pub const DATAGRAM_BYTES_MAX: usize = 1_150;
 /// Largest request or reply on a message lane.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Calls that a node answers at a time on one lane. A worker that waits for work keeps its place for seconds.
+/// Maximum concurrent calls that a node serves on one lane. An idle worker's long poll occupies a slot for seconds.
 pub const CALLS_PER_LANE_MAX: usize = 4_096;
-/// Nodes in one cluster, and so workers with a session. Replicas answer by it: a change needs a new command version.
+/// Maximum nodes in a cluster, and therefore maximum sessions. The state machine's replies depend on this value, so
+/// changing it needs a new command version.
 pub const NODES_MAX: usize = 1_024;
 /// Largest blob (segment or checkpoint).
 pub const BLOB_BYTES_MAX: u64 = 1 << 30;
-/// Largest Raft snapshot image.
+/// Largest Raft snapshot.
 pub const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
-/// Commands packed into one log entry at most.
+/// Maximum commands in one log entry.
 pub const BATCH_COMMANDS_MAX: usize = 256;
-/// Bytes of commands packed into one log entry at most.
+/// Maximum total size of the commands in one log entry.
 pub const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Log entries proposed and not yet committed at most.
+/// Maximum log entries that are proposed but not yet committed.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 64;
 
-/// Bytes of a job's payload.
+/// Largest job payload.
 pub const JOB_PAYLOAD_BYTES_MAX: usize = 16 << 10;
-/// Jobs in one `Submit`.
+/// Maximum jobs in one `Submit`.
 pub const SUBMIT_JOBS_MAX: usize = 256;
-/// Jobs granted by one `Claim`.
+/// Maximum jobs granted by one `Claim`.
 pub const CLAIM_JOBS_MAX: usize = 64;
-/// Jobs that are not finished.
+/// Maximum unfinished jobs.
 pub const JOBS_LIVE_MAX: usize = 200_000;
-/// Finished jobs kept for queries.
+/// The number of finished jobs kept for queries.
 pub const JOBS_FINISHED_KEPT: usize = 10_000;
-/// Bytes of an error text or a note kept in the state.
+/// Longest error message or note kept in the replicated state.
 pub const NOTE_BYTES_MAX: usize = 1 << 10;
-/// Workers that a job may lose before it is quarantined. A loss costs no attempt, so only this ends a job that kills
-/// its workers.
+/// The number of losses after which a job is quarantined. Losses do not count as attempts, so only this limit stops a
+/// job that kills its workers.
 pub const LOSSES_MAX: u32 = 10;
 
-/// A worker sends a keep-alive this often. What follows when it does not is told in `node/src/sessions/mod.rs`, from the first
-/// second on.
+/// The interval between a worker's keep-alives. `node/src/sessions/mod.rs` describes what happens when they stop.
 pub const KEEPALIVE_EVERY: Millis = Millis(2_000);
 /// A session silent for longer than this is expired by the leader.
 pub const SESSION_TTL: Millis = Millis(30_000);
-/// Extra patience of a new leader, and of every expiry by silence.
+/// The grace period that a new leader gives to sessions. It is also added before any silent session is expired.
 pub const SESSION_GRACE: Millis = Millis(10_000);
-/// A leader advances cluster time by at most this per turn of its loop, so that a clock that jumps ends no lease.
+/// The most that a leader advances cluster time in one tick, so that a clock jump cannot expire leases.
 pub const CLOCK_STEP_MAX: Millis = Millis(1_000);
 
-/// A node's certificate is valid this long, and renewed at half of it.
+/// The lifetime of a node's certificate. It is renewed halfway through.
 pub const CERTIFICATE_LIFE: Millis = Millis::from_secs(7 * 24 * 3_600);
-/// Largest request of a node that asks to be let in, and largest answer to it.
+/// Largest join request or response.
 pub const JOIN_BYTES_MAX: usize = 8 << 10;
 
-/// Largest manifest of a network, the JSON beside its weights.
+/// Largest model manifest (the JSON stored with the weights).
 pub const MANIFEST_BYTES_MAX: usize = 64 << 10;
 
 const _: () = assert!(

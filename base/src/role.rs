@@ -1,10 +1,10 @@
-//! What a node is for. Certificates, the roster and the command line mean the same by it.
+//! Node roles, shared by certificates, the roster and the command line.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a node is for.
+/// The role of a node in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {

@@ -1,4 +1,4 @@
-//! Where randomness comes from: one seed, and named children of it.
+//! Deterministic randomness: seeds, and child seeds derived from them.
 
 use std::fmt;
 
@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Seed(pub u64);
 
 impl Seed {
-    /// The child of this seed named `label` with number `index`: the first eight bytes of
-    /// BLAKE3(seed, index, label).
+    /// Derives a child seed: the first eight bytes of BLAKE3(seed, index, label).
     pub fn derive(self, label: &str, index: u64) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.0.to_le_bytes());
@@ -34,7 +33,7 @@ impl fmt::Display for Seed {
 mod tests {
     use super::*;
 
-    /// Recorded games name their seed: the derivation may never change.
+    /// The derivation must never change, because recorded games refer to their seed.
     #[test]
     fn derivation_is_pinned() {
         let child = Seed(7).derive("game", 3);

@@ -1,24 +1,23 @@
-//! The sizes of network there are, by name: jobs name one, and whoever enters a job is told if there is none of that
-//! name.
+//! Named network sizes. They are defined here so that a job's network size can be validated on submission.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Width and depth of the trunk, by name.
+/// A named width and depth of the network's trunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NetShape {
-    /// 32 channels, 3 blocks: CPU.
+    /// 32 channels, 3 blocks. Suitable for CPUs.
     Tiny,
-    /// 64 x 4.
+    /// 64 channels, 4 blocks.
     Small,
-    /// 96 x 6: the size of the system this one replaces.
+    /// 96 channels, 6 blocks: the size used by the system that riftmesh replaces.
     Parity,
-    /// 128 x 10.
+    /// 128 channels, 10 blocks.
     Medium,
-    /// 192 x 12.
+    /// 192 channels, 12 blocks.
     Large,
 }
 
@@ -32,7 +31,7 @@ impl NetShape {
         Self::Large,
     ];
 
-    /// Channels of the trunk.
+    /// Returns the number of channels in the trunk.
     pub const fn channels(self) -> usize {
         match self {
             Self::Tiny => 32,
@@ -43,7 +42,7 @@ impl NetShape {
         }
     }
 
-    /// Residual blocks.
+    /// Returns the number of residual blocks.
     pub const fn blocks(self) -> usize {
         match self {
             Self::Tiny => 3,
@@ -54,7 +53,7 @@ impl NetShape {
         }
     }
 
-    /// Its name.
+    /// Returns the name used on the command line and in jobs.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Tiny => "tiny",
@@ -72,7 +71,7 @@ impl fmt::Display for NetShape {
     }
 }
 
-/// A text that names no network shape.
+/// An error from parsing a [`NetShape`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a network shape: expected tiny, small, parity, medium or large")]
 pub struct UnknownShape(pub String);

@@ -1,9 +1,9 @@
-//! Texts of other people on a terminal.
+//! Escapes untrusted text for display in a terminal.
 
 use std::borrow::Cow;
 
-/// Whether a terminal shows a character and does nothing else because of it. Line breaks and escape codes do
-/// something, and so do the invisible characters that turn the direction of writing.
+/// Returns true if a terminal displays `c` without side effects. False for line breaks, control codes and invisible
+/// characters such as bidirectional overrides.
 pub fn is_printable(c: char) -> bool {
     let turns_or_hides = matches!(
         c,
@@ -12,8 +12,7 @@ pub fn is_printable(c: char) -> bool {
     !c.is_control() && !turns_or_hides
 }
 
-/// A text that others chose, such as the name of a node, on one line of a terminal: what is not printable is written
-/// as an escape such as `\n`.
+/// Escapes the unprintable characters of untrusted text, such as a node name, so that it displays safely on one line.
 pub fn printable(text: &str) -> Cow<'_, str> {
     if text.chars().all(is_printable) {
         return Cow::Borrowed(text);

@@ -1,4 +1,4 @@
-//! Time as a value. The only module of the workspace that reads the operating system's clock.
+//! Time values and clocks. The only module of the workspace that reads the operating system's clock.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds, either a length of time or a point on a clock that the field's documentation names.
+/// A duration or a timestamp in milliseconds. Fields that hold a timestamp document which clock it is from.
 ///
-/// Arithmetic saturates: a clock that ran out is less harmful than a wrapped one.
+/// Arithmetic saturates, because a stuck clock is less harmful than one that wraps around.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -18,17 +18,17 @@ use serde::{Deserialize, Serialize};
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// `seconds` whole seconds.
+    /// Converts whole seconds to milliseconds.
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000))
     }
 
-    /// As a standard duration.
+    /// Converts to a [`Duration`].
     pub const fn duration(self) -> Duration {
         Duration::from_millis(self.0)
     }
 
-    /// The time from `earlier` to `self`, zero when `earlier` is later.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
     }
@@ -61,7 +61,7 @@ impl Sub for Millis {
 }
 
 impl fmt::Display for Millis {
-    /// `41ms`, `8.2s`, `3m12s`, `2h05m`.
+    /// Formats as `41ms`, `8.2s`, `3m12s` or `2h05m`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0 / 1_000;
         match seconds {
@@ -73,16 +73,16 @@ impl fmt::Display for Millis {
     }
 }
 
-/// A monotonic clock. Production code takes one as an argument so that tests can turn the hands.
+/// A monotonic clock. Production code takes it as an argument so that tests can control time.
 pub trait Clock: Send + Sync {
-    /// Milliseconds since a fixed but arbitrary point in this process's life. Never goes back.
+    /// Returns the time since an arbitrary point that is fixed for this process. Never decreases.
     fn now(&self) -> Millis;
 }
 
-/// The clock that also counts the time for which the machine was suspended. `Instant` stands still meanwhile.
+/// Unlike `Instant`, this clock keeps running while the machine is suspended.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;
-/// Other systems have no such clock under a name of its own; Apple's monotonic clock is one.
+/// Other systems have no boot-time clock, but Apple's monotonic clock also runs during suspend.
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
@@ -94,14 +94,13 @@ fn since_boot() -> Duration {
     Duration::new(seconds, nanos)
 }
 
-/// The operating system's monotonic clock, counted from the creation of this value. It goes on while the machine
-/// sleeps, so that a node which wakes up knows how old its knowledge is. A virtual machine that its host has paused
-/// may not know.
+/// A monotonic clock that includes time spent suspended, so that a node knows how stale its state is after resuming. It
+/// may not advance while a hypervisor pauses the virtual machine.
 #[derive(Debug, Clone, Copy)]
 pub struct SystemClock(Duration);
 
 impl SystemClock {
-    /// A clock that reads zero now.
+    /// Starts a clock at zero.
     pub fn start() -> Self {
         Self(since_boot())
     }
@@ -119,13 +118,13 @@ impl Clock for SystemClock {
     }
 }
 
-/// The operating system's monotonic clock without the time for which the machine slept, counted from the creation of
-/// this value. It judges others by their silence: whoever sleeps hears nobody, and that is no fault of theirs.
+/// A monotonic clock that excludes time spent suspended. Use it for peer timeouts, so that peers are not blamed for
+/// silence while this machine could not receive.
 #[derive(Debug, Clone, Copy)]
 pub struct AwakeClock(Instant);
 
 impl AwakeClock {
-    /// A clock that reads zero now.
+    /// Starts a clock at zero.
     pub fn start() -> Self {
         Self(Instant::now())
     }
@@ -137,18 +136,17 @@ impl Clock for AwakeClock {
     }
 }
 
-/// How long the machine has slept since this value was made. The system's timers do not count that time; whoever
-/// needs to know it adds it.
+/// Measures how long the machine has been suspended. System timers exclude that time, so callers add it where needed.
 #[derive(Debug)]
 pub struct SleepCounter {
     awake: AwakeClock,
     all: SystemClock,
-    /// The highest reading: the two clocks are not read at the same moment, and the count must not go back.
+    /// The highest reading so far. Keeps the count monotonic although the two clocks are not read at the same instant.
     highest: AtomicU64,
 }
 
 impl SleepCounter {
-    /// A counter that reads zero now.
+    /// Starts a counter at zero.
     pub fn start() -> Self {
         Self {
             awake: AwakeClock::start(),
@@ -157,8 +155,7 @@ impl SleepCounter {
         }
     }
 
-    /// The time slept so far, in whole seconds: a smaller difference between the clocks comes from reading one after
-    /// the other.
+    /// Returns the time spent suspended, rounded down to whole seconds to hide the delay between the two clock reads.
     pub fn slept(&self) -> Millis {
         let all = self.all.now();
         self.note(all, self.awake.now())
@@ -171,8 +168,8 @@ impl SleepCounter {
     }
 }
 
-/// Milliseconds since the Unix epoch, for file names, people, and the lives of certificates and join tokens. Never for
-/// other decisions.
+/// Returns the time since the Unix epoch. Use it only for file names, display, and the expiry of certificates and join
+/// tokens.
 #[expect(
     clippy::disallowed_methods,
     reason = "the one place that reads the wall clock"
@@ -193,7 +190,7 @@ mod tests {
         assert_eq!(texts, ["41ms", "8.2s", "3m12s", "2h05m"]);
     }
 
-    /// The kernel tells the time since its start, sleep included, in a file too.
+    /// Compares with `/proc/uptime`, which also includes time spent suspended.
     #[cfg(target_os = "linux")]
     #[test]
     fn the_clock_counts_the_time_asleep() {
@@ -216,7 +213,7 @@ mod tests {
         for (all, awake, slept) in readings {
             assert_eq!(counter.note(Millis(all), Millis(awake)), Millis(slept));
         }
-        // No machine sleeps while it runs this test.
+        // The machine is not suspended during this test.
         assert_eq!(SleepCounter::start().slept(), Millis(0));
     }
 

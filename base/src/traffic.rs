@@ -1,20 +1,20 @@
-//! What two nodes have sent each other.
+//! Per-peer traffic counters.
 
 use serde::{Deserialize, Serialize};
 
-/// What went to a peer and came from it since this endpoint was opened, on connections that either side dialled.
+/// Traffic exchanged with one peer since the endpoint was opened, over both incoming and outgoing connections.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerTraffic {
     /// Bytes sent, in UDP datagrams.
     pub bytes_sent: u64,
-    /// Bytes received, likewise.
+    /// Bytes received, in UDP datagrams.
     pub bytes_received: u64,
-    /// Calls made to it, requests for blobs included.
+    /// Calls made to the peer, including blob requests.
     pub calls_made: u64,
-    /// Calls that it made, likewise. Each was answered, if by a refusal.
+    /// Calls received from the peer, including blob requests and refused calls.
     pub calls_answered: u64,
-    /// Gossip datagrams sent, those that took a stream included.
+    /// Gossip datagrams sent, including those sent over a stream.
     pub datagrams_sent: u64,
-    /// Gossip datagrams received, likewise.
+    /// Gossip datagrams received, including those sent over a stream.
     pub datagrams_received: u64,
 }
