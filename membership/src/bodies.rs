@@ -1,40 +1,40 @@
-//! What nodes say at length: a few hundred bytes each, which gossip names by their hash and others fetch by it.
+//! Metadata bodies: a few hundred opaque bytes per node. Gossip carries only their hashes.
 //!
-//! What the bytes mean is not known here. A hash says what is wanted, so it does not matter whom they come from.
+//! Bodies are fetched and verified by hash, so any member can serve them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 
-/// Longest body.
+/// The maximum size of a metadata body.
 pub const BODY_BYTES_MAX: usize = 4 << 10;
-/// Bodies asked for in one call.
+/// Maximum bodies requested in one call.
 pub(crate) const BODIES_PER_CALL: usize = 64;
 
-/// What a node said at length.
+/// A node's metadata body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownBody {
-    /// The bytes' hash.
+    /// The hash of `bytes`.
     pub hash: BlobHash,
-    /// The bytes, as the node gave them to its membership.
+    /// The bytes that the node published.
     pub bytes: Bytes,
-    /// When this node learned them, on its mesh clock.
+    /// The time at which this node received the body, on its mesh clock.
     pub since: Millis,
 }
 
-/// The last body known of each node. One that has been replaced is still shown until the next has been fetched.
+/// The latest known body of each node. An outdated body is kept until its replacement has been fetched.
 #[derive(Debug, Default)]
 pub(crate) struct Bodies {
     nodes: BTreeMap<NodeId, KnownBody>,
-    /// What others announced and is not here.
+    /// Bodies that were announced but not yet fetched.
     missing: BTreeMap<NodeId, BlobHash>,
-    /// Whose bodies were learned since the last look.
+    /// Nodes whose body changed since the last `take_learned`.
     learned: BTreeSet<NodeId>,
 }
 
 impl Bodies {
-    /// Whose bodies were learned since this was last called.
+    /// Returns the nodes whose body changed since the last call.
     pub(crate) fn take_learned(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.learned)
     }
@@ -48,12 +48,12 @@ impl Bodies {
         self.learned.insert(node);
     }
 
-    /// Forgets all other nodes.
+    /// Drops the bodies of unknown nodes.
     pub(crate) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
         self.nodes.retain(|node, _| is_known(*node));
     }
 
-    /// Takes note of what is wanted of a node: the body with this hash, or nothing.
+    /// Marks the announced body of `node` as missing unless it is already stored. `None` cancels the fetch.
     pub(crate) fn want(&mut self, node: NodeId, announced: Option<BlobHash>) {
         let known = self.of(node).map(|known| known.hash);
         match announced {
@@ -62,12 +62,11 @@ impl Bodies {
         };
     }
 
-    /// What was announced and is not here.
     pub(crate) fn missing(&self) -> &BTreeMap<NodeId, BlobHash> {
         &self.missing
     }
 
-    /// The bytes with these hashes, each once, as far as they are here.
+    /// Returns the stored bodies that match `hashes`, without duplicates.
     pub(crate) fn select(&self, hashes: &[BlobHash]) -> Vec<Vec<u8>> {
         let mut wanted: BTreeSet<_> = hashes.iter().collect();
         let known = self.nodes.values();

@@ -1,4 +1,4 @@
-//! The protocol's timing. Pause tolerance is the one number an operator chooses; the rest follows.
+//! Protocol timing. The pause tolerance is the only value that an operator sets.
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::ops::RangeInclusive;
@@ -8,31 +8,31 @@ use riftmesh_base::Millis;
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, SESSION_TTL};
 use serde::{Deserialize, Serialize};
 
-/// What can be chosen as pause tolerance. Below, everyday pauses are deaths; a session of a worker that was frozen for longer is over, and
-/// its jobs with it, whatever the mesh thinks.
+/// The valid range of the pause tolerance. Lower values would treat ordinary pauses as failures. Higher values would
+/// not help, because a stalled worker loses its session and jobs after `SESSION_TTL` anyway.
 pub const PAUSE_TOLERANCES: RangeInclusive<Millis> = Millis::from_secs(6)..=SESSION_TTL;
 
-/// How the mesh watches its members.
+/// Settings for failure detection and gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MembershipSettings {
-    /// The longest time a healthy node may be frozen (starved, swapped, stopped) without being given up. A silent
-    /// node is given up this long after it is first suspected, plus one probe period.
+    /// The longest time for which a healthy node may stall (starved, swapped or stopped) without being declared down. A
+    /// silent node is declared down this long after it is first suspected, plus one probe period.
     pub pause_tolerance: Millis,
-    /// Each node probes another one this often.
+    /// The interval between probes.
     pub probe_every: Millis,
-    /// A probe is repeated through others when not answered within this time; at most half of `probe_every`.
+    /// The ack timeout after which indirect probes are sent. At most half of `probe_every`.
     pub probe_rtt: Millis,
-    /// Each node compares its whole view with another's this often.
+    /// The interval between anti-entropy rounds, which compare the full view with another member's.
     pub repair_every: Millis,
-    /// While alone, the seeds are asked this often.
+    /// The interval between join attempts while no other member is known.
     pub seek_every: Millis,
-    /// A suspect whose host told two members that its port is closed is given this long to object. With the time for which its answer was
-    /// missed before that, it has 2 s.
+    /// The suspicion timeout once two members have found the suspect's port closed. Together with the preceding ack
+    /// timeout, it gives the suspect 2 s.
     pub evidence_patience: Millis,
-    /// A node that does badly itself gives others more time. Off only to see what that is worth.
+    /// If true, an unhealthy node lengthens its timeouts (Lifeguard). Disable this only to measure its effect.
     pub local_health: bool,
-    /// Nobody can dial this node: it is reached through a relay, which it looks for among the others.
+    /// True if this node cannot accept incoming connections. It then picks a member as its relay.
     pub dial_out: bool,
 }
 
@@ -51,27 +51,28 @@ impl Default for MembershipSettings {
     }
 }
 
-/// Members asked to probe in one's stead.
+/// The number of members asked to probe indirectly.
 const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::new(3).unwrap();
-/// Times an update is passed on; enough for a thousand members. With 12, one member in some ten thousand misses it.
+/// The number of times an update is gossiped; enough for a thousand members. With 12, about one member in ten thousand
+/// misses an update.
 const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(18).unwrap();
-/// News is also sent between probes, this often and to this many.
+/// The interval at which updates are sent to `GOSSIP_FANOUT` members, in addition to being piggybacked on probes.
 const GOSSIP_EVERY: Millis = Millis(200);
 const GOSSIP_FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
-/// Gone members are called this often, in case a partition healed.
+/// The interval at which down members are contacted, in case a partition has healed.
 const CALL_GONE_EVERY: Millis = Millis::from_secs(20);
 const CALL_GONE_FANOUT: NonZeroUsize = NonZeroUsize::new(2).unwrap();
-/// Gone members are remembered this long.
+/// The retention time of down members.
 const REMEMBER_GONE: Millis = Millis::from_secs(24 * 3_600);
 const PACKET_BYTES: NonZeroUsize = NonZeroUsize::new(DATAGRAM_BYTES_MAX).unwrap();
 
 impl MembershipSettings {
-    /// How long a suspect has to object. The extra period covers the spreading of the suspicion and of its denial.
+    /// Returns the suspicion timeout: the time that a suspect has to refute.
     pub fn suspicion(&self) -> Millis {
         self.pause_tolerance
     }
 
-    /// The settings in foca's terms, with this time for suspects to object.
+    /// Returns the foca configuration with the given suspicion timeout.
     pub(crate) fn protocol(&self, suspicion: Millis) -> Config {
         Config {
             probe_period: self.probe_every.duration(),

@@ -1,4 +1,4 @@
-//! The agent's hands: timers, datagrams, calls and the disk. With `peers`, all that is async in this crate.
+//! The async driver that performs the agent's effects: timers, datagrams, calls and disk writes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -24,41 +24,41 @@ use crate::peers::Seeds;
 use crate::twin::{Twin, Twins};
 use crate::view::MembershipView;
 
-/// Inputs waiting for the driver; beyond that datagrams are dropped and callers wait.
+/// The capacity of the input queue. When it is full, datagrams are dropped and callers wait.
 const INPUTS_MAX: usize = 1_024;
-/// Sends and calls under way at a time; beyond that they are dropped, as a full network would.
+/// Maximum sends and calls in flight. Further ones are dropped, as on a congested network.
 const UNDER_WAY_MAX: usize = 512;
-/// An exchange of views must end within this time.
+/// The timeout of a call on the mesh lane.
 const EXCHANGE_WITHIN: Duration = Duration::from_secs(5);
-/// A host that says of a datagram that its port is closed does so within this time; a later word is found when the
-/// suspect is looked at.
+/// The time to wait for a "port unreachable" error after sending a datagram. If it takes longer, the closed port is
+/// found when the suspect is checked.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
-/// Datagrams after which one listens at a time. What became of the others shows when they are not answered.
+/// Maximum datagrams watched for "port unreachable" errors at a time. The rest rely on probe timeouts.
 const LISTENING_MAX: usize = 64;
-/// A look at a suspect's port takes this long at most.
+/// The timeout for checking a suspect's port.
 const INVESTIGATE_WITHIN: Duration = Duration::from_secs(1);
-/// A relay must answer within this time.
+/// The timeout for attaching to a relay.
 const ATTACH_WITHIN: Duration = Duration::from_millis(1_500);
-/// A new view for readers takes time in proportion to the mesh, and there may be news all the time: after one of
-/// them, so many times as long goes by without.
+/// After publishing a view, the driver waits this many times as long as building it took. This caps the CPU cost, which
+/// grows with the mesh size, when changes are frequent.
 const TELL_PAUSE: u32 = 20;
-/// But never more than this.
+/// The longest delay between publishing two views.
 const TELL_PAUSE_MAX: Duration = Duration::from_millis(200);
-/// Leaving waits this long for the goodbye to go out.
+/// The time that a leaving node waits for its goodbye messages to be sent.
 const FAREWELL_WITHIN: Duration = Duration::from_secs(1);
 
-/// Why membership did not start.
+/// An error from [`Membership::start`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The generation could not be made durable.
     #[error("cannot keep this node's generation: {0}")]
     Generation(#[from] io::Error),
-    /// The description, or the address, cannot be spread.
+    /// The metadata or the advertised address is invalid.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
 }
 
-/// A node's part in the mesh. Clones share it; it runs until it left or the last clone is gone.
+/// A cloneable handle to a node's membership driver, which runs until the node leaves or the last handle is dropped.
 #[derive(Clone)]
 pub struct Membership {
     node: NodeId,
@@ -68,8 +68,8 @@ pub struct Membership {
     twins: Arc<Twins>,
 }
 
-/// Time since the mesh was joined. It counts the time for which the machine slept, which the runtime's clock and its
-/// timers do not: a node that slept has to know that it heard nobody because of itself.
+/// The time since membership started. Unlike tokio's clock it includes time spent suspended, so that the agent
+/// recognises a suspend as a local stall.
 #[derive(Clone)]
 struct MeshClock {
     started: Instant,
@@ -89,21 +89,21 @@ impl MeshClock {
     }
 }
 
-/// What the handle asks of the driver.
+/// A request from a handle to the driver.
 enum Command {
     Input(Input),
     Call(NodeId, Bytes, oneshot::Sender<Result<Bytes, Refused>>),
     Leave(oneshot::Sender<()>),
-    /// Somebody with this node's certificate has called from there.
+    /// A peer with this node's certificate called from this address.
     Twin(SocketAddr),
 }
 
 impl Membership {
-    /// Takes a new generation and joins the mesh through `seeds`. `advertised` is where peers reach this node, unless
-    /// the settings say that none can. Runs on the tokio runtime it is called on; gossip deserves one of its own.
+    /// Starts a new generation and joins the mesh through `seeds`. Peers dial `advertised`, which is ignored for a
+    /// dial-out node. The driver runs on the current tokio runtime, which should be free of heavy work.
     ///
     /// # Errors
-    /// See [`StartError`]; nothing has been announced then.
+    /// See [`StartError`]. Nothing has been announced in that case.
     pub fn start(
         settings: MembershipSettings,
         link: SharedLink,
@@ -123,7 +123,7 @@ impl Membership {
             generation: generations.advance(0)?,
             address: advertised,
         };
-        // No two lives draw the same numbers, and a life can be replayed from its identity.
+        // Each generation gets its own random stream, which is reproducible from the identity.
         let seed = Seed(node.0).derive("membership", identity.generation);
         let agent = Agent::new(settings, identity, metadata, seeds, seed)?;
         let twins = Arc::new(Twins::new(identity));
@@ -158,43 +158,43 @@ impl Membership {
         })
     }
 
-    /// This process, as another one with its id would see it.
+    /// Returns the description of this process that is sent to another process with the same node id.
     pub fn own_process(&self) -> Twin {
         self.twins.own
     }
 
-    /// Another process with this node's id, whenever one was met. Each has seen the other's certificate.
+    /// Watches for another process with this node's id. Both processes have verified each other's certificate.
     pub fn twin(&self) -> watch::Receiver<Option<Twin>> {
         self.twins.met.subscribe()
     }
 
-    /// The node this is.
+    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// What this node believes now.
+    /// Returns the current view of the mesh.
     pub fn view(&self) -> Arc<MembershipView> {
         self.view.borrow().clone()
     }
 
-    /// The view as it changes.
+    /// Subscribes to changes of the view.
     pub fn subscribe(&self) -> watch::Receiver<Arc<MembershipView>> {
         self.view.clone()
     }
 
-    /// The mesh clock by which the view's times are given.
+    /// Returns the current time on the mesh clock, which the view's timestamps use.
     pub fn now(&self) -> Millis {
         self.clock.now()
     }
 
-    /// Describes this node anew; others know within seconds.
+    /// Replaces this node's metadata. Other members see the change within seconds.
     ///
     /// # Errors
-    /// When a text is over its bound; nothing changes then.
+    /// Fails without changing anything if `metadata` is invalid or too large.
     pub async fn update_metadata(&self, metadata: NodeMetadata) -> Result<(), MetadataError> {
         metadata.check()?;
-        // Gone after leaving, when nobody is left to tell.
+        // The send fails only after leaving, when the update no longer matters.
         self.inputs
             .send(Command::Input(Input::Describe(metadata)))
             .await
@@ -202,23 +202,22 @@ impl Membership {
         Ok(())
     }
 
-    /// Looks for the mesh at these addresses from now on, in place of the seeds that it was started with.
+    /// Replaces the seed addresses.
     pub async fn update_seeds(&self, addresses: Vec<SocketAddr>) {
-        // Gone after leaving, when nobody is looked for.
+        // The send fails only after leaving, when seeds are no longer needed.
         self.inputs
             .send(Command::Input(Input::Seeds(addresses)))
             .await
             .ok();
     }
 
-    /// Says this at length about this node from now on; others fetch it within seconds. What has not changed costs
-    /// nothing.
+    /// Replaces this node's metadata body. Other members fetch it within seconds. An unchanged body causes no traffic.
     ///
     /// # Errors
-    /// When it is longer than [`BODY_BYTES_MAX`]; nothing changes then.
+    /// Fails without changing anything if `body` is longer than [`BODY_BYTES_MAX`].
     pub async fn publish(&self, body: Bytes) -> Result<(), MetadataError> {
         within("body", body.len(), BODY_BYTES_MAX)?;
-        // Gone after leaving, when nobody is left to tell.
+        // The send fails only after leaving, when the update no longer matters.
         self.inputs
             .send(Command::Input(Input::Publish(body)))
             .await
@@ -226,7 +225,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Says goodbye, so that nobody waits for this node. Returns when the goodbye has been sent.
+    /// Leaves the mesh gracefully. Returns once the goodbye messages have been sent.
     pub async fn leave(&self) {
         let (done, left) = oneshot::channel();
         if self.inputs.send(Command::Leave(done)).await.is_ok() {
@@ -234,7 +233,7 @@ impl Membership {
         }
     }
 
-    /// Takes a gossip datagram from the link. Never blocks: what does not fit the queue is dropped.
+    /// Handles a gossip datagram from the link. Never blocks: the datagram is dropped if the queue is full.
     pub fn handle_datagram(&self, from: Peer, payload: Bytes) {
         let input = Input::Datagram {
             from: from.node,
@@ -252,8 +251,8 @@ impl Membership {
     pub async fn handle_call(&self, from: Peer, request: Bytes) -> Result<Bytes, Refused> {
         if from.node == self.node {
             return self.twins.answer(&request).inspect_err(|_| {
-                // This very process, or a copy that takes this one for another node. It calls again if there is no
-                // room now.
+                // The caller is this process itself, or a duplicate that mistook this one for another node. If the
+                // queue is full, its next call triggers the check.
                 self.inputs.try_send(Command::Twin(from.address)).ok();
             });
         }
@@ -274,15 +273,15 @@ struct Driver {
     calls: BTreeMap<u64, oneshot::Sender<Result<Bytes, Refused>>>,
     tickets: u64,
     under_way: JoinSet<()>,
-    /// Wait for a host's word about a datagram.
+    /// Tasks that wait for a "port unreachable" error after a datagram.
     listening: JoinSet<()>,
-    /// Looks for a relay, then watches over it.
+    /// The task that finds a relay and then waits for its loss.
     relay: JoinSet<()>,
     results: mpsc::Sender<Input>,
     publish: watch::Sender<Arc<MembershipView>>,
-    /// The view has changed since readers were told.
+    /// True if the view has changed since it was last published.
     untold: bool,
-    /// They are not told before this.
+    /// The earliest time at which the next view may be published.
     tell_from: Instant,
     twins: Arc<Twins>,
 }
@@ -306,7 +305,7 @@ impl Driver {
             }
             let tell = self.untold.then_some(self.tell_from);
             let due = self.timers.peek().map(|Reverse((due, _))| *due);
-            // Messages before timers: after a pause, what was heard meanwhile comes before what was waited for.
+            // Prefer messages to timers, so that acks queued during a stall are handled before their timeouts.
             tokio::select! {
                 biased;
                 Some(_) = self.under_way.join_next() => {}
@@ -315,7 +314,7 @@ impl Driver {
                         self.step(Input::Leave);
                         self.tell();
                         self.farewell().await;
-                        // Whoever asked may have stopped waiting.
+                        // The caller may have stopped waiting.
                         done.send(()).ok();
                         return;
                     }
@@ -338,7 +337,7 @@ impl Driver {
         }
     }
 
-    /// Whoever keeps the queue full stops neither timers nor the answers to this node's own calls.
+    /// Handles pending call results and due timers, so that a constantly full input queue cannot starve them.
     fn catch_up(&mut self, results: &mut mpsc::Receiver<Input>) {
         for _ in 0..UNDER_WAY_MAX {
             let Ok(result) = results.try_recv() else {
@@ -413,7 +412,7 @@ impl Driver {
 
     fn notify(&mut self, event: &MeshEvent) {
         match event {
-            // Machines are busy now and then: that is no news.
+            // Bodies change whenever a machine's load does, so log them only at debug level.
             MeshEvent::Learned { .. } => tracing::debug!(%event, "mesh"),
             MeshEvent::Unreached | MeshEvent::OtherTolerance { .. } => {
                 tracing::warn!(%event, "mesh");
@@ -456,7 +455,7 @@ impl Driver {
         self.listen(to);
     }
 
-    /// Hears it if the host says that nobody is there.
+    /// Reports [`Input::Undelivered`] if the target's machine responds with "port unreachable".
     fn listen(&mut self, to: Target) {
         while self.listening.try_join_next().is_some() {}
         if self.listening.len() >= LISTENING_MAX {
@@ -498,7 +497,7 @@ impl Driver {
 
     fn seek_relay(&mut self, candidates: Vec<Target>) {
         let (link, results) = (self.link.clone(), self.results.clone());
-        // The former search, or the relay it found, ends here.
+        // Dropping the old task cancels its search or detaches from its relay.
         self.relay = JoinSet::new();
         self.relay.spawn(async move {
             let mut tries = JoinSet::new();
@@ -529,7 +528,8 @@ impl Driver {
         });
     }
 
-    /// Blocks for one small file: it is rare, and nothing may be announced before it is done.
+    /// Persists a new generation. Blocking on the small file is acceptable because this is rare, and nothing may be
+    /// announced until the write is durable.
     fn renew(&mut self, floor: u64) {
         if let Some(address) = self.agent.take_rival() {
             self.ask_twin(address);

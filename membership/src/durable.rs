@@ -1,10 +1,10 @@
-//! Small files that are replaced whole: after a crash there is the old one or the new one.
+//! Atomic replacement of small files: a crash leaves either the old or the new contents.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Writes `text` to `path`: aside first, durable before it takes the former one's place.
+/// Writes `text` to a temporary file, fsyncs it and renames it to `path`.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let aside = path.with_extension("part");
     let mut file = File::create(&aside)?;

@@ -1,4 +1,4 @@
-//! What goes into the agent and what comes out of it, as values.
+//! The agent's inputs, effects and events.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,46 +10,46 @@ use riftmesh_transport::Target;
 use crate::metadata::NodeMetadata;
 use crate::view::NodeState;
 
-/// Names a timer that the agent asked for.
+/// Identifies a timer that the agent scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerId(pub u64);
 
-/// What the agent can be told.
+/// An input to the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// A gossip datagram came from the node that its connection's certificate names.
+    /// A gossip datagram arrived.
     Datagram {
-        /// The sender.
+        /// The sender, as authenticated by its certificate.
         from: NodeId,
-        /// What it sent.
+        /// The contents of the datagram.
         payload: Bytes,
     },
     /// A timer asked for by [`MeshEffect::Schedule`] is due.
     Timer(TimerId),
-    /// A call came on the mesh lane; answered by [`MeshEffect::Reply`] with the same ticket.
+    /// A request arrived on the mesh lane. The agent responds with a [`MeshEffect::Reply`].
     Request {
-        /// The caller.
+        /// The calling node.
         from: NodeId,
-        /// Returned with the reply.
+        /// An id that the agent copies into its reply.
         ticket: u64,
-        /// What it asked.
+        /// The encoded request.
         body: Bytes,
     },
-    /// The call of a [`MeshEffect::Exchange`] was answered. A failed one needs no input.
+    /// The response to a [`MeshEffect::Exchange`] arrived. Failed calls need not be reported.
     Exchanged {
-        /// The reply.
+        /// The encoded response.
         body: Bytes,
     },
-    /// The host of a suspect said that the suspect's port is closed.
+    /// A [`MeshEffect::Investigate`] found the member's port closed.
     PortRefused {
-        /// The suspect.
+        /// The member that was checked.
         node: NodeId,
-        /// Which life of it.
+        /// The member's generation.
         generation: u64,
     },
-    /// A datagram did not arrive: the host said that the port is closed.
+    /// A datagram bounced with a "port unreachable" error.
     Undelivered {
-        /// To whom it went.
+        /// The datagram's destination.
         to: Target,
     },
     /// A new generation asked for by [`MeshEffect::Renew`] is durable.
@@ -57,30 +57,30 @@ pub enum Input {
         /// The new generation.
         generation: u64,
     },
-    /// What came of a [`MeshEffect::SeekRelay`]: where the relay listens by which this node is reached from now on.
-    /// None when no relay was found, and when one that was found is lost.
+    /// A [`MeshEffect::SeekRelay`] finished, or the relay was lost.
     Relayed {
-        /// The relay's address.
+        /// The relay's address, or `None` if no relay was found or the relay was lost.
         relay: Option<SocketAddr>,
     },
-    /// The seeds have these addresses from now on.
+    /// Replaces the seed addresses.
     Seeds(Vec<SocketAddr>),
-    /// This node describes itself anew.
+    /// Replaces this node's metadata.
     Describe(NodeMetadata),
-    /// This node says this at length from now on, at most [`BODY_BYTES_MAX`](crate::BODY_BYTES_MAX).
+    /// Replaces this node's metadata body, of at most [`BODY_BYTES_MAX`](crate::BODY_BYTES_MAX) bytes.
     Publish(Bytes),
-    /// This node leaves.
+    /// Leaves the mesh gracefully.
     Leave,
 }
 
 impl Input {
-    /// Whether it came from a member other than `own`. foca calls on the gone now and then, former lives of this node
-    /// among them, and what it sends there comes back.
+    /// Returns true if the input came from a member other than `own`. A node can receive its own datagrams, because
+    /// foca periodically contacts down members, including this node's earlier generations.
     pub(crate) fn is_from_another(&self, own: NodeId) -> bool {
         matches!(self, Self::Exchanged { .. }) || self.dialled_by(own).is_some()
     }
 
-    /// The member other than `own` that had to reach this node for it, and did not merely answer.
+    /// Returns the sender of an incoming datagram or request, unless it is `own`. Responses do not count, because they
+    /// do not show that this node can be dialled.
     pub(crate) fn dialled_by(&self, own: NodeId) -> Option<NodeId> {
         match self {
             Self::Datagram { from, .. } | Self::Request { from, .. } => {
@@ -91,101 +91,102 @@ impl Input {
     }
 }
 
-/// What the agent wants done.
+/// An action that the driver must perform for the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MeshEffect {
     /// Send a gossip datagram, best effort.
     Send {
-        /// To whom.
+        /// The datagram's destination.
         to: Target,
-        /// What.
+        /// The contents of the datagram.
         payload: Bytes,
     },
-    /// Give [`Input::Timer`] back after this time. Late is allowed, never is not.
+    /// Deliver [`Input::Timer`] after a delay. The timer may fire late but must not be dropped.
     Schedule {
-        /// The timer's name.
+        /// The id to deliver.
         timer: TimerId,
-        /// How long from now.
+        /// The delay from now.
         after: Millis,
     },
-    /// Call a node on the mesh lane and give the reply back as [`Input::Exchanged`].
+    /// Call a node on the mesh lane and deliver the response as [`Input::Exchanged`].
     Exchange {
-        /// Whom.
+        /// The node to call.
         to: Target,
-        /// What to ask.
+        /// The encoded request.
         body: Bytes,
     },
     /// Answer the [`Input::Request`] with this ticket.
     Reply {
         /// The request's ticket.
         ticket: u64,
-        /// The answer, or why there is none.
+        /// The encoded response, or the reason for refusing the request.
         body: Result<Bytes, String>,
     },
-    /// Look whether the suspect's port is closed; if so, say [`Input::PortRefused`].
+    /// Check whether a member's port is closed, and deliver [`Input::PortRefused`] if it is.
     Investigate {
-        /// The suspect.
+        /// The member to check.
         node: NodeId,
-        /// Which life of it.
+        /// The member's generation.
         generation: u64,
-        /// Where it listened.
+        /// The address to check.
         address: SocketAddr,
     },
-    /// Try these as relays, stay with the quickest, and say [`Input::Relayed`]; once more when it is lost. An earlier
-    /// relay is let go.
+    /// Replace the current relay with the candidate that has the lowest round-trip time. Deliver [`Input::Relayed`]
+    /// with the result, and again when the relay is lost.
     SeekRelay {
-        /// Who may be one, in no order.
+        /// The nodes to try, in no particular order.
         candidates: Vec<Target>,
     },
-    /// The cluster gave this life up: make a generation above `floor` durable, then say [`Input::Renewed`].
+    /// This node's generation was declared down or superseded. Persist a generation above `floor`, then deliver
+    /// [`Input::Renewed`].
     Renew {
-        /// The generation that was given up.
+        /// The generation to exceed.
         floor: u64,
     },
     /// The view has changed.
     Notify(MeshEvent),
 }
 
-/// A change in what this node believes.
+/// A change in this node's view of the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MeshEvent {
     /// A node appeared, or its state, generation or address changed.
     Changed {
-        /// Which node.
+        /// The node that changed.
         node: NodeId,
-        /// Which life of it.
+        /// The node's current generation.
         generation: u64,
-        /// Its state now.
+        /// The node's current state.
         state: NodeState,
     },
-    /// A node described itself anew.
+    /// A node's metadata changed.
     Described {
-        /// Which node.
+        /// The node whose metadata changed.
         node: NodeId,
     },
-    /// What a node says at length is known now, or anew.
+    /// A new metadata body was stored.
     Learned {
-        /// Which node.
+        /// The node that published the body.
         node: NodeId,
     },
-    /// A gone node was forgotten.
+    /// A node that was down or had left was removed from the view.
     Forgotten {
-        /// Which node.
+        /// The removed node.
         node: NodeId,
     },
-    /// This node knows at least one other now.
+    /// This node now knows at least one other live member.
     Joined,
-    /// This node knows no other any more.
+    /// This node no longer knows any other live member.
     Alone,
-    /// Others answer this node, and none of them reaches it.
+    /// Peers respond to this node but never contact it, so it probably cannot be dialled.
     Unreached,
-    /// Another node tolerates other pauses than this one.
+    /// Another node has a different pause tolerance.
     OtherTolerance {
-        /// Which node.
+        /// The other node.
         node: NodeId,
-        /// How long a pause it tolerates.
+        /// The other node's pause tolerance.
         theirs: Millis,
-        /// How long a one this node does.
+        /// This node's pause tolerance.
         ours: Millis,
     },
 }

@@ -1,41 +1,40 @@
-//! How far a node may trust its own verdicts (Lifeguard's local health): one that is frozen now and then, or keeps
-//! being suspected, gives others more time to answer and before it gives them up, and does less at a time.
+//! Lifeguard's local health score. A node that stalls or is often suspected probes less often, and waits longer for
+//! acks and refutations.
 
 use riftmesh_base::Millis;
 
-/// From 0, well, to 8.
+/// A score from 0 (healthy) to 8.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LocalHealth(u8);
 
 const WORST: u8 = 8;
 
 impl LocalHealth {
-    /// The score, for gauges.
     pub(crate) fn score(self) -> u8 {
         self.0
     }
 
-    /// This process was frozen.
+    /// Records a stall of this process.
     pub(crate) fn stalled(&mut self) {
         self.0 = (self.0 + 2).min(WORST);
     }
 
-    /// Somebody suspected this node although it lives.
+    /// Records that a member wrongly suspected this node.
     pub(crate) fn suspected(&mut self) {
         self.0 = (self.0 + 1).min(WORST);
     }
 
-    /// Some time went by.
+    /// Improves the score by one step.
     pub(crate) fn recover(&mut self) {
         self.0 = self.0.saturating_sub(1);
     }
 
-    /// The time to give suspects: up to twice as long at the worst.
+    /// Scales the suspicion timeout by a factor of up to 2.
     pub(crate) fn stretch(self, suspicion: Millis) -> Millis {
         Millis(suspicion.0 + suspicion.0 * u64::from(self.0) / u64::from(WORST))
     }
 
-    /// The time between things that a node does by itself: up to nine times as long at the worst.
+    /// Scales a probe or gossip interval by a factor of up to 9.
     pub(crate) fn slow(self, period: Millis) -> Millis {
         Millis(period.0 * (1 + u64::from(self.0)))
     }
@@ -45,7 +44,7 @@ impl LocalHealth {
 mod tests {
     use super::*;
 
-    /// Bad signs stretch the patience, at most to double, and slow a node down; time heals.
+    /// Stalls and suspicions lengthen timeouts and intervals up to a limit, and recovery restores them.
     #[test]
     fn patience_follows_health() {
         let mut health = LocalHealth::default();

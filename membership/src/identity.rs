@@ -1,4 +1,4 @@
-//! Which life of which node, where: the identity that gossip spreads, and the number that orders a node's lives.
+//! Node identities as spread by gossip, and the durable generation counter.
 
 use std::fmt;
 use std::fs;
@@ -12,20 +12,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::durable;
 
-/// One life of a node at one address. Of two lives of a node the one with the higher generation counts, whatever
-/// its address.
+/// One generation of a node and its address. A higher generation replaces a lower one, regardless of the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeIdentity {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Which life; rises with each start and each return after a false verdict.
+    /// Increases on each restart, and each time the node rejoins after being wrongly declared down.
     pub generation: u64,
-    /// Where its endpoint listens; of a node that nobody can dial, [`relayed::nowhere`].
+    /// The address of the node's endpoint, or [`relayed::nowhere`] for a dial-out node.
     pub address: SocketAddr,
 }
 
 impl NodeIdentity {
-    /// Whether nobody can dial it.
+    /// Returns true if the node can be reached only through a relay.
     pub fn is_dial_out(&self) -> bool {
         relayed::route(self.address).is_some()
     }
@@ -40,7 +39,7 @@ impl fmt::Display for NodeIdentity {
 impl foca::Identity for NodeIdentity {
     type Addr = NodeId;
 
-    /// Never by itself: a new generation must be durable before it is announced, which the driver sees to.
+    /// Disables foca's automatic renewal, because the driver must persist a new generation before it is announced.
     fn renew(&self) -> Option<Self> {
         None
     }
@@ -54,17 +53,17 @@ impl foca::Identity for NodeIdentity {
     }
 }
 
-/// Where a node's generation is kept, so that no two of its lives share one.
+/// Durable storage for a node's generation, which ensures that no generation is used twice.
 pub trait Generations: Send + 'static {
-    /// A generation above every earlier one and at least `floor`, durable when this returns.
+    /// Persists and returns a generation that is higher than all earlier ones and at least `floor`.
     ///
     /// # Errors
-    /// When it could not be made durable; the node must not announce itself then.
+    /// Fails if the generation cannot be persisted. The node must not announce itself in that case.
     fn advance(&mut self, floor: u64) -> io::Result<u64>;
 }
 
-/// The generation in a file: the larger of its successor, the floor and the wall clock in milliseconds. The clock
-/// only helps a node whose file was lost; order never depends on it.
+/// Stores the generation in a file. The next generation is the maximum of the stored one plus 1, `floor`, and the wall
+/// clock in milliseconds. The clock only helps if the file was lost; ordering does not otherwise depend on it.
 #[derive(Debug)]
 pub struct GenerationFile {
     path: PathBuf,
@@ -72,7 +71,7 @@ pub struct GenerationFile {
 }
 
 impl GenerationFile {
-    /// The file need not exist yet, its folder must.
+    /// Uses the file at `path`. The file need not exist yet, but its directory must.
     pub fn new(path: PathBuf) -> Self {
         Self {
             path,
@@ -80,10 +79,10 @@ impl GenerationFile {
         }
     }
 
-    /// The generation of the last life; 0 before the first.
+    /// Returns the stored generation, or 0 if the file does not exist.
     ///
     /// # Errors
-    /// The file cannot be read, or is damaged.
+    /// Fails if the file is unreadable or corrupt.
     pub fn last(&self) -> io::Result<u64> {
         match fs::read_to_string(&self.path) {
             Ok(text) => text.trim().parse().map_err(|_| {
@@ -95,7 +94,7 @@ impl GenerationFile {
         }
     }
 
-    /// The error with the file that it is about.
+    /// Adds the file's path to `error`.
     fn named(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
     }
@@ -116,8 +115,8 @@ mod tests {
     use super::*;
     use foca::Identity;
 
-    /// Generations rise over restarts, over a clock set back and over a floor from the cluster; a damaged file
-    /// stops the node instead of restarting its count.
+    /// Generations increase across restarts, even if the clock goes back, and respect `floor`. A corrupt file is an
+    /// error and does not reset the counter.
     #[test]
     fn generations_only_rise() {
         let folder = tempfile::tempdir().unwrap();
@@ -138,7 +137,7 @@ mod tests {
         assert!(error.starts_with(path.to_str().unwrap()), "{error}");
     }
 
-    /// A newer life wins whatever its address; equal lives do not replace each other.
+    /// A higher generation wins regardless of the address. Equal generations do not replace each other.
     #[test]
     fn newer_lives_win() {
         let life = |generation, port| NodeIdentity {

@@ -1,7 +1,7 @@
-//! SWIM membership: foca inside a pure agent, the view of the mesh, and what nodes say about themselves.
+//! SWIM membership: a pure agent built on foca, its async driver, the view of the mesh, and node metadata.
 //!
-//! Gossip only ever suggests. What this crate yields ([`MembershipView`], [`Suspicion`]) are hints with ages; who is
-//! in the cluster and whose work is taken away is decided by entries in the replicated log.
+//! The results of this crate ([`MembershipView`], [`Suspicion`]) are only timestamped hints. Entries in the replicated
+//! log decide which nodes belong to the cluster and which lose their jobs.
 
 pub mod agent;
 pub mod bodies;

@@ -1,4 +1,4 @@
-//! What nodes say to each other in calls on the mesh lane.
+//! Requests and responses on the mesh lane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,72 +13,72 @@ use crate::metadata::Announcement;
 use crate::twin::Twin;
 use crate::view::NodeState;
 
-/// A call on the mesh lane.
+/// A request on the mesh lane.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum MeshRequest {
-    /// Push-pull: here is all I know, tell me all you know. The reply is [`MeshReply::View`].
+    /// Push-pull: sends the caller's full view. The reply is [`MeshReply::View`].
     Exchange(WholeView),
-    /// Do you know what I know? A mesh at rest answers [`MeshReply::Same`], which saves sending views that hold no news.
+    /// Compares views by digest. In a converged mesh the reply is [`MeshReply::Same`], and no view needs to be sent.
     Compare {
-        /// What [`digest`] makes of the caller's view.
+        /// The [`digest`] of the caller's view.
         digest: BlobHash,
     },
-    /// The caller's life of this generation is over. Sent by what outlives it: its supervisor, with its credential.
+    /// Reports that the calling node's process has exited. Sent by its supervisor, using the node's credential.
     Goodbye {
         /// The generation that ended.
         generation: u64,
     },
-    /// What do nodes say at length? The reply is [`MeshReply::Bodies`], with those that the answerer has.
+    /// Fetches metadata bodies. The reply is [`MeshReply::Bodies`], with the bodies that the receiver has.
     Bodies {
-        /// The hashes of what was said, at most [`BODIES_PER_CALL`](crate::bodies::BODIES_PER_CALL).
+        /// The hashes of at most [`BODIES_PER_CALL`](crate::bodies::BODIES_PER_CALL) bodies.
         hashes: Vec<BlobHash>,
     },
-    /// Are you there? The reply is [`MeshReply::Here`].
+    /// Checks that the receiver is alive. The reply is [`MeshReply::Here`].
     Ping,
-    /// The host of that member told me that its port is closed: look for yourself. The reply is [`MeshReply::Here`].
+    /// Reports a member's closed port and asks the receiver to confirm it. The reply is [`MeshReply::Here`].
     PortRefused {
-        /// The member.
+        /// The member whose port is closed.
         node: NodeId,
-        /// Which life of it.
+        /// The member's generation.
         generation: u64,
-        /// Ask some others to look as well, if you see it too.
+        /// If true, a receiver that confirms the closed port asks more members to check.
         spread: bool,
     },
-    /// For how long may members be frozen, as you see it? The reply is [`MeshReply::Tolerance`].
+    /// Requests the receiver's pause tolerance. The reply is [`MeshReply::Tolerance`].
     Tolerance,
-    /// I suspect you. The reply is a [`MeshReply::View`] of the answerer alone, in which it objects.
+    /// Tells the receiver that it is suspected. The reply is a [`MeshReply::View`] that holds only its refutation.
     Suspected {
-        /// Which life of yours.
+        /// The suspected generation.
         generation: u64,
-        /// In which incarnation of it.
+        /// The suspected incarnation.
         incarnation: u16,
-        /// I suspect most others, too, so that it says more about me.
+        /// True if the caller suspects most members, so that the fault is probably its own.
         widely: bool,
     },
-    /// I have your id, and am this process: which one are you? Only a node's own certificate is answered, with a
-    /// [`Twin`]; none merely asks.
+    /// Asks which process is running under the caller's own node id. Only a caller with the receiver's certificate gets
+    /// the reply, a [`Twin`]. The payload describes the calling process, or is `None` for a plain query.
     Twin(Option<Twin>),
 }
 
-/// The answer to an exchange or a comparison.
+/// The response to a [`MeshRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum MeshReply {
-    /// All the answerer knew, before it heard what the caller knows.
+    /// The responder's view from before it merged the caller's.
     View(WholeView),
-    /// The two know the same.
+    /// The digests match.
     Same,
-    /// They do not; the caller should exchange views with this node.
+    /// The digests differ. The caller should exchange views with this node.
     Different(NodeIdentity),
-    /// In no order; the caller knows them by their hashes.
+    /// Metadata bodies in any order. The caller identifies them by hash.
     Bodies(Vec<Vec<u8>>),
-    /// This life is there.
+    /// An ack with the responder's identity.
     Here(NodeIdentity),
-    /// This node gives up whoever is silent for so long.
+    /// The responder's id and pause tolerance.
     Tolerance(NodeId, Millis),
 }
 
-/// What two views are compared by: who lives which life in which state, and how new its description is. Incarnations are
-/// left out, since a denied suspicion leaves no difference that matters.
+/// Hashes each member's identity, state and announcement version. Incarnations are left out, because a refuted
+/// suspicion makes no difference to the view.
 pub(crate) fn digest(
     members: impl Iterator<Item = (NodeIdentity, NodeState)>,
     announced: &BTreeMap<NodeId, Arc<Announcement>>,
@@ -94,7 +94,7 @@ pub(crate) fn digest(
     BlobHash::of(&encode(&lines))
 }
 
-/// All that a node knows about the mesh.
+/// A node's full view of the mesh, as sent in a push-pull exchange.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WholeView {
     pub(crate) sender: NodeIdentity,
@@ -102,8 +102,8 @@ pub(crate) struct WholeView {
     pub(crate) announcements: Vec<Announcement>,
 }
 
-/// The call on the mesh lane by which a node's supervisor testifies that the life of this generation is over. One
-/// member that hears it tells all others.
+/// Encodes the mesh request with which a supervisor reports that this generation of its node has exited. The receiver
+/// gossips this to all other members.
 pub fn goodbye(generation: u64) -> Bytes {
     encode(&MeshRequest::Goodbye { generation }).into()
 }

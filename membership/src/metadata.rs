@@ -1,7 +1,7 @@
-//! The little that a node says about itself in gossip, and the book of what all nodes said.
+//! Node metadata that is spread by gossip, and the store of each node's latest announcement.
 //!
-//! It travels as foca's custom broadcasts. What takes more words is a body of its own, of which gossip carries the hash;
-//! see `bodies`. Newcomers get all digests in the first exchange.
+//! Announcements are sent as foca custom broadcasts. Larger metadata goes into a body, of which gossip carries only the
+//! hash; see `bodies`. A joining node receives all announcements in its first exchange.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::agent::latest_life;
 use crate::identity::NodeIdentity;
 
-/// Nodes remembered at most, gone ones included.
+/// The maximum number of known nodes, including those that are down or have left.
 pub const NODES_MAX: usize = 16_384;
 
 const _: () = assert!(
@@ -25,12 +25,12 @@ const _: () = assert!(
     "all that a node knows of the mesh fits one message"
 );
 
-/// What a node offers. A claim, spread by gossip; the roster in the log says what it was admitted as.
+/// The role that a node claims in gossip. The roster in the log is authoritative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AdvertisedRole {
-    /// It can replicate the log and vote.
+    /// The node can replicate the log and vote.
     Voter,
-    /// It runs jobs.
+    /// The node runs jobs.
     Worker,
 }
 
@@ -43,46 +43,46 @@ impl fmt::Display for AdvertisedRole {
     }
 }
 
-/// What a node says about itself in gossip.
+/// The description of a node that is spread by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetadata {
-    /// Its name, for people; need not be unique.
+    /// The node's display name, which need not be unique.
     pub name: String,
-    /// What it offers to be.
+    /// The role that the node claims.
     pub role: AdvertisedRole,
-    /// Where else it is reached than at the address in its identity; [`ADVERTISED_MAX`] at most.
+    /// Up to [`ADVERTISED_MAX`] addresses in addition to the one in the node's identity.
     pub advertised: Vec<SocketAddr>,
 }
 
-/// Addresses that a node has at most besides that in its identity.
+/// The maximum number of additional addresses that a node may advertise.
 pub const ADVERTISED_MAX: usize = 3;
 
-/// A description that cannot be spread. The fault of whom it describes.
+/// An error from validating a node's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
-    /// A part is too long.
+    /// A field is too long.
     #[error("{field} has {bytes} bytes, over the bound of {max}")]
     TooLong {
-        /// Which part.
+        /// The name of the field.
         field: &'static str,
-        /// Its length.
+        /// The field's length in bytes.
         bytes: usize,
-        /// The bound.
+        /// The limit in bytes.
         max: usize,
     },
-    /// It names so many further addresses.
+    /// There are more than [`ADVERTISED_MAX`] additional addresses.
     #[error("{0} addresses besides the first, over the bound of {ADVERTISED_MAX}")]
     TooManyAddresses(usize),
-    /// Peers cannot call this address: it stands for all of a machine's, or for many machines, or has no port.
+    /// Peers cannot dial the address, because it is a wildcard, multicast, broadcast or relayed address, or has port 0.
     #[error("{0} cannot be advertised: name an address by which peers reach the node")]
     Unreachable(SocketAddr),
 }
 
 impl NodeMetadata {
-    /// Checks that all parts are within their bounds.
+    /// Validates the metadata.
     ///
     /// # Errors
-    /// When one is not.
+    /// Fails if a field exceeds its limit or an address cannot be dialled.
     pub fn check(&self) -> Result<(), MetadataError> {
         within("name", self.name.len(), NODE_NAME_BYTES_MAX)?;
         if self.advertised.len() > ADVERTISED_MAX {
@@ -92,7 +92,7 @@ impl NodeMetadata {
     }
 }
 
-/// Refuses an address at which no node is reached, wherever one asks.
+/// Checks that `address` is a unicast address that peers could dial directly.
 ///
 /// # Errors
 /// [`MetadataError::Unreachable`].
@@ -105,7 +105,7 @@ pub fn can_advertise(address: SocketAddr) -> Result<(), MetadataError> {
     Err(MetadataError::Unreachable(address))
 }
 
-/// Refuses what has more than `max` bytes.
+/// Fails if `bytes` exceeds `max`.
 pub(crate) fn within(field: &'static str, bytes: usize, max: usize) -> Result<(), MetadataError> {
     if bytes > max {
         return Err(MetadataError::TooLong { field, bytes, max });
@@ -113,21 +113,21 @@ pub(crate) fn within(field: &'static str, bytes: usize, max: usize) -> Result<()
     Ok(())
 }
 
-/// One version of a node's description, as it travels.
+/// One version of a node's metadata, as sent by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Announcement {
     pub(crate) node: NodeId,
     pub(crate) generation: u64,
     /// Counts up within a generation.
     pub(crate) version: u32,
-    /// The node left on purpose with this generation.
+    /// True if the node left gracefully in this generation.
     pub(crate) left: bool,
-    /// Where the relay listens by which the node is reached, if nobody can dial it.
+    /// The address of the node's relay, for a dial-out node.
     pub(crate) relay: Option<SocketAddr>,
-    /// Shared with the views that readers hold.
+    /// Shared with the published views.
     #[serde(with = "shared")]
     pub(crate) metadata: Arc<NodeMetadata>,
-    /// The hash of what it says at length, if it says anything.
+    /// The hash of the node's metadata body, if it has one.
     pub(crate) body: Option<BlobHash>,
 }
 
@@ -137,7 +137,7 @@ impl Announcement {
     }
 }
 
-/// A shared value travels as itself.
+/// Serialises an `Arc<T>` as a plain `T`.
 mod shared {
     use super::{Arc, Deserialize, Serialize};
     use serde::{Deserializer, Serializer};
@@ -156,7 +156,7 @@ mod shared {
     }
 }
 
-/// Why an announcement from the network was refused; the sender's fault.
+/// The reason for rejecting a received announcement.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AnnouncementError {
     #[error(transparent)]
@@ -169,17 +169,17 @@ pub(crate) enum AnnouncementError {
 #[derive(Debug, Default)]
 pub(crate) struct Book {
     pub(crate) nodes: BTreeMap<NodeId, Arc<Announcement>>,
-    /// Counts what was learned, so that a reader can tell that nothing was.
+    /// The number of announcements stored so far, used to detect changes.
     pub(crate) changes: u64,
-    /// Who said something new since the last look, with what was known before.
+    /// The nodes whose announcement changed since the last `take_news`, with their previous announcement.
     news: BTreeMap<NodeId, Option<Arc<Announcement>>>,
-    /// Announced at the last clearing by nodes that were not members.
+    /// The nodes that had an announcement but were not members at the last `clear_strangers`.
     strangers: BTreeSet<NodeId>,
-    /// What this node says of itself. Nobody else's word about it is kept.
+    /// This node's own announcement. No other announcement with this node's id is stored.
     own: Option<Announcement>,
-    /// The age of the newest word that somebody else put into this node's mouth and others may believe.
+    /// The generation and version of the newest conflicting announcement with this node's id.
     foreign: Option<(u64, u32)>,
-    /// The relay that was named there last.
+    /// The last relay named in a conflicting announcement.
     foreign_relay: Option<SocketAddr>,
 }
 
@@ -188,28 +188,27 @@ impl Book {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
-    /// Who said something new since this was last called, with what was known of them before.
+    /// Returns the nodes whose announcement changed since the last call, with their previous announcement.
     pub(crate) fn take_news(&mut self) -> BTreeMap<NodeId, Option<Arc<Announcement>>> {
         std::mem::take(&mut self.news)
     }
 
-    /// From now on this is what this node says of itself.
     pub(crate) fn own_up_to(&mut self, own: Announcement) {
         self.own = Some(own);
     }
 
-    /// The age of what somebody else has said in this node's name since this was last called, if others may take it for newer
-    /// than what this node says.
+    /// Takes the generation and version of the newest conflicting announcement that could supersede this node's own.
     pub(crate) fn take_foreign(&mut self) -> Option<(u64, u32)> {
         self.foreign.take()
     }
 
-    /// The relay by which this node is reached, as somebody else said last in its name.
+    /// Returns the last relay named in a conflicting announcement.
     pub(crate) fn foreign_relay(&self) -> Option<SocketAddr> {
         self.foreign_relay
     }
 
-    /// Whether this is said in this node's name and not by it; notes how old it claims to be.
+    /// Returns true if `announcement` has this node's id but differs from its own. Records the conflict unless it is
+    /// older.
     fn is_foreign(&mut self, announcement: &Announcement) -> bool {
         let own = self.own.as_ref();
         let own = own.filter(|own| own.node == announcement.node && *own != announcement);
@@ -221,7 +220,7 @@ impl Book {
         true
     }
 
-    /// Whether it is said of a life that no node has had yet: what the node says itself would never count again.
+    /// Returns true if the generation is so high that the node's real announcements could never supersede it.
     fn is_absurd(&self, announcement: &Announcement) -> bool {
         let own = self.own.as_ref();
         own.is_some_and(|own| announcement.generation > latest_life(own.generation))
@@ -234,19 +233,19 @@ impl Book {
         self.changes += 1;
     }
 
-    /// Keeps all of these, as far as nothing is known of their nodes.
+    /// Adds the announcements of nodes that have none yet.
     pub(crate) fn extend(&mut self, said: &[Arc<Announcement>]) {
         for announcement in said {
             if !self.nodes.contains_key(&announcement.node) && self.nodes.len() < NODES_MAX {
                 self.keep(Arc::clone(announcement));
             }
         }
-        // In no more room than it must have.
+        // Rebuilding the map packs it tightly.
         self.nodes = std::mem::take(&mut self.nodes).into_iter().collect();
     }
 
-    /// Forgets what nodes said that are not members and were not at the last clearing either. An announcement may arrive
-    /// before the news that its node exists; without an end, the book would fill with nodes that are gone for good.
+    /// Drops the announcements of nodes that were not members at this call and the previous one. The delay is needed
+    /// because an announcement can arrive before the update that adds its node.
     pub(crate) fn clear_strangers(&mut self, is_member: impl Fn(NodeId) -> bool) {
         let strangers: BTreeSet<_> = self
             .nodes
@@ -260,7 +259,7 @@ impl Book {
     }
 }
 
-/// The book, shared between the agent and foca, which hands in what gossip brings.
+/// The announcement store, shared between the agent and foca's broadcast handler.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Announcements(Arc<Mutex<Book>>);
 
@@ -269,7 +268,7 @@ impl Announcements {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps `announcement` if it is news.
+    /// Stores `announcement` and returns true if it is newer than the known one.
     fn learn(&self, announcement: Announcement) -> Result<bool, MetadataError> {
         announcement.metadata.check()?;
         let mut book = self.book();
@@ -287,7 +286,7 @@ impl Announcements {
         Ok(is_news)
     }
 
-    /// Keeps those of `announcements` that are news and gives their bytes, to be spread further.
+    /// Returns the encodings of the announcements that are newer than the known ones, for rebroadcasting.
     pub(crate) fn select_news(&self, announcements: Vec<Announcement>) -> Vec<Vec<u8>> {
         let mut book = self.book();
         let mut is_news = |a: &Announcement| {
@@ -303,7 +302,7 @@ impl Announcements {
     }
 }
 
-/// Which announcement some bytes are; a newer one of the same node replaces an older one in the queue.
+/// Identifies an announcement in foca's broadcast queue, where a newer one replaces an older one of the same node.
 #[derive(Debug)]
 pub(crate) struct AnnouncementKey {
     node: NodeId,
@@ -352,7 +351,7 @@ mod tests {
         }
     }
 
-    /// Only a newer announcement replaces what is known; what is over a bound or malformed changes nothing.
+    /// Only a newer announcement replaces the stored one. Invalid or malformed announcements are rejected.
     #[test]
     fn only_news_is_kept() {
         let mut book = Announcements::default();
@@ -387,7 +386,7 @@ mod tests {
         assert_eq!(book.book().nodes[&NodeId(1)].metadata.name, "new");
     }
 
-    /// What a node said is forgotten once it is no member at two clearings, so that newcomers always find room.
+    /// An announcement is dropped once its node is not a member at two consecutive prunings.
     #[test]
     fn the_gone_make_room() {
         let announcements = Announcements::default();
@@ -401,7 +400,7 @@ mod tests {
         assert_eq!(announcements.book().nodes.len(), 0);
     }
 
-    /// The largest digest leaves room for gossip in a datagram.
+    /// The largest announcement leaves room for member updates in a datagram.
     #[test]
     fn digests_are_small() {
         let mut largest = announcement(u64::MAX, u32::MAX, &"x".repeat(NODE_NAME_BYTES_MAX));

@@ -1,8 +1,8 @@
-//! What foca has changed since somebody looked.
+//! Records the member changes that foca makes.
 //!
-//! foca tells of members that come and go, but not of those that are suspected or cleared. It passes on whatever it learns
-//! about a member, though, and to do so encodes the member as it is known from then on; so its codec sees every change, but
-//! for one: a gone member that is forgotten, which takes a timer of its own.
+//! foca's notifications omit suspicions and refutations. However, foca encodes a member for broadcast whenever it
+//! changes, so a wrapping codec sees every change. The one exception is the removal of a down member, which has its own
+//! timer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,14 +13,14 @@ use riftmesh_base::NodeId;
 
 use crate::identity::NodeIdentity;
 
-/// Members that were encoded since the last look, each as it was then: those that changed, and maybe others.
+/// The members that foca encoded since the last `take`: all that changed, and possibly others.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemberNotes(Arc<Mutex<Notes>>);
 
 #[derive(Debug, Default)]
 struct Notes {
     members: BTreeMap<NodeId, Member<NodeIdentity>>,
-    /// How many were ever written down.
+    /// The total number of members recorded so far.
     written: u64,
 }
 
@@ -31,17 +31,17 @@ impl MemberNotes {
         notes.written += 1;
     }
 
-    /// Which life of a node was noted last, if it has not been taken yet.
+    /// Returns the last identity recorded for `node` since the last `take`.
     pub(crate) fn life_of(&self, node: NodeId) -> Option<NodeIdentity> {
         self.lock().members.get(&node).map(|member| *member.id())
     }
 
-    /// Those noted since this was last called, by their nodes.
+    /// Returns the members recorded since the last call.
     pub(crate) fn take(&self) -> BTreeMap<NodeId, Member<NodeIdentity>> {
         std::mem::take(&mut self.lock().members)
     }
 
-    /// The same number as before means that no member has changed.
+    /// Returns a counter that increases whenever a member may have changed.
     pub(crate) fn written(&self) -> u64 {
         self.lock().written
     }
@@ -51,7 +51,7 @@ impl MemberNotes {
     }
 }
 
-/// foca's codec, which notes the members that it encodes.
+/// A foca codec that records the members it encodes.
 pub(crate) struct NotingCodec {
     codec: PostcardCodec,
     notes: MemberNotes,
@@ -86,7 +86,7 @@ impl Codec<NodeIdentity> for NotingCodec {
         member: &Member<NodeIdentity>,
         buf: impl BufMut,
     ) -> Result<(), postcard::Error> {
-        // First, because it has changed even if it cannot be encoded.
+        // Record first, because the member has changed even if encoding fails.
         self.notes.note(member.clone());
         self.codec.encode_member(member, buf)
     }

@@ -1,4 +1,4 @@
-//! Peers that a node has met, kept on its disk: where it asks for the mesh when no seed of its lives any more.
+//! Saves known peers to disk, so that a restarted node can rejoin even if all its seeds are gone.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,21 +16,21 @@ use crate::durable;
 use crate::metadata::AdvertisedRole;
 use crate::view::{MembershipView, NodeState};
 
-/// Peers remembered at most.
+/// The maximum number of saved peers.
 pub const PEERS_MAX: usize = 64;
-/// Longest file that is read: so many lines and the longest addresses there are.
+/// The size limit of the file: enough for the header and `PEERS_MAX` lines with the longest addresses.
 const FILE_BYTES_MAX: u64 = 128 * (PEERS_MAX as u64 + 1);
 /// The first line of the file.
 const HEAD: &str = "riftmesh peers 1";
-/// Changes are written down no more often than this.
+/// The minimum interval between writes.
 const KEEP_EVERY: Duration = Duration::from_secs(10);
 
-/// Where a node looks for the mesh while it knows no other member.
+/// The addresses that a node contacts while it knows no other member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seeds {
-    /// Named by whoever runs the node; asked first. The node's own address among them does no harm.
+    /// The seeds configured by the operator, which are tried first. May include the node's own address.
     pub named: Vec<SocketAddr>,
-    /// Met in an earlier life; some of them are asked too once none of those has answered.
+    /// Peers saved by a previous run. A few of them are tried if no configured seed responds.
     pub met: Vec<Target>,
 }
 
@@ -41,7 +41,7 @@ impl From<Vec<SocketAddr>> for Seeds {
     }
 }
 
-/// Why what a file of peers says is of no use.
+/// An error from reading the peer file.
 #[derive(Debug, thiserror::Error)]
 enum PeersError {
     #[error(transparent)]
@@ -56,7 +56,7 @@ enum PeersError {
     Line(usize),
 }
 
-/// The peers that a node has met, in a file. It may be lost: then a node whose seeds are all gone has to be told others.
+/// A file of known peers. Losing it matters only if all seeds are gone too; the node then needs new seeds.
 #[derive(Debug)]
 pub struct PeerFile {
     path: PathBuf,
@@ -64,7 +64,7 @@ pub struct PeerFile {
 }
 
 impl PeerFile {
-    /// The file need not exist yet, its folder must.
+    /// Uses the file at `path`. The file need not exist yet, but its directory must.
     pub fn new(path: PathBuf) -> Self {
         let keep_every = KEEP_EVERY;
         Self { path, keep_every }
@@ -76,8 +76,8 @@ impl PeerFile {
         Self { path, keep_every }
     }
 
-    /// Who was met, those first whom it is best to ask. Nobody if there is no file; if there is one that cannot be read, the log
-    /// says so, and the next one replaces it.
+    /// Returns the saved peers, best first, or an empty list if there is no file. An invalid file is logged and
+    /// ignored, and the next write replaces it.
     pub fn read(&self) -> Vec<Target> {
         read(&self.path).unwrap_or_else(|error| {
             let path = self.path.display();
@@ -86,7 +86,7 @@ impl PeerFile {
         })
     }
 
-    /// Writes down whom `membership` meets, for as long as it runs. Does not keep it running.
+    /// Keeps the file up to date with the view until `membership` stops. Does not keep the driver alive.
     pub async fn follow(self, membership: Membership) {
         let mut views = membership.subscribe();
         drop(membership);
@@ -102,7 +102,7 @@ impl PeerFile {
                         let path = self.path.display();
                         tracing::warn!(%path, %error, "the peers met are not written down");
                     }
-                    // The runtime is going down.
+                    // The runtime is shutting down.
                     Err(_) => return,
                 }
             }
@@ -114,7 +114,7 @@ impl PeerFile {
     }
 }
 
-/// Where the members of a view can be dialled, voters first, and of those the ones that have been there longest.
+/// Returns the addresses of the live members that can be dialled: voters first, then by how long they have been alive.
 fn present(view: &MembershipView) -> Vec<Target> {
     let others = view.nodes.values().filter(|node| {
         let dialled = relayed::route(node.address).is_none();
@@ -138,8 +138,7 @@ fn present(view: &MembershipView) -> Vec<Target> {
     targets.collect()
 }
 
-/// Those who are there now, and behind them whoever was there before, as long as there is room: a node that sees nobody
-/// must not forget everybody.
+/// Returns the current peers followed by as many earlier ones as fit, so that an isolated node does not lose its list.
 fn remember(present: Vec<Target>, before: &[Target]) -> Vec<Target> {
     let former = before.iter().filter(|former| {
         let known = |now: &Target| now.node == former.node || now.address == former.address;
@@ -207,8 +206,7 @@ mod tests {
         }
     }
 
-    /// What was written comes back; nothing of a file that somebody has changed does, whatever is wrong with it, and the next
-    /// one takes its place.
+    /// The file round-trips. An invalid file is ignored entirely, and the next write replaces it.
     #[test]
     fn peers_come_back_whole_or_not_at_all() {
         let folder = tempfile::tempdir().unwrap();
@@ -244,7 +242,8 @@ mod tests {
         assert_eq!(file.read(), peers);
     }
 
-    /// Who is there comes first and replaces what was known of the same node or address; the rest stays while there is room.
+    /// Current peers come first and replace entries with the same node or address. Other entries stay while there is
+    /// room.
     #[test]
     fn nobody_is_forgotten_while_there_is_room() {
         let before = [target(1, 1), target(2, 2), target(3, 3)];

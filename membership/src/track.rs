@@ -1,4 +1,5 @@
-//! The dated view of the members, kept up to date by what changed: a mesh of thousands has news about one of them at a time.
+//! The timestamped member list behind the view. It is updated incrementally, because a change usually affects one
+//! member of thousands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use crate::identity::NodeIdentity;
 use crate::metadata::{Announcement, Book};
 use crate::view::{NodeState, NodeView};
 
-/// The relay of a life, if its description, and not that of another life, names one.
+/// Returns the relay of a dial-out node, if the announcement is from the same generation.
 pub(crate) fn relay_of(
     life: &NodeIdentity,
     announcement: Option<&Announcement>,
@@ -24,7 +25,7 @@ pub(crate) fn relay_of(
     announcement.relay.filter(|_| is_meant)
 }
 
-/// Where a life with this relay is reached, and who must answer there.
+/// Returns the target for a node, using a relayed address if it has a relay.
 pub(crate) fn reach(life: &NodeIdentity, relay: Option<SocketAddr>) -> Target {
     let relayed = relay.and_then(|relay| relayed::through(relay, life.node));
     Target {
@@ -33,16 +34,16 @@ pub(crate) fn reach(life: &NodeIdentity, relay: Option<SocketAddr>) -> Target {
     }
 }
 
-/// A life as foca has it, and since when it looks as it does. What it says of itself is in the book.
+/// A member's identity and state according to foca, and the time of the last change. Metadata is in [`Book`].
 #[derive(Debug, Clone)]
 struct Record {
-    /// Apart, because thousands of simulated agents hold the same ones.
+    /// In an `Arc` so that thousands of simulated agents can share it.
     life: Arc<NodeIdentity>,
     state: NodeState,
     since: Millis,
 }
 
-/// What of a record, with what its node said, makes a difference to readers.
+/// The properties of a member that trigger [`MeshEvent::Changed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Look {
     generation: u64,
@@ -73,21 +74,21 @@ impl Record {
     }
 }
 
-/// What may have changed since the last look.
+/// Possible changes since the view was last updated.
 #[derive(Debug, Default)]
 pub(crate) struct News {
-    /// Lives as they are now, but for goodbyes of others.
+    /// Current identities and states. Other nodes that have left appear as down here.
     pub(crate) members: BTreeMap<NodeId, (NodeIdentity, NodeState)>,
-    /// What these nodes had said before; what they say now is in the book.
+    /// The previous announcement of each node whose announcement changed. The current one is in [`Book`].
     pub(crate) said: BTreeMap<NodeId, Option<Arc<Announcement>>>,
-    /// Whose bodies were learned.
+    /// Nodes with a new metadata body.
     pub(crate) learned: BTreeSet<NodeId>,
-    /// Who is not remembered any more.
+    /// Nodes that foca has removed.
     pub(crate) forgotten: Vec<NodeId>,
 }
 
 impl News {
-    /// Those who may look different now, or say something else.
+    /// Returns the nodes whose state, announcement or body may have changed.
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
         let named = self.members.keys().chain(self.said.keys());
         named.chain(&self.learned).copied().collect()
@@ -101,7 +102,7 @@ impl News {
     }
 }
 
-/// The dated view that readers get.
+/// The member records from which views are built.
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     nodes: BTreeMap<NodeId, Record>,
@@ -112,12 +113,12 @@ impl Tracker {
         self.nodes.contains_key(&node)
     }
 
-    /// The address in the identity of a node.
+    /// Returns the address in the node's identity.
     pub(crate) fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.nodes.get(&node).map(|record| record.life.address)
     }
 
-    /// Takes no more room than it must, after many were added in their order whom others know too: as these `lives`.
+    /// Shrinks the map after a bulk insert, and shares the identities in `lives` with other agents of this process.
     pub(crate) fn pack(&mut self, lives: &[Arc<NodeIdentity>]) {
         self.nodes = std::mem::take(&mut self.nodes).into_iter().collect();
         for life in lives {
@@ -129,13 +130,13 @@ impl Tracker {
         }
     }
 
-    /// Whether a node is there as far as foca knows, be it suspect.
+    /// Returns true if the node is alive or suspect.
     pub(crate) fn is_active(&self, node: NodeId) -> bool {
         let record = self.nodes.get(&node);
         record.is_some_and(|r| matches!(r.state, NodeState::Alive | NodeState::Suspect))
     }
 
-    /// Who lives, from the one after `node` on, in the order of their ids and round to the first.
+    /// Returns the alive members in id order, starting after `node` and wrapping around.
     pub(crate) fn living_after(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let after = self.nodes.range((Excluded(node), Unbounded));
         let before = self.nodes.range(..node);
@@ -145,7 +146,7 @@ impl Tracker {
         living.map(|(node, _)| *node)
     }
 
-    /// Lives that ended without a goodbye.
+    /// Returns the members that are down without having left gracefully.
     pub(crate) fn lost<'a>(&'a self, book: &'a Book) -> impl Iterator<Item = NodeIdentity> + 'a {
         let down = self
             .nodes
@@ -156,7 +157,7 @@ impl Tracker {
         lost.map(|(_, record)| *record.life)
     }
 
-    /// The life that has been over for longest, however it ended.
+    /// Returns the member that has been down longest, including those that left gracefully.
     pub(crate) fn gone_longest(&self) -> Option<NodeIdentity> {
         let records = self.nodes.values();
         let gone = records.filter(|record| record.state == NodeState::Down);
@@ -164,7 +165,7 @@ impl Tracker {
         Some(*longest.life)
     }
 
-    /// Everybody, as readers see them.
+    /// Builds the view of all known nodes.
     pub(crate) fn view(&self, book: &Book, bodies: &Bodies) -> BTreeMap<NodeId, NodeView> {
         let nodes = self.nodes.iter().map(|(&id, record)| {
             let said = book.said_by(id);
@@ -184,7 +185,7 @@ impl Tracker {
         nodes.collect()
     }
 
-    /// Takes over the news and gives what they change for readers.
+    /// Applies the changes and returns the resulting events.
     pub(crate) fn refresh(
         &mut self,
         now: Millis,
@@ -194,7 +195,7 @@ impl Tracker {
     ) -> Vec<MeshEvent> {
         let mut events = Vec::new();
         for node in news.nodes() {
-            // One that speaks before anybody has told of its life is not known yet.
+            // A node with an announcement but no member record is skipped until foca reports it.
             if let Some(known) = self.nodes.get(&node).cloned() {
                 self.update(now, node, &known, news, book, &mut events);
             } else if let Some(&member) = news.members.get(&node) {

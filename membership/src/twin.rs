@@ -1,8 +1,8 @@
-//! Finds another process with this node's id, which was started from a copy of its data directory.
+//! Detects a twin: another process with this node's id, started from a copy of its data directory.
 //!
-//! Gossip cannot tell one from an echo of an earlier life, or from somebody who speaks in this node's name. Whoever
-//! answers with a certificate of this node's id is neither. So a node that hears of a later life of its own calls the
-//! address of that life and says which process it is.
+//! Gossip cannot distinguish a twin from stale or forged updates, but only a twin has a certificate with this node's
+//! id. A node that learns of a higher generation of itself therefore calls that generation's address and identifies its
+//! own process.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,28 +17,28 @@ use tokio::sync::watch;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
-/// Another process answers within this time.
+/// The timeout for calling a possible twin.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// One of several processes with the same node id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Twin {
-    /// The generation that it began with: higher than that of a process that was started earlier.
+    /// The generation at startup, which is higher for a process that started later.
     pub began: u64,
-    /// Drawn when it was started.
+    /// A random number chosen at startup.
     pub drawn: u64,
-    /// Where others reach it.
+    /// The advertised address of the process.
     pub address: SocketAddr,
 }
 
 impl Twin {
-    /// Whether this process was started after the other one.
+    /// Returns true if this process started after `other`.
     pub fn is_later_than(&self, other: &Self) -> bool {
         (self.began, self.drawn) > (other.began, other.drawn)
     }
 }
 
-/// This process, and the last other one of its id that it has met.
+/// This process and the most recently detected twin.
 #[derive(Debug)]
 pub(crate) struct Twins {
     pub(crate) own: Twin,
@@ -56,14 +56,14 @@ impl Twins {
         Self { own, met }
     }
 
-    /// A node may reach itself at an address that it does not know for its own.
+    /// Records a twin unless it is this process, which can reach itself at an address that it does not recognise.
     fn meet(&self, other: Twin) {
         if other.drawn != self.own.drawn {
             self.met.send_replace(Some(other));
         }
     }
 
-    /// Asks whether another process answers there.
+    /// Checks for a twin at `address`.
     pub(crate) async fn ask(&self, link: &SharedLink, address: SocketAddr) {
         if let Some(other) = ask(link, address, Some(self.own)).await {
             self.meet(other);
@@ -91,8 +91,7 @@ async fn ask(link: &SharedLink, address: SocketAddr, own: Option<Twin>) -> Optio
     decode(&answer.ok()?).ok()
 }
 
-/// The process that answers at an address with the certificate of this very node, if one does. It does not learn who
-/// asked.
+/// Returns the process at `address` if it has this node's id. That process does not record the caller as a twin.
 pub async fn twin_at(link: &SharedLink, address: SocketAddr) -> Option<Twin> {
     ask(link, address, None).await
 }

@@ -1,4 +1,4 @@
-//! What a node believes about the mesh: a snapshot for readers, never a verdict. The log decides.
+//! A node's view of the mesh. It is only a hint; the replicated log is authoritative.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,17 +12,18 @@ use serde::{Deserialize, Serialize};
 use crate::bodies::KnownBody;
 use crate::metadata::{AdvertisedRole, NodeMetadata};
 
-/// What gossip says about a node.
+/// A node's liveness according to gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// It answers.
+    /// The node responds to probes.
     Alive,
-    /// It did not answer somebody and has not objected yet.
+    /// The node missed a probe and has not yet refuted the suspicion.
     Suspect,
-    /// It did not answer for longer than an honest pause lasts, or its death was testified to.
+    /// The node was silent for longer than the pause tolerance, its port was found closed, or its supervisor reported
+    /// its exit.
     Down,
-    /// It said goodbye.
+    /// The node left gracefully.
     Left,
 }
 
@@ -40,76 +41,76 @@ impl fmt::Display for NodeState {
 /// One node as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeView {
-    /// Which node.
+    /// The node's id.
     pub id: NodeId,
-    /// Where it is reached; a relayed address if nobody can dial it.
+    /// The node's address, which is a relayed address for a dial-out node.
     pub address: SocketAddr,
-    /// Where the relay listens by which it is reached, if nobody can dial it.
+    /// The address of the relay, for a dial-out node.
     pub relay: Option<SocketAddr>,
-    /// Which life of it.
+    /// The node's latest known generation.
     pub generation: u64,
-    /// What gossip says.
+    /// The node's liveness.
     pub state: NodeState,
-    /// Since when, on this process's mesh clock; see [`MembershipView::at`].
+    /// The time at which the state or generation last changed, on the mesh clock; see [`MembershipView::at`].
     pub since: Millis,
-    /// What it said about itself, once that is known.
+    /// The node's metadata, once received.
     pub metadata: Option<Arc<NodeMetadata>>,
-    /// What it said last at length, of what this node could fetch.
+    /// The node's most recently fetched metadata body.
     pub body: Option<KnownBody>,
 }
 
 impl NodeView {
-    /// Its name as it can be shown on a terminal, or its id while the name is not known.
+    /// Returns the node's name escaped for a terminal, or its id if the name is unknown.
     pub fn name(&self) -> String {
         let name = self.metadata.as_ref();
         let name = name.map(|said| printable(&said.name).into_owned());
         name.unwrap_or_else(|| self.id.to_string())
     }
 
-    /// What it offers to be, once that is known.
+    /// Returns the role that the node claims, if known.
     pub fn role(&self) -> Option<AdvertisedRole> {
         self.metadata.as_ref().map(|m| m.role)
     }
 }
 
-/// A hint that a life of a node may be over. Weigh it with other evidence before acting.
+/// A hint that a node may have stopped. Combine it with other evidence before acting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspicion {
-    /// Which node.
+    /// The suspected node.
     pub node: NodeId,
-    /// Which life of it.
+    /// The suspected generation.
     pub generation: u64,
-    /// How bad it looks; never `Alive`.
+    /// The node's state, which is never `Alive`.
     pub state: NodeState,
-    /// For how long it has looked so.
+    /// The time for which the node has been in this state.
     pub age: Millis,
 }
 
 /// All nodes as one node sees them, itself included.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipView {
-    /// Whose view.
+    /// The node that holds this view.
     pub local: NodeId,
-    /// When it was taken, on this process's mesh clock (milliseconds since its start).
+    /// The time at which the view was built, on the mesh clock (milliseconds since membership started).
     pub at: Millis,
-    /// The nodes, gone ones included for a day.
+    /// All known nodes. Nodes that are down or have left are kept for a day.
     pub nodes: BTreeMap<NodeId, NodeView>,
 }
 
 impl MembershipView {
-    /// The node, if it is known.
+    /// Returns the node if it is known.
     pub fn get(&self, node: NodeId) -> Option<&NodeView> {
         self.nodes.get(&node)
     }
 
-    /// Nodes that gossip does not count out: alive or suspect.
+    /// Returns the nodes that are alive or suspect.
     pub fn active(&self) -> impl Iterator<Item = &NodeView> {
         self.nodes
             .values()
             .filter(|node| matches!(node.state, NodeState::Alive | NodeState::Suspect))
     }
 
-    /// Hints about nodes that may be gone, as of `now` on the mesh clock.
+    /// Returns a hint for each node that is not alive, as of `now` on the mesh clock.
     pub fn suspicions(&self, now: Millis) -> impl Iterator<Item = Suspicion> {
         let doubtful = self.nodes.values().filter(|n| n.state != NodeState::Alive);
         doubtful.map(move |n| Suspicion {

@@ -1,6 +1,6 @@
-//! The fuzz target of the mesh on inputs that were found once, and on random ones: the same in every run.
+//! Runs the mesh fuzz target on the saved corpus and on seeded random inputs.
 //!
-//! `membership/fuzz` plugs the same function into libFuzzer. What that finds is added to the corpus, and so stays found.
+//! `membership/fuzz` runs the same target under libFuzzer. Its findings are added to the corpus as regression tests.
 
 #![expect(
     clippy::expect_used,
@@ -17,12 +17,12 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Inputs tried.
+/// The number of random inputs.
 const COUNT: u64 = 2_000;
-/// Longest one.
+/// The length limit of a random input.
 const BYTES_MAX: usize = 300;
 
-/// Runs one input; a panic names it.
+/// Runs one input, and prints it if the target panics.
 fn run(name: &str, input: &[u8]) {
     let outcome = catch_unwind(AssertUnwindSafe(|| target::run(input)));
     assert!(outcome.is_ok(), "{name}: this input fails:\n{input:?}");
@@ -37,7 +37,7 @@ fn what_was_found_stays_mended() {
     }
 }
 
-/// After members that one who has gone wrong can stop, or part for good.
+/// A faulty member can neither crash healthy members nor separate them permanently.
 #[test]
 fn members_survive_what_they_are_told() {
     for seed in 0..COUNT {

@@ -1,4 +1,5 @@
-//! What members say to each other, under libFuzzer. Findings belong into `corpus/members/`, where `cargo test` runs them for ever.
+//! The libFuzzer entry point for mesh messages. Add failing inputs to `corpus/members/`, where `cargo test` runs them
+//! as regression tests.
 
 #![no_main]
 

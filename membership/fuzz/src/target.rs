@@ -1,8 +1,8 @@
-//! The fuzz target of the mesh: whatever a member that has gone wrong tells two others, neither panics or sends what is too long, and afterwards
-//! they see each other as before.
+//! The mesh fuzz target. A faulty member sends arbitrary messages to two healthy members, which must not panic, must
+//! not send oversized messages, and must eventually see each other as alive.
 //!
-//! An input does not hold messages but changes to ones that were recorded, so that it gets past the first check, and goes on doing so when the
-//! encoding changes. Shared by `cargo test` and by libFuzzer.
+//! An input describes mutations of recorded messages. It therefore gets past the first decoding checks, even after the
+//! encoding changes. Shared by `cargo test` and libFuzzer.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,21 +16,21 @@ use riftmesh_membership::{
     NodeState,
 };
 
-/// Who has gone wrong.
+/// The id of the faulty member.
 const BROKEN: u64 = 2;
-/// Messages that one input sends at most.
+/// Maximum messages sent per input.
 const MESSAGES_MAX: usize = 32;
-/// Recorded datagrams that are kept at most, and as many calls and answers.
+/// Maximum recorded datagrams to keep. The same limit applies to requests and responses together.
 const RECORDED_MAX: usize = 60;
-/// The ticket of a call whose answer nobody waits for.
+/// The ticket of a request whose response is discarded.
 const NOBODY: u64 = u64::MAX;
-/// Two healthy members find each other within this time, whatever they were told.
+/// The time within which the healthy members must see each other again.
 const HEALED: Millis = Millis::from_secs(120);
 
-/// Sends two members what the input makes of recorded messages.
+/// Mutates recorded messages according to `input` and sends them to the two healthy members.
 ///
 /// # Panics
-/// When an agent does, or breaks a promise.
+/// Panics if an agent panics or violates an invariant.
 pub fn run(input: &[u8]) {
     let mut members = Members::start(BROKEN);
     members.run(Millis::from_secs(1));
@@ -56,7 +56,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// A message with up to three stretches replaced.
+/// Returns `message` with up to three byte ranges replaced.
 fn changed(message: &Input, next: &mut impl FnMut() -> u8) -> Input {
     let mut bytes = match message {
         Input::Datagram { payload, .. } => payload.to_vec(),
@@ -85,7 +85,7 @@ fn changed(message: &Input, next: &mut impl FnMut() -> u8) -> Input {
     }
 }
 
-/// What three members told each other when they met, when one of them fell silent for a while, and when it was back.
+/// Returns the messages of a run in which three members join, and one goes silent and then comes back.
 fn recorded() -> &'static [Input] {
     static RECORDED: OnceLock<Vec<Input>> = OnceLock::new();
     RECORDED.get_or_init(|| {
@@ -111,15 +111,15 @@ fn address(node: u64) -> SocketAddr {
     ([10, 0, 0, node as u8], 7_000).into()
 }
 
-/// Members that hear each other without loss.
+/// Agents on a simulated lossless network.
 struct Members {
     now: Millis,
     agents: Vec<Agent>,
-    /// What comes next, by time and order, and to whom.
+    /// Pending inputs and their recipients, keyed by due time and sequence number.
     coming: BTreeMap<(Millis, u64), (u64, Input)>,
-    /// Who waits for the answer to a call.
+    /// The caller of each pending request, by ticket.
     calls: BTreeMap<u64, u64>,
-    /// Nothing gets to this one, and nothing from it.
+    /// The member whose incoming and outgoing messages are dropped.
     silent: Option<u64>,
     heard: Vec<Input>,
     count: u64,

@@ -1,4 +1,4 @@
-//! What is let in: datagrams of whom they claim to be from, and no more nodes than a mesh may have.
+//! Validates incoming datagrams: checks the sender's identity and enforces the mesh size limit.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use super::refute::latest_life;
 use crate::identity::NodeIdentity;
 use crate::metadata::NODES_MAX;
 
-/// Why a datagram was refused.
+/// The reason for rejecting a datagram.
 #[derive(Debug, thiserror::Error)]
 enum DatagramError {
     #[error("it cannot be read: {0}")]
@@ -33,7 +33,8 @@ impl Agent {
         }
     }
 
-    /// What of a datagram is let in. The rest may be the answer to a probe, so it is not refused for what it says of strangers.
+    /// Returns the datagram without the updates about unknown nodes that exceed the size limit. The rest is kept
+    /// because it may be the ack of a probe.
     fn admit<'a>(&self, from: NodeId, payload: &'a [u8]) -> Result<Cow<'a, [u8]>, DatagramError> {
         let mut rest = payload;
         let mut header: Header<NodeIdentity> = PostcardCodec.decode_header(&mut rest)?;
@@ -41,7 +42,7 @@ impl Agent {
             return Err(DatagramError::Forged(header.src.node));
         }
         let mut named: Vec<Member<NodeIdentity>> = Vec::new();
-        // As foca lays datagrams out: after the header the number of updates, then the updates, then other news.
+        // foca's datagram layout: header, update count, updates, custom broadcasts.
         if rest.remaining() >= 2 && header.message != Message::Broadcast {
             for _ in 0..rest.get_u16() {
                 named.push(PostcardCodec.decode_member(&mut rest)?);
@@ -53,11 +54,11 @@ impl Agent {
         }
         let count = named.len();
         let mut room = self.room();
-        // Each name may be that of a stranger, and looking them up takes time where there are many.
+        // Lookups are slow in a large mesh, so do them only if the updates could exceed the limit.
         if room <= count {
             let own = self.identity().node;
             if !self.knows(from) {
-                // Whoever speaks for itself goes before those that it names.
+                // The sender has priority over the nodes that it reports on.
                 room = room.checked_sub(1).ok_or(DatagramError::Full)?;
             }
             named.retain(|member| {
@@ -85,9 +86,11 @@ impl Agent {
         Ok(admitted.into())
     }
 
-    /// Whether a message would have this node call an address that it does not know of any member: by that, one who has gone wrong would have all
-    /// others dial whatever it likes. Another life of a member is mostly where the one before was. (An `IndirectPing` names somebody, too,
-    /// but is answered to its sender.)
+    /// Returns true if `message` would make this node contact an address that is not the target member's known address.
+    /// A faulty member could otherwise make its peers dial arbitrary addresses.
+    ///
+    /// Generations are not compared, because a restarted node usually keeps its address. `IndirectPing` needs no check,
+    /// because its ack goes to the sender.
     fn leads_astray(&self, message: &Message<NodeIdentity>) -> bool {
         let (Message::PingReq { target, .. } | Message::IndirectAck { target, .. }) = message
         else {
@@ -97,17 +100,18 @@ impl Agent {
         !members.any(|life| (life.node, life.address) == (target.node, target.address))
     }
 
-    /// Whether a life claims to be so late that its node could never have a later one. All would believe it, and for good.
+    /// Returns true if the generation is so high that its node could never supersede it. Accepting it would be
+    /// permanent.
     pub(super) fn is_absurd(&self, life: &NodeIdentity) -> bool {
         life.generation > latest_life(self.identity().generation)
     }
 
-    /// Whether as many nodes are remembered as may be.
+    /// Returns true if the member list has reached its size limit.
     pub(super) fn is_full(&self) -> bool {
         self.room() == 0
     }
 
-    /// How many more nodes may be remembered.
+    /// Returns the number of nodes that can still be added.
     fn room(&self) -> usize {
         NODES_MAX.saturating_sub(self.core.iter_membership_state().len())
     }
@@ -117,8 +121,8 @@ impl Agent {
         members.any(|member| member.id().node == node)
     }
 
-    /// Where the mesh is full, makes room for a newcomer that speaks for itself: those who have been gone longest are forgotten. Somebody may
-    /// have filled the mesh with nodes that do not exist; these are given up soon.
+    /// If the mesh is full, makes room for a node that contacts this one directly by evicting the member that has been
+    /// down longest. This recovers from a flood of fake nodes, because those are soon declared down.
     pub(super) fn make_room(&mut self, now: Millis, newcomer: NodeId) {
         if !self.is_full() || self.knows(newcomer) {
             return;

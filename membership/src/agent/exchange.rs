@@ -1,4 +1,4 @@
-//! Push-pull: finding the mesh, comparing views with others, taking over what they know.
+//! Push-pull synchronisation: joining the mesh, and comparing and merging views.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,14 +18,14 @@ use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::NODES_MAX;
 use crate::view::NodeState;
 
-/// Members that are told of a node's end by the node itself.
+/// The number of members that a leaving node notifies directly.
 const GOODBYES: usize = 3;
-/// Members of an earlier life that are asked at a time.
+/// The number of peers from a previous run to contact per join attempt.
 const MET_PER_TRY: usize = 4;
 
 impl Agent {
-    /// Asks seeds and gone members for their views, as long as no member is known, and once the seeds have had time to answer,
-    /// members of an earlier life too.
+    /// Exchanges views with the seeds and one down member, repeating until a live member is known. Retries also contact
+    /// peers from a previous run.
     pub(super) fn seek(&mut self, now: Millis, tries: u64) {
         if self.left || self.seeking || self.is_deaf() || self.core.num_members() > 0 {
             return;
@@ -47,7 +47,8 @@ impl Agent {
         self.schedule(now, period, Alarm::Seek { tries: tries + 1 });
     }
 
-    /// Compares views with a random member, and with a seed and a gone member in case of another island.
+    /// Runs one anti-entropy round: compares views with a random member, and contacts a seed and a down member in case
+    /// they are in another partition.
     pub(super) fn repair(&mut self, now: Millis) {
         if self.left {
             return;
@@ -85,7 +86,7 @@ impl Agent {
             .collect()
     }
 
-    /// Whom this node knew in an earlier life.
+    /// Returns the peers saved by a previous run.
     pub(super) fn met_before(&self) -> impl Iterator<Item = Target> + use<> {
         let own = self.identity().node;
         let met = self.seeds.met.clone().into_iter();
@@ -106,8 +107,8 @@ impl Agent {
         lost.map(|life| self.target(&life))
     }
 
-    /// Tells a few members on a stream that this node leaves. Gossip alone may be lost with the connections that close at
-    /// the end, and then a node that left is taken for one that died.
+    /// Notifies a few members over a reliable stream that this node is leaving. Gossip datagrams can be lost when the
+    /// connections close, and the node would then be reported as failed.
     pub(super) fn tell_goodbye(&mut self) {
         let members = self.core.iter_members().map(|member| *member.id());
         let told = members.sample(&mut self.rng, GOODBYES);
@@ -122,7 +123,7 @@ impl Agent {
         self.effects.push(MeshEffect::Exchange { to, body });
     }
 
-    /// Asks for another's view only if it differs from this node's.
+    /// Sends the digest of this node's view, so that full views are exchanged only if they differ.
     pub(super) fn compare(&mut self, with: Target) {
         let request = MeshRequest::Compare {
             digest: self.digest(),
@@ -138,7 +139,7 @@ impl Agent {
         }
     }
 
-    /// All known lives, this node's among them.
+    /// Returns the identity and state of every known node, including this one.
     pub(super) fn everybody(&self) -> impl Iterator<Item = (NodeIdentity, NodeState)> {
         let own = self.identity();
         let state = self.own_state();
@@ -224,7 +225,8 @@ impl Agent {
         }
     }
 
-    /// Tells a member that it is suspected. Its answer objects, and costs both sides little however large the mesh is.
+    /// Notifies a member that it is suspected. Its response is a refutation, whose size does not depend on the mesh
+    /// size.
     pub(super) fn tell_suspect(&mut self, suspect: &Member<NodeIdentity>) {
         let all = self.core.iter_members();
         let suspects = all.filter(|member| member.state() == State::Suspect);
@@ -237,7 +239,8 @@ impl Agent {
         self.effects.push(MeshEffect::Exchange { to, body });
     }
 
-    /// Objects to a suspicion. Of an earlier life it is not denied; the caller hears of this one.
+    /// Refutes a suspicion of this node. If the suspicion is about another generation, only returns the current
+    /// identity.
     fn object(&mut self, now: Millis, generation: u64, incarnation: u16, widely: bool) -> Bytes {
         let sender = self.identity();
         let mut members = Vec::new();
@@ -247,7 +250,7 @@ impl Agent {
             }
             let said = [Member::new(sender, incarnation, State::Suspect)].into_iter();
             self.run(now, |core, runtime| core.apply_many(said, true, runtime));
-            // foca is in this incarnation now, or in a later one.
+            // foca's incarnation is now at least this number.
             let newer = incarnation.saturating_add(1);
             members.push(Member::new(sender, newer, State::Alive));
         }
@@ -260,7 +263,8 @@ impl Agent {
         encode(&reply).into()
     }
 
-    /// Takes note that others suspect this node. Who has not heard its objection yet says nothing new.
+    /// Lowers local health because this node is suspected. Repeats of the same suspicion are ignored, because they come
+    /// from members that have not yet received the refutation.
     fn note_suspicion(&mut self, now: Millis, suspected: Option<(u64, u16)>) {
         if suspected > self.suspected {
             self.suspected = suspected;
@@ -272,8 +276,8 @@ impl Agent {
         encode(&MeshReply::Here(self.identity())).into()
     }
 
-    /// The life in which the sender suspects this node, by generation and incarnation. One that suspects most others, too, was
-    /// cut off itself.
+    /// Returns the generation and incarnation in which `view` suspects this node. Returns `None` if the view suspects
+    /// most members, because then its sender was probably partitioned.
     fn suspected_in(&self, view: &WholeView) -> Option<(u64, u16)> {
         let suspects = view.members.iter();
         let mut suspects = suspects.filter(|member| member.state() == State::Suspect);
@@ -285,7 +289,7 @@ impl Agent {
         Some((own.id().generation, own.incarnation()))
     }
 
-    /// Takes over what another node knows and this one does not.
+    /// Merges another node's view into this one.
     pub(super) fn merge(&mut self, now: Millis, view: WholeView) {
         if view.members.len() > NODES_MAX || view.announcements.len() > NODES_MAX {
             return tracing::warn!(sender = %view.sender, "a view with too many nodes was refused");
@@ -296,7 +300,8 @@ impl Agent {
                 tracing::warn!(node = %member.id(), "no node has lived that often; it was refused");
                 continue;
             }
-            // Each forgets the gone in its own time, and would remind the others for ever. Of itself a node has to hear it.
+            // Nodes forget down members at different times, and would keep reintroducing them to each other. A node
+            // must still learn that it has itself been declared down.
             let node = member.id().node;
             let is_gone = member.state() == State::Down && !self.knows(node);
             if is_gone && node != self.own.node && self.has_forgotten {

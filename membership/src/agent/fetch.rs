@@ -1,7 +1,7 @@
-//! Fetching what nodes say at length: one small call at a time, of whoever may have it.
+//! Fetches missing metadata bodies, one small request at a time, from any member that may have them.
 //!
-//! In a large mesh only some ask the node itself, and the rest ask one another, so that a thousand members do not call
-//! the one that has news. What comes is believed by its hash.
+//! In a large mesh only a few members ask the body's owner and the rest ask each other, so that the owner is not
+//! flooded. Received bodies are verified by hash.
 
 use bytes::Bytes;
 use rand::RngExt;
@@ -14,15 +14,15 @@ use crate::effect::MeshEffect;
 use crate::message::{MeshReply, MeshRequest};
 use crate::metadata::within;
 
-/// Missing bodies are asked for this often, in one call.
+/// The interval between requests for missing bodies.
 const FETCH_EVERY: Millis = Millis(500);
-/// In vain, it slows down to this multiple of the period.
+/// The maximum backoff after unsuccessful requests, as a multiple of the interval.
 const FETCH_SLOWDOWN_MAX: u64 = 10;
-/// About this many of the members ask the node itself, in each period.
+/// The approximate number of members that ask a body's owner in each interval.
 const OWNER_ASKERS: usize = 32;
 
 impl Agent {
-    /// Says `body` about this node from now on.
+    /// Replaces this node's metadata body and announces its hash.
     pub(super) fn say(&mut self, now: Millis, bytes: Bytes) {
         if let Err(error) = within("body", bytes.len(), BODY_BYTES_MAX) {
             return tracing::error!(%error, "the body was not changed");
@@ -42,7 +42,7 @@ impl Agent {
         self.publish(now);
     }
 
-    /// Begins to fetch if something is missing and that is not under way.
+    /// Schedules a fetch if bodies are missing and no fetch is scheduled.
     pub(super) fn want_bodies(&mut self, now: Millis) {
         if self.fetching || self.left || self.bodies.missing().is_empty() {
             return;
@@ -52,7 +52,7 @@ impl Agent {
         self.schedule(now, jitter, Alarm::Fetch);
     }
 
-    /// Asks for what is missing and comes back to it, until nothing is.
+    /// Requests missing bodies, and reschedules itself until none is missing.
     pub(super) fn fetch_bodies(&mut self, now: Millis) {
         let missing = self.bodies.missing();
         let wanted = missing.iter().choose(&mut self.rng);
@@ -62,7 +62,7 @@ impl Agent {
             return;
         };
         let members = self.core.num_members().max(1);
-        // Every other time in vain, so that one whom only others can reach is heard of too.
+        // Skip the owner on every second retry, because it may be reachable only by other members.
         let asks_owner =
             self.fruitless.is_multiple_of(2) && self.rng.random_range(0..members) < OWNER_ASKERS;
         let lives = self.core.iter_members().map(|member| *member.id());
@@ -94,13 +94,13 @@ impl Agent {
         Ok(encode(&MeshReply::Bodies(self.bodies.select(hashes))).into())
     }
 
-    /// Keeps those of `bodies` that somebody announced and that were missing.
+    /// Stores each received body whose hash matches a missing one.
     pub(super) fn learn_bodies(&mut self, now: Millis, bodies: Vec<Vec<u8>>) {
         if bodies.len() > BODIES_PER_CALL {
             let count = bodies.len();
             return tracing::warn!(count, "an answer with too many bodies was refused");
         }
-        // One hash may be wanted of several, and an answer may hold it twice.
+        // Several nodes may announce the same hash, and a response may contain duplicates.
         let missing = self.bodies.missing().clone();
         for bytes in bodies {
             if let Err(error) = within("body", bytes.len(), BODY_BYTES_MAX) {
@@ -108,7 +108,7 @@ impl Agent {
                 continue;
             }
             let (hash, bytes) = (BlobHash::of(&bytes), Bytes::from(bytes));
-            // Of none, if it was damaged, or if another peer was quicker.
+            // Nothing matches if the body is corrupt or has already been received.
             for (node, _) in missing.iter().filter(|(_, wanted)| **wanted == hash) {
                 let body = KnownBody {
                     hash,

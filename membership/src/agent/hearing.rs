@@ -1,4 +1,4 @@
-//! How far this node may trust what it makes of others' silence: whether it hears anybody at all, and how it does itself.
+//! Detects problems of the local node (partitions, stalls, poor health), so that it does not blame peers for them.
 
 use foca::Timer;
 use riftmesh_base::{Millis, NodeId};
@@ -8,34 +8,34 @@ use crate::effect::{MeshEffect, MeshEvent};
 use crate::health::LocalHealth;
 use crate::identity::NodeIdentity;
 
-/// A node that knows two others and has heard nobody for this long is more likely cut off than alone in the world: even
-/// one of three is probed every 0.7 s.
+/// A node with at least two peers assumes that it is partitioned after receiving nothing for this long. Even in a mesh
+/// of three, a node is probed every 0.7 s.
 const CUT_OFF_AFTER: Millis = Millis::from_secs(5);
-/// After this long it gives the others up all the same.
+/// After this much silence, a partitioned node declares its peers down anyway.
 const CUT_OFF_MAX: Millis = Millis::from_secs(5 * 60);
-/// A node is reached by its neighbour once a second, and by others who probe it. One that others answer, and none has reached for
-/// this long, cannot be dialled.
+/// A node assumes that it cannot be dialled if it gets responses but no incoming requests for this long. Normally its
+/// neighbour pings it every second, and other members probe it.
 const UNREACHED_AFTER: Millis = Millis::from_secs(15);
-/// It is said again after this long.
+/// The delay before [`MeshEvent::Unreached`] is repeated.
 const UNREACHED_AGAIN: Millis = Millis::from_secs(5 * 60);
-/// Health recovers by one step in this time, so that bad signs count when they come again and again, and else are soon forgotten.
+/// Local health recovers by one step per interval, so that only repeated problems accumulate.
 const RECOVER_EVERY: Millis = Millis::from_secs(5);
-/// Members that a process asks what it missed. Some of them may be gone, or sleep themselves.
+/// The number of members to exchange views with after a stall. Some of them may be down or stalled too.
 const ASKED_ON_WAKING: usize = 3;
 
 impl Agent {
-    /// Something came from another member.
+    /// Records that a message arrived from another member.
     pub(super) fn hear(&mut self, now: Millis) {
         if self.is_cut_off(now) {
             tracing::info!(silence = %now.since(self.heard), "this node was cut off; verdicts are put off");
-            // Until then it is known whether that was the end of the silence, or all that got through.
+            // Wait to see whether the partition has healed or only one message got through.
             self.steady_from = self.steady_from.max(now + CUT_OFF_AFTER);
         }
         self.heard = now;
     }
 
-    /// This process was frozen for so long. Others suspect it by now, and their patience is running out: it asks a few of them, so
-    /// that it can object at once.
+    /// Handles a stall of this process that lasted `late`. Peers probably suspect this node by now, so it exchanges
+    /// views with a few of them to refute the suspicion before it times out.
     pub(super) fn wake(&mut self, now: Millis, late: Millis) {
         if now >= self.steady_from {
             tracing::warn!(%late, "this process was frozen; verdicts are put off");
@@ -49,14 +49,14 @@ impl Agent {
         self.feel(now, LocalHealth::stalled);
     }
 
-    /// Whether the silence of all others says something about this node, and nothing about them: what it gave up now would be
-    /// given up everywhere once it is back. With one other there is no telling.
+    /// Returns true if this node seems to be partitioned from all peers. It must not declare them down then, because
+    /// that would spread once the partition heals. With a single peer, it cannot tell which side failed.
     pub(super) fn is_cut_off(&self, now: Millis) -> bool {
         let silence = now.since(self.heard);
         self.core.num_members() >= 2 && (CUT_OFF_AFTER..=CUT_OFF_MAX).contains(&silence)
     }
 
-    /// Says so, now and then, when others answer this node and none of them reaches it.
+    /// Periodically emits [`MeshEvent::Unreached`] while peers respond to this node but never contact it.
     pub(super) fn look_for_visitors(&mut self, now: Millis) {
         let is_answered = now.since(self.heard) < CUT_OFF_AFTER && now >= self.steady_from;
         let is_lonely = self.settings.dial_out || self.core.num_members() == 0;
@@ -66,8 +66,8 @@ impl Agent {
         }
     }
 
-    /// Says so when another member tolerates other pauses than this one does, once for each length: what the least patient one gives up is
-    /// given up everywhere.
+    /// Emits an event if a member has a different pause tolerance, unless that value was the last one reported. A
+    /// mismatch matters because the shortest tolerance effectively applies to the whole mesh.
     pub(super) fn compare_tolerance(&mut self, node: NodeId, theirs: Millis) {
         let ours = self.settings.pause_tolerance;
         if theirs != ours && self.other_tolerance != Some(theirs) {
@@ -77,7 +77,7 @@ impl Agent {
         }
     }
 
-    /// Takes note of a sign of how this node does, which decides how patient it is with others.
+    /// Updates local health, which scales this node's timeouts, and schedules its recovery.
     pub(super) fn feel(&mut self, now: Millis, sign: impl FnOnce(&mut LocalHealth)) {
         self.change_health(sign);
         if !self.recovering && self.health != LocalHealth::default() {
@@ -86,7 +86,7 @@ impl Agent {
         }
     }
 
-    /// Some time went by without anything worse.
+    /// Improves local health by one step.
     pub(super) fn recover(&mut self, now: Millis) {
         self.recovering = false;
         self.feel(now, LocalHealth::recover);
@@ -104,8 +104,8 @@ impl Agent {
         }
     }
 
-    /// When a timer of foca's is due. A node that does badly does less: it probes and gossips more slowly, and waits longer for answers.
-    /// foca itself takes no other periods once it runs.
+    /// Returns the delay for a foca timer. An unhealthy node probes and gossips less often and waits longer for acks.
+    /// The scaling is done here because foca's periods cannot be changed at run time.
     pub(super) fn pace(&self, after: Millis, timer: &Timer<NodeIdentity>) -> Millis {
         match timer {
             Timer::ProbeRandomMember(_)
@@ -119,7 +119,7 @@ impl Agent {
         }
     }
 
-    /// How long a suspect has to object, as far as this node trusts itself.
+    /// Returns the suspicion timeout, scaled by local health.
     pub(super) fn patience(&self) -> Millis {
         let patience = self.settings.suspicion();
         match self.settings.local_health {

@@ -1,4 +1,4 @@
-//! What an agent makes of what changed in a step, so that a step costs what it changes and not what the mesh holds.
+//! Updates the view incrementally, so that the cost of a step depends on its changes and not on the mesh size.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,14 +16,14 @@ use crate::metadata::Announcement;
 use crate::track::News;
 use crate::view::{MembershipView, NodeState};
 
-/// What a digest was made of: notes of members, things said, and this node's own life.
+/// The cache key of a digest: the counts of member and announcement changes, this node's identity, and its `left` flag.
 type DigestAge = (u64, u64, NodeIdentity, bool);
 
-/// The digest of what an agent knows, while it knows nothing new.
+/// The cached digest of the agent's view.
 #[derive(Debug, Default)]
 pub(super) struct LastDigest(Option<(DigestAge, BlobHash)>);
 
-/// Members that know one another, from whom others can take it over; see [`Agent::acquaint`].
+/// A list of members and their announcements for preloading agents; see [`Agent::acquaint`].
 #[derive(Debug, Default)]
 pub struct Acquaintances {
     lives: Vec<Arc<NodeIdentity>>,
@@ -41,7 +41,7 @@ impl<'a> FromIterator<&'a Agent> for Acquaintances {
 }
 
 impl Agent {
-    /// What this node believes.
+    /// Returns this node's current view of the mesh.
     pub fn view(&self, now: Millis) -> MembershipView {
         let book = self.announcements.book();
         MembershipView {
@@ -51,7 +51,7 @@ impl Agent {
         }
     }
 
-    /// Where a node can be reached, as far as it is known: the address in its identity first. None of one that nobody can dial.
+    /// Returns the known addresses of `node`, starting with the one in its identity. Empty for a dial-out node.
     pub fn addresses_of(&self, node: NodeId) -> Vec<SocketAddr> {
         let first = self.tracker.address(node);
         let Some(first) = first.filter(|address| relayed::route(*address).is_none()) else {
@@ -63,8 +63,8 @@ impl Agent {
         [first].into_iter().chain(further.copied()).collect()
     }
 
-    /// Takes these for members, with what they say, and tells nobody: for experiments that begin with a mesh at rest which
-    /// would take too long to form.
+    /// Adds members and their announcements without gossiping about them. Lets simulations start from a converged mesh
+    /// that would take too long to form.
     pub fn acquaint(&mut self, now: Millis, with: &Acquaintances) -> Vec<MeshEffect> {
         let own = self.identity().node;
         let others = with.lives.iter().filter(|life| life.node != own);
@@ -79,7 +79,7 @@ impl Agent {
         effects
     }
 
-    /// Tells readers what the last step changed, and what is to be done about it.
+    /// Applies the changes of the current step to the view and returns the step's effects.
     pub(super) fn finish(&mut self, now: Millis) -> Vec<MeshEffect> {
         self.refute(now);
         let news = self.take_news();
@@ -115,7 +115,7 @@ impl Agent {
     fn take_news(&mut self) -> News {
         let own = self.identity();
         let noted = self.notes.take().into_values();
-        // foca keeps former lives of this node, and says goodbye in its name.
+        // foca also records this node's earlier generations, and marks it down when it leaves.
         let others = noted.filter(|member| member.id().node != own.node);
         let mut members: BTreeMap<_, _> = others
             .map(|member| (member.id().node, (*member.id(), member.state().into())))
@@ -133,7 +133,8 @@ impl Agent {
         }
     }
 
-    /// Forgets a life that is over, if it is, and takes note of it unless it is a former one of this node.
+    /// Removes a member from foca if it is down, and queues its removal from the view unless it is an earlier
+    /// generation of this node.
     pub(super) fn forget(&mut self, now: Millis, life: NodeIdentity) {
         let timer = Timer::RemoveDown(life);
         self.run(now, |core, runtime| core.handle_timer(timer, runtime));
@@ -144,7 +145,7 @@ impl Agent {
         }
     }
 
-    /// What this agent's view is compared by.
+    /// Returns the digest used to compare views.
     pub(crate) fn digest(&mut self) -> BlobHash {
         let book = self.announcements.book();
         let age = (
@@ -158,7 +159,7 @@ impl Agent {
         {
             return known;
         }
-        // The gone are forgotten by everybody in their own time.
+        // Exclude down members, because nodes forget them at different times.
         let living = self.everybody();
         let living = living.filter(|(_, state)| *state != NodeState::Down);
         let digest = digest(living, &book.nodes);

@@ -1,10 +1,10 @@
-//! The membership protocol as a pure state machine: inputs and the time go in, effects come out.
+//! The membership protocol as a pure state machine: it takes inputs and the current time, and returns effects.
 //!
-//! [`Agent::step`] is the only door. The driver performs every [`MeshEffect`] and owns sockets, timers and the disk.
-//! Two agents with one seed that see the same inputs at the same times do the same.
+//! All inputs go through [`Agent::step`]. The driver performs each [`MeshEffect`] and owns the sockets, timers and
+//! disk. The agent is deterministic given its seed, its inputs and their times.
 //!
-//! foca does the probing and the spreading of news. Around it the agent adds joining and repair by push-pull,
-//! descriptions, goodbyes, evidence of death, and distrust of its own verdicts after it was frozen itself.
+//! foca does the probing and gossip. The agent adds joining and anti-entropy by push-pull, node metadata, graceful
+//! leaving, closed-port detection, and protection against false positives after a local stall.
 
 mod admission;
 mod exchange;
@@ -45,22 +45,22 @@ use crate::peers::Seeds;
 use crate::track::Tracker;
 use crate::view::NodeState;
 
-/// A timer this late means that this process was frozen, so what it missed says nothing about others.
+/// A timer that fires this late means that this process was stalled, so missed acks are not the peers' fault.
 const STALL: Millis = Millis::from_secs(2);
-/// After a stall no member is given up for this long: their answers and objections are still being read.
+/// No member is declared down for this long after a stall, because queued acks and refutations are still being read.
 const STALL_GRACE: Millis = Millis::from_secs(3);
-/// While members are suspects, each is looked at this often, by about this many of the others.
+/// The approximate number of members that check each suspect every `INVESTIGATE_EVERY`.
 const INVESTIGATORS: usize = 6;
 const INVESTIGATE_EVERY: Millis = Millis::from_secs(4);
-/// Who has only heard of a suspicion gives the suspect so much more time than who did the probing.
+/// Added to the suspicion timeout on nodes that did not probe the suspect themselves.
 const HEARSAY: Millis = Millis(500);
-/// Seeking slows down to this multiple of its period.
+/// The maximum backoff between join attempts, as a multiple of `seek_every`.
 const SEEK_SLOWDOWN_MAX: u64 = 5;
 
 type Core = Foca<NodeIdentity, NotingCodec, StdRng, Announcements>;
 type CoreRuntime = AccumulatingRuntime<NodeIdentity>;
 
-/// What a timer is for.
+/// The action to take when a timer fires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Alarm {
     Core(Timer<NodeIdentity>),
@@ -74,7 +74,7 @@ enum Alarm {
     Watch,
     NeighbourLate(Member<NodeIdentity>),
     Investigate,
-    /// A suspect of whom only others said so has had its time to object.
+    /// The timeout of a suspicion that may have been learned only through gossip.
     Silence(Member<NodeIdentity>),
     Verdict(Member<NodeIdentity>),
 }
@@ -89,11 +89,11 @@ pub struct Agent {
     bodies: Bodies,
     tracker: Tracker,
     notes: MemberNotes,
-    /// Gone nodes that foca has forgotten since the last look.
+    /// Down nodes that foca has removed since the view was last updated.
     forgotten: Vec<NodeId>,
-    /// Whether there ever were such.
+    /// True once any node has been forgotten.
     has_forgotten: bool,
-    /// This node's life as readers know it.
+    /// This node's identity and state as last written to the view.
     shown: Option<(NodeIdentity, NodeState)>,
     last_digest: LastDigest,
     alarms: BTreeMap<TimerId, (Millis, Alarm)>,
@@ -101,43 +101,42 @@ pub struct Agent {
     rng: StdRng,
     effects: Vec<MeshEffect>,
     health: LocalHealth,
-    /// An alarm is set for the next step of recovery.
+    /// True while [`Alarm::Recover`] is scheduled.
     recovering: bool,
-    /// An alarm is set for the next look at the suspects.
+    /// True while [`Alarm::Investigate`] is scheduled.
     investigating: bool,
-    /// No member is given up before this time.
+    /// No member is declared down before this time.
     steady_from: Millis,
-    /// When anything came from another member last.
+    /// The time of the last message from another member.
     heard: Millis,
-    /// When another member reached this node last, or it was said that none does.
+    /// The time of the last incoming datagram or request. Moved into the future after [`MeshEvent::Unreached`].
     reached: Millis,
-    /// Relays through which nobody else reached this node; others are tried first.
+    /// Relays through which no other member reached this node. Other relays are tried first.
     useless_relays: BTreeSet<SocketAddr>,
-    /// The last pause tolerance heard of that is not this node's.
+    /// The last mismatching pause tolerance that was reported.
     other_tolerance: Option<Millis>,
-    /// The neighbour that was asked whether it is there, and has not answered yet.
+    /// The neighbour with an unanswered ping.
     asked: Option<Member<NodeIdentity>>,
-    /// Closed ports that were seen lately.
+    /// Recent closed-port reports for each member.
     sightings: BTreeMap<NodeIdentity, Sightings>,
-    /// Generation and incarnation that this node was suspected in last. Who has not heard its objection yet says
-    /// nothing new.
+    /// The generation and incarnation in which this node was last suspected, used to ignore repeats of that suspicion.
     suspected: Option<(u64, u16)>,
     seeking: bool,
-    /// An alarm is set for the next call after missing bodies.
+    /// True while [`Alarm::Fetch`] is scheduled.
     fetching: bool,
-    /// Calls after bodies since one brought something.
+    /// The number of body requests since the last successful one.
     fruitless: u64,
     left: bool,
-    /// Where a later life of this node is said to be.
+    /// The reported address of a process with this node's id and a higher generation.
     rival: Option<SocketAddr>,
 }
 
 impl Agent {
-    /// An agent for `identity`, whose generation is durable already. `seeds` are asked while no other member is
-    /// known.
+    /// Creates an agent. The generation of `identity` must already be durable. The agent contacts `seeds` while it
+    /// knows no other member.
     ///
     /// # Errors
-    /// When a text in `metadata` is over its bound.
+    /// Fails if `metadata` is invalid or too large.
     pub fn new(
         settings: MembershipSettings,
         identity: NodeIdentity,
@@ -200,7 +199,7 @@ impl Agent {
         })
     }
 
-    /// Starts seeking; call once, before the first step.
+    /// Starts joining the mesh. Call this once, before the first step.
     pub fn start(&mut self, now: Millis) -> Vec<MeshEffect> {
         self.publish(now);
         self.seek_relay();
@@ -210,7 +209,7 @@ impl Agent {
         self.finish(now)
     }
 
-    /// Takes one input. `now` is the driver's monotonic clock and never goes back.
+    /// Processes one input and returns the effects to perform. `now` must never decrease.
     pub fn step(&mut self, now: Millis, input: Input) -> Vec<MeshEffect> {
         if input.is_from_another(self.own.node) {
             self.hear(now);
@@ -241,7 +240,7 @@ impl Agent {
             Input::Undelivered { to } => self.undelivered(to),
             Input::Renewed { generation } => self.renewed(now, generation),
             Input::Relayed { relay } => self.relayed(now, relay),
-            // The next round of calls goes there.
+            // The new seeds are used from the next join or repair round.
             Input::Seeds(addresses) => self.seeds.named = addresses,
             Input::Describe(metadata) => match metadata.check() {
                 Ok(()) => {
@@ -257,17 +256,17 @@ impl Agent {
         self.finish(now)
     }
 
-    /// Who this node is now.
+    /// Returns this node's current identity.
     pub fn identity(&self) -> NodeIdentity {
         *self.core.identity()
     }
 
-    /// How this node does itself, from 0 (well) to 8 (often frozen or suspected); a gauge.
+    /// Returns the local health score, from 0 (healthy) to 8 (often stalled or suspected).
     pub fn health(&self) -> u8 {
         self.health.score()
     }
 
-    /// Lets foca act and carries out what it asks for.
+    /// Runs `act` on foca and converts foca's output into effects.
     fn run(
         &mut self,
         now: Millis,
@@ -304,7 +303,7 @@ impl Agent {
                 let floor = self.identity().generation;
                 self.effects.push(MeshEffect::Renew { floor });
             }
-            // They leave suspicions out; what the codec notes misses nothing.
+            // These notifications omit suspicions, so member changes are recorded by the codec instead.
             OwnedNotification::Defunct
             | OwnedNotification::MemberUp(_)
             | OwnedNotification::MemberDown(_)
@@ -339,8 +338,8 @@ impl Agent {
             return self.schedule(now, self.steady_from.since(now), alarm);
         }
         match alarm {
-            // foca 2.0.0 leaves a member alone that has objected, but tells it all the same that it was given up, upon
-            // which the member would return under another generation.
+            // Drop the timer of a refuted suspicion. foca 2.0.0 would keep the member alive but still tell it that it
+            // is down, which makes it rejoin with a new generation.
             Alarm::Core(Timer::ChangeSuspectToDown {
                 ref member_id,
                 incarnation,
@@ -368,14 +367,14 @@ impl Agent {
         }
     }
 
-    /// Spreads this node's description.
+    /// Broadcasts this node's announcement.
     fn publish(&mut self, now: Millis) {
         self.announcements.book().own_up_to(self.own.clone());
         let bytes = encode(&self.own);
         self.run(now, |core, _| core.add_broadcast(&bytes).map(drop));
     }
 
-    /// Returns under a new generation after the cluster gave this node up.
+    /// Rejoins with a new generation after the mesh declared this node down.
     fn renewed(&mut self, now: Millis, generation: u64) {
         if self.left || generation <= self.identity().generation {
             return;
@@ -388,7 +387,7 @@ impl Agent {
         self.own.generation = generation;
         self.own.version = 0;
         self.publish(now);
-        // Nothing is applied, but foca looks around and finds that it is connected.
+        // An empty update makes foca notice that it is connected again.
         self.run(now, |core, runtime| {
             core.apply_many([].into_iter(), true, runtime)
         });

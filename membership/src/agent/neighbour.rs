@@ -1,7 +1,7 @@
-//! Watching over a neighbour: each member asks the next one in the order of ids, again and again, whether it is there.
+//! Neighbour pings: each member periodically pings the member with the next id.
 //!
-//! Probes go to members by chance, and a silent one may be missed by all for seconds, one time in fifty. With this there is an upper
-//! bound: whoever has fallen silent is suspected within twice [`WATCH_EVERY`], unless its neighbour has, too.
+//! SWIM picks probe targets at random, so about one failure in fifty goes unprobed for seconds. These pings bound the
+//! delay: a silent member is suspected within twice [`WATCH_EVERY`], unless the member that pings it has failed too.
 
 use foca::Member;
 use riftmesh_base::{Millis, encode};
@@ -11,14 +11,14 @@ use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
-/// How often, and how long the neighbour has to answer.
+/// The ping interval, which is also the ping timeout.
 pub(super) const WATCH_EVERY: Millis = Millis::from_secs(1);
-/// After this long without an answer its host is asked about the port: a killed process is missed sooner, and one that is merely
-/// far away costs a few packets.
+/// The neighbour's port is checked if a ping is unanswered for this long. This detects a killed process sooner, and
+/// costs only a few packets if the neighbour is just far away.
 const LOOK_AFTER: Millis = Millis(250);
 
 impl Agent {
-    /// Suspects the neighbour if it has not answered, and asks the present one.
+    /// Suspects the neighbour if the last ping is unanswered, then pings the current neighbour.
     pub(super) fn watch_neighbour(&mut self, now: Millis) {
         if self.left {
             return;
@@ -45,14 +45,14 @@ impl Agent {
         self.schedule(now, WATCH_EVERY, Alarm::Watch);
     }
 
-    /// The neighbour has had time to answer, if it is near.
+    /// Checks the neighbour's port if the ping is still unanswered.
     pub(super) fn neighbour_late(&mut self, asked: &Member<NodeIdentity>) {
         if self.asked.as_ref() == Some(asked) {
             self.look_at_port(*asked.id());
         }
     }
 
-    /// A neighbour has answered.
+    /// Records the ack of a neighbour ping.
     pub(super) fn heard_of_neighbour(&mut self, life: NodeIdentity) {
         self.asked.take_if(|asked| *asked.id() == life);
     }

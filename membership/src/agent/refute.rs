@@ -1,5 +1,5 @@
-//! What others say in this node's name: an echo of an earlier life, or a lie. Others believe whatever is newest, so this node
-//! says something newer.
+//! Refutes announcements that carry this node's id but came from an earlier run or were forged. Members accept the
+//! newest announcement, so this node publishes a newer one.
 
 use std::net::SocketAddr;
 
@@ -10,19 +10,21 @@ use super::Agent;
 use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 
-/// A life that claims to be later than this one by more is not outdone: generations are milliseconds of a wall clock or count
-/// up, and a node that followed any number would soon have none left. Ten years.
+/// The largest generation jump that this node makes to refute an announcement: ten years, since generations follow the
+/// wall clock in milliseconds. Without a limit, a forged generation could exhaust the counter.
 const LEAP_MAX: u64 = 10 * 366 * 24 * 3_600_000;
-/// Beyond this a node begins a new life, so that there is always a next version.
+/// Above this version a node starts a new generation, so that the version cannot overflow.
 const VERSION_MAX: u32 = u32::MAX / 2;
 
-/// The latest life of any node that a node of generation `own` believes in. One that was outdone to the last is among them.
+/// Returns the highest generation that a node of generation `own` accepts. It leaves room for a peer that has jumped by
+/// `LEAP_MAX`.
 pub(crate) const fn latest_life(own: u64) -> u64 {
     own.saturating_add(2 * LEAP_MAX)
 }
 
 impl Agent {
-    /// Says anew what this node is, if somebody has said something else that others may take for newer.
+    /// Publishes a newer announcement, or starts a new generation, if a conflicting one could supersede this node's
+    /// own.
     pub(super) fn refute(&mut self, now: Millis) {
         let foreign = self.announcements.book().take_foreign();
         let own = self.identity();
@@ -62,8 +64,8 @@ impl Agent {
         relayed::through(relay, life.node)
     }
 
-    /// Where a later life of this node was said to be since this was last called. It may be an echo, a lie, or a
-    /// process that was started from a copy of this node's directory.
+    /// Takes the address at which a higher generation of this node was last reported. The report may be stale, forged,
+    /// or from a process started from a copy of this node's data directory.
     pub(crate) fn take_rival(&mut self) -> Option<SocketAddr> {
         self.rival.take()
     }

@@ -1,4 +1,4 @@
-//! A node that nobody can dial: how it finds a relay and is found behind it, and why it judges nobody while it has none.
+//! Relay selection for dial-out nodes, which cannot accept incoming connections.
 
 use std::net::SocketAddr;
 
@@ -11,27 +11,28 @@ use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::track::{reach, relay_of};
 
-/// Relays tried at a time: the seeds and some others.
+/// Maximum relay candidates to try at a time.
 const CANDIDATES_MAX: usize = 8;
-/// A relay is of no use when none but itself has reached this node for this long: nobody else can dial it. Of two others who look for this
-/// node, one comes by every second.
+/// A relay is abandoned if no other member has reached this node through it for this long, because they probably cannot
+/// dial it. With two other members, about one message per second is expected.
 const USELESS_AFTER: Millis = Millis::from_secs(10);
-/// When none of them was one, others are tried after this time.
+/// The retry delay after no candidate accepted.
 const SEEK_AGAIN: Millis = Millis::from_secs(1);
 
 impl Agent {
-    /// Where to send to a life, and who must answer there.
+    /// Returns the target for messages to a member, through its relay if it has one.
     pub(super) fn target(&self, life: &NodeIdentity) -> Target {
         let book = self.announcements.book();
         reach(life, relay_of(life, book.said_by(life.node)))
     }
 
-    /// Whether nothing can reach this node: what others answer to its probes gets lost, and says nothing about them.
+    /// Returns true for a dial-out node without a relay. It receives no acks, so it must not declare members down.
     pub(super) fn is_deaf(&self) -> bool {
         self.settings.dial_out && self.own.relay.is_none()
     }
 
-    /// Looks for a relay among seeds and members, and if there are too few of those, among members of an earlier life.
+    /// Starts a relay search among the seeds and members, then among the peers from a previous run if there are too
+    /// few.
     pub(super) fn seek_relay(&mut self) {
         if self.left || !self.is_deaf() {
             return;
@@ -52,7 +53,7 @@ impl Agent {
         let all = seeds.take(CANDIDATES_MAX / 2).chain(members).chain(met);
         for candidate in all {
             let known = candidates.iter().any(|c| c.address == candidate.address);
-            // What has no relayed address is no relay.
+            // Skip candidates whose address cannot be encoded in a relayed address.
             let usable = relayed::through(candidate.address, own).is_some()
                 && !self.useless_relays.contains(&candidate.address);
             if usable && !known && candidates.len() < CANDIDATES_MAX {
@@ -62,12 +63,12 @@ impl Agent {
         self.effects.push(MeshEffect::SeekRelay { candidates });
     }
 
-    /// Whether this is the node through which others reach this one.
+    /// Returns true if `node` is this node's relay.
     pub(super) fn is_relay(&self, node: NodeId) -> bool {
         self.own.relay.is_some() && self.tracker.address(node) == self.own.relay
     }
 
-    /// Gives up a relay through which nobody comes, such as a neighbour at home that nobody else can dial either.
+    /// Abandons the relay if no member reaches this node through it, for example because it is behind the same NAT.
     pub(super) fn look_for_relayed(&mut self, now: Millis) {
         if let Some(relay) = self.own.relay
             && self.core.num_members() > 2
@@ -81,7 +82,7 @@ impl Agent {
         }
     }
 
-    /// Takes note of the relay that was found, or that there is none any more.
+    /// Handles the result of a relay search, or the loss of the relay.
     pub(super) fn relayed(&mut self, now: Millis, relay: Option<SocketAddr>) {
         let had_one = !self.is_deaf();
         self.own.relay = relay;
@@ -90,13 +91,13 @@ impl Agent {
                 self.reached = now;
                 self.own.version += 1;
                 self.publish(now);
-                // What was not heard meanwhile is about to be asked again.
+                // Allow time to repeat the probes whose acks were lost while there was no relay.
                 self.steady_from = now + STALL_GRACE;
                 self.seek(now, 0);
             }
             None if had_one => self.seek_relay(),
             None => {
-                // One that is of no use to others is still better than none.
+                // A relay that other members cannot reach is still better than none.
                 self.useless_relays.clear();
                 self.schedule(now, SEEK_AGAIN, Alarm::SeekRelay);
             }

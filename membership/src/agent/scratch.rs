@@ -1,4 +1,4 @@
-//! For tests: the view made from all that an agent holds, to compare with the one that is kept up to date.
+//! Test support: recomputes the view from scratch, for comparison with the incrementally updated view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +11,13 @@ use crate::track::{reach, relay_of};
 use crate::view::{NodeState, NodeView};
 
 impl Agent {
-    /// Hears an announcement as foca hands in what gossip brings. Whether it is passed on.
+    /// Delivers an announcement as if it had arrived by gossip. Returns true if it would be rebroadcast.
     pub(crate) fn overhear(&mut self, announcement: &[u8]) -> bool {
         let heard = self.announcements.receive_item(announcement, None);
         heard.is_ok_and(|key| key.is_some())
     }
 
-    /// What readers should see, and whose bodies should be missing, by all that foca, the book and the bodies hold. Since when,
-    /// nobody knows here.
+    /// Returns the expected view and missing bodies, computed from the agent's full state. `since` is always zero.
     pub(crate) fn made_from_everything(
         &self,
     ) -> (BTreeMap<NodeId, NodeView>, BTreeMap<NodeId, BlobHash>) {
@@ -51,7 +50,7 @@ impl Agent {
         (nodes, missing)
     }
 
-    /// What this agent believes to be missing.
+    /// Returns the incrementally tracked set of missing bodies.
     pub(crate) fn missing(&self) -> &BTreeMap<NodeId, BlobHash> {
         self.bodies.missing()
     }

@@ -1,4 +1,4 @@
-//! Suspects: looking at them over other paths, evidence of death, and the end of a life.
+//! Checks suspects by other means than probes, and declares them down.
 
 use foca::{Member, State, Timer};
 use rand::RngExt;
@@ -9,8 +9,8 @@ use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 
 impl Agent {
-    /// The time for a direct answer to a probe is up. If foca now asks others to probe in its stead, there was none, and the
-    /// host is asked about the port meanwhile: a killed process need not even be suspected to leave evidence.
+    /// Handles the timeout of a direct probe. If foca sends indirect probes, the ack is missing, so the member's port
+    /// is checked too. This detects a killed process before it is even suspected.
     pub(super) fn probe_late(&mut self, now: Millis, probed: NodeIdentity, token: u8) {
         let before = self.effects.len();
         let timer = Timer::SendIndirectProbe {
@@ -44,14 +44,14 @@ impl Agent {
             .filter(|member| *member.id() == life && member.state() == State::Suspect)
     }
 
-    /// Looks at a new suspect, and again at all of them as long as there are any.
+    /// Checks a new suspect, and schedules periodic checks for as long as there are suspects.
     pub(super) fn investigate(&mut self, now: Millis, suspect: &Member<NodeIdentity>) {
         self.look_at(suspect);
         self.look_again_later(now);
     }
 
-    /// Some members look at a suspect over other paths: a call tells it of the suspicion even if datagrams do not get through, and
-    /// its host may say that its port is closed.
+    /// On a random subset of members, calls the suspect and checks whether its port is closed. The call lets the
+    /// suspect refute even if datagrams are being lost.
     fn look_at(&mut self, suspect: &Member<NodeIdentity>) {
         let members = self.core.num_members();
         if self.rng.random_range(0..members) < INVESTIGATORS {
@@ -75,8 +75,8 @@ impl Agent {
         if suspects.is_empty() {
             return;
         }
-        // The verdicts, or the denials, may be known everywhere but here. One comparison brings them all: with one for each suspect, a
-        // mesh in which many are suspected has time for little else.
+        // This node may have missed the down notices or refutations. Compare views once, not once per suspect, which
+        // would overload a mesh with many suspects.
         if let Some(member) = self.random_member() {
             self.compare(member);
         }
@@ -86,13 +86,13 @@ impl Agent {
         self.look_again_later(now);
     }
 
-    /// foca has only those wait who probed the suspect. The first of them may doubt itself and be slow to judge; somebody who does
-    /// well is not.
+    /// Starts a suspicion timer on this node. foca starts one only on the node that probed the suspect, whose timeout
+    /// may be stretched by poor local health.
     pub(super) fn wait_for_objection(&mut self, now: Millis, suspect: Member<NodeIdentity>) {
         self.schedule(now, self.patience() + HEARSAY, Alarm::Silence(suspect));
     }
 
-    /// Suspects a member in the life and incarnation in which it was seen, and gives it as a suspect.
+    /// Suspects a member in the generation and incarnation of `known`, and returns the suspect record.
     pub(super) fn suspect(
         &mut self,
         now: Millis,
@@ -106,7 +106,7 @@ impl Agent {
         suspect
     }
 
-    /// Declares a life over, unless it objected or was replaced since `known` was seen.
+    /// Declares a member down, unless it has refuted or restarted since `known` was read.
     pub(super) fn give_up(&mut self, now: Millis, known: &Member<NodeIdentity>) {
         if self.member(known.id().node).as_ref() == Some(known) {
             let down = Member::new(*known.id(), known.incarnation(), State::Down);

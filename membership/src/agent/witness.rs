@@ -1,8 +1,8 @@
-//! Closed ports, and who has seen them.
+//! Detects dead members by their closed UDP ports.
 //!
-//! What a host says to one member can be forged, or said of somebody else: where that member stands, the node's address may be another
-//! machine's. So a closed port counts once this member and another one have seen it. Whoever sees it first asks some others to look, and
-//! they some more, so that many know by themselves and the verdict has a short way to the rest.
+//! A single "port unreachable" error may be forged, or come from another machine that has the same address on the
+//! observer's network. A closed port therefore counts only once this member and another have both observed it. The
+//! first observer asks a few members to check, and they ask a few more, so that the result spreads quickly.
 
 use bytes::Bytes;
 use rand::seq::IteratorRandom;
@@ -14,15 +14,15 @@ use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
-/// What was seen longer ago says nothing about now.
+/// Closed-port reports expire after this time.
 const SEEN_MAX: Millis = Millis::from_secs(10);
 
-/// When the port of a life was seen to be closed.
+/// The times at which this node and another member last found a member's port closed.
 #[derive(Debug, Default)]
 pub(super) struct Sightings {
     here: Option<Millis>,
     elsewhere: Option<Millis>,
-    /// Whoever told of it wants others to be asked, too.
+    /// True if the reporting member asked for the check to be passed on.
     is_to_spread: bool,
 }
 
@@ -39,7 +39,7 @@ impl Sightings {
 }
 
 impl Agent {
-    /// A datagram found nobody. What it was sent for is not waited for: whoever should live there is looked at now.
+    /// Checks the recipient's port as soon as a datagram bounces, without waiting for the probe to time out.
     pub(super) fn undelivered(&mut self, to: Target) {
         let known = to.node.and_then(|node| self.member(node));
         let Some(life) = known.map(|known| *known.id()) else {
@@ -51,7 +51,7 @@ impl Agent {
         }
     }
 
-    /// A host has told this node that the port of that life is closed.
+    /// Handles this node's own observation that a member's port is closed.
     pub(super) fn port_refused(&mut self, now: Millis, node: NodeId, generation: u64) {
         let Some(life) = self.living(node, generation) else {
             return;
@@ -69,7 +69,8 @@ impl Agent {
         }
     }
 
-    /// A member says that a host has told it so, and whether this one is to ask others.
+    /// Handles another member's report of a closed port. With `spread`, this node asks more members once it confirms
+    /// it.
     pub(super) fn port_refused_elsewhere(
         &mut self,
         now: Millis,
@@ -103,7 +104,7 @@ impl Agent {
         self.sightings.entry(life).or_default()
     }
 
-    /// Whether there is anybody besides `node` who could look.
+    /// Returns true if any member other than `node` could confirm the observation.
     fn has_others(&self, node: NodeId) -> bool {
         self.core
             .iter_members()
@@ -126,7 +127,7 @@ impl Agent {
         }
     }
 
-    /// Gives a life up soon. Not at once: a node that lives will object.
+    /// Suspects a member and declares it down after a short timeout, which gives a live node time to refute.
     fn condemn(&mut self, now: Millis, life: NodeIdentity) {
         let Some(known) = self.member(life.node) else {
             return;

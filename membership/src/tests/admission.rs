@@ -1,4 +1,4 @@
-//! A mesh has room for so many nodes, whoever names more.
+//! Tests of the mesh size limit and of datagram validation.
 
 use std::net::SocketAddr;
 
@@ -29,7 +29,7 @@ fn view_of(nodes: std::ops::Range<u64>) -> Input {
     exchanged(view(nodes.start, members.collect()))
 }
 
-/// What a member sends to `agent`, with the news that these live, as foca lays it out.
+/// Builds a foca datagram for `agent` that reports the nodes in `living` as alive.
 fn datagram(agent: &Agent, from: u64, message: Message<NodeIdentity>, living: &[u64]) -> Input {
     let header = Header {
         src: life(from),
@@ -59,14 +59,14 @@ fn known(agent: &Agent) -> usize {
     agent.view(Millis(0)).nodes.len()
 }
 
-/// Neither views nor datagrams bring in more; those who are known are still heard.
+/// Neither views nor datagrams can add nodes beyond the limit.
 #[test]
 fn a_full_mesh_lets_nobody_in() {
     let mut full = agent(1);
     full.step(Millis(0), view_of(100..12_100));
     assert_eq!(known(&full), 12_001);
     full.step(Millis(0), view_of(20_000..28_000));
-    // Itself is not among the members that foca keeps.
+    // foca's member list does not include the local node.
     assert_eq!(known(&full), NODES_MAX + 1);
 
     let mut stranger = agent(2);
@@ -85,7 +85,8 @@ fn a_full_mesh_lets_nobody_in() {
     assert!(full.view(Millis(1)).get(from).is_none());
 }
 
-/// In a full mesh members are heard, whomever they name, and a newcomer that speaks for itself takes the place of who has been gone longest.
+/// A full mesh still acks probes that mention unknown nodes. A new node that makes contact directly replaces the member
+/// that has been down longest.
 #[test]
 fn a_full_mesh_forgets_the_gone() {
     let mut full = agent(1);
@@ -113,14 +114,14 @@ fn a_full_mesh_forgets_the_gone() {
     };
     let nodes = [30_000, 50, 51, 2, 3];
     assert_eq!(knows(&full, nodes), [false, false, true, true, false]);
-    // It speaks for itself, and not for those that it names, were it the one who has made room for it.
+    // The free slot goes to the sender, not to a node that it mentions, even if that node was just evicted.
     let probe = datagram(&full, 3, Message::Ping(1), &[51, 30_000]);
     full.step(Millis(6), probe);
     assert_eq!(knows(&full, nodes), [false, false, false, true, true]);
     assert_eq!(known(&full), NODES_MAX + 1);
 }
 
-/// A member that is asked to probe another one does so where it knows that one to be, and calls no other address.
+/// An indirect probe is sent only to the target's known address.
 #[test]
 fn members_call_nobody_but_members() {
     let mut agent = agent(1);
@@ -133,7 +134,7 @@ fn members_call_nobody_but_members() {
         address: stranger.address,
         ..renewed
     };
-    // The first time there is news of it in the same datagram, which anybody can invent.
+    // In the first case the target is known only from the same datagram, which could be forged.
     let cases = [
         (known, &[3][..], false),
         (known, &[], true),

@@ -1,4 +1,4 @@
-//! Bodies: what is asked of whom, and what is believed.
+//! Tests of fetching and verifying metadata bodies.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{Agent, Input, MeshEffect, TimerId};
 
 const SPEAKER: u64 = 2;
 
-/// The view of `SPEAKER`, who says what has this hash in this version of its digest, and of `others`.
+/// Returns a view from `SPEAKER` that announces a body with `hash` and lists `others` as alive.
 fn view(version: u32, hash: BlobHash, others: std::ops::Range<u64>) -> Input {
     let announcement = Announcement {
         node: NodeId(SPEAKER),
@@ -50,12 +50,12 @@ fn known(agent: &Agent) -> Option<Bytes> {
     body.map(|known| known.bytes)
 }
 
-/// An agent whose timers fire when they are due, and who else does nothing of what it wants.
+/// Runs an agent's timers and records its body requests. All other effects are dropped.
 struct Alone {
     agent: Agent,
     now: Millis,
     timers: Vec<(Millis, TimerId)>,
-    /// Bodies asked for: when, of whom, which.
+    /// The time, target and hashes of each body request.
     asked: Vec<(Millis, Target, Vec<BlobHash>)>,
 }
 
@@ -102,7 +102,7 @@ impl Alone {
     }
 }
 
-/// What does not have the hash that was announced is not believed, and asked for again; nor is what nobody announced.
+/// A body that does not match an announced hash is ignored, and the request is retried.
 #[test]
 fn a_body_is_believed_by_its_hash() {
     let mut one = Alone::new(agent(1));
@@ -122,12 +122,12 @@ fn a_body_is_believed_by_its_hash() {
     one.asked.clear();
     one.run(Millis::from_secs(10));
     assert_eq!(one.asked, [], "nothing is missing");
-    // It is shown until the next one is here.
+    // The old body stays visible until the new one arrives.
     one.step(view(2, BlobHash::of(b"the next"), 0..0));
     assert_eq!(known(&one.agent).unwrap(), "busy");
 }
 
-/// Too long a body, too many of them and a call for too many are refused, whoever sends them.
+/// Oversized bodies are rejected, as are requests and responses with too many bodies.
 #[test]
 fn sizes_are_bounded() {
     let long = vec![7; BODY_BYTES_MAX + 1];
@@ -162,7 +162,7 @@ fn sizes_are_bounded() {
     assert!(effects.contains(&refusal), "{effects:?}");
 }
 
-/// Who has a body gives it to whoever asks with the hash, its own or another's.
+/// A node serves both its own body and the bodies that it has fetched.
 #[test]
 fn bodies_are_passed_on() {
     let mut one = agent(1);
@@ -187,7 +187,7 @@ fn bodies_are_passed_on() {
     assert_eq!(given, [b"busy".to_vec(), b"mine".to_vec()]);
 }
 
-/// A peer that does not answer is asked more and more rarely, and others as well, until it is gone.
+/// If the owner does not respond, requests back off and also go to other members. They stop once the owner is down.
 #[test]
 fn a_silent_peer_is_not_pressed() {
     let mut one = Alone::new(agent(1));

@@ -1,4 +1,4 @@
-//! Views are sent only to who lacks something of them.
+//! Tests that full views are sent only when digests differ.
 
 use bytes::Bytes;
 use riftmesh_base::{Millis, NodeId, decode, encode};
@@ -8,7 +8,7 @@ use super::agent;
 use crate::message::{MeshReply, MeshRequest};
 use crate::{Agent, Input, MeshEffect};
 
-/// Has `answerer` answer the only request among `effects`, and gives the answer.
+/// Delivers the only request in `effects` to `answerer` and returns the response.
 fn answered(answerer: &mut Agent, asker: &Agent, effects: &[MeshEffect]) -> Bytes {
     let mut requests = effects.iter().filter_map(|effect| match effect {
         MeshEffect::Exchange { body, .. } => Some(body.clone()),
@@ -28,7 +28,7 @@ fn answered(answerer: &mut Agent, asker: &Agent, effects: &[MeshEffect]) -> Byte
     replies.next().unwrap()
 }
 
-/// Two that differ compare, exchange, and then are the same.
+/// Two agents with different views compare digests, exchange views, and then have the same digest.
 #[test]
 fn a_difference_leads_to_an_exchange_and_no_difference_to_none() {
     let (mut one, mut two) = (agent(1), agent(2));

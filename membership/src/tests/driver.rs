@@ -1,4 +1,4 @@
-//! Whole nodes, each on a runtime of its own, over the in-memory network and over QUIC on loopback.
+//! Tests of the driver over the in-memory network and over QUIC on loopback. Each node has its own runtime.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Timing for tests: a tenth of the real one.
+/// Returns settings that are up to ten times faster than the defaults.
 fn settings() -> MembershipSettings {
     MembershipSettings {
         pause_tolerance: Millis(1_600),
@@ -37,7 +37,7 @@ fn settings() -> MembershipSettings {
     }
 }
 
-/// Hands what arrives to the membership, once there is one.
+/// Passes incoming messages to the membership.
 #[derive(Default)]
 struct Door(OnceLock<Membership>);
 
@@ -54,11 +54,11 @@ impl Handler for Door {
     }
 }
 
-/// One kind of network.
+/// A network implementation to test on.
 trait Wire {
     fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink;
     fn stop(&self, node: NodeId);
-    /// Lets nobody dial a node, where the network can do that.
+    /// Blocks incoming connections to a node, if the network supports that.
     fn hide(&self, _node: NodeId) {}
 }
 
@@ -95,7 +95,6 @@ impl Wire for Quic {
     fn stop(&self, _: NodeId) {}
 }
 
-/// The file of a node's peers.
 fn peers(folder: &TempDir, node: u64) -> PeerFile {
     PeerFile::eager(folder.path().join(format!("peers-{node}")))
 }
@@ -129,7 +128,7 @@ impl Process {
         Self::reached_at(&[], settings, wire, folder, node, address, seeds)
     }
 
-    /// A node that says that it is reached at these addresses, and after them at its own.
+    /// Starts a node that advertises the addresses in `before`, followed by its real address.
     fn reached_at(
         before: &[SocketAddr],
         settings: MembershipSettings,
@@ -180,7 +179,7 @@ impl Process {
         }
     }
 
-    /// Waits until this node's view is as described.
+    /// Waits until this node's view satisfies the predicate.
     async fn sees(&self, what: &str, is_so: impl Fn(&MembershipView) -> bool) {
         let mut views = self.membership.subscribe();
         let seen = timeout(PATIENCE, views.wait_for(|view| is_so(view))).await;
@@ -205,8 +204,8 @@ fn is(view: &MembershipView, node: u64, state: NodeState) -> bool {
     view.get(NodeId(node)).is_some_and(|n| n.state == state)
 }
 
-/// Three nodes find each other from one seed; a change of description, a crash, a new life at another address and
-/// a goodbye are each known to the others.
+/// Three nodes join through one seed. They then observe a metadata change, a crash, a restart at another address and a
+/// graceful leave.
 async fn a_life_in_the_mesh(wire: impl Wire) {
     let folder = tempfile::tempdir().unwrap();
     let one = Process::start(&wire, &folder, 1, None, &[]);
@@ -291,9 +290,8 @@ async fn a_life_in_the_mesh(wire: impl Wire) {
     .await;
 }
 
-/// Two processes that were started from copies of one directory learn of each other, however they take each other's
-/// place in the view of others, and agree on which was started later. One whose earlier life is remembered meets
-/// nobody.
+/// Two processes started from copies of one data directory detect each other and agree on which started later. An
+/// ordinary restart is not reported as a duplicate.
 #[tokio::test]
 async fn copies_of_one_directory_meet() {
     let cluster = ClusterId([1; 16]);
@@ -307,7 +305,7 @@ async fn copies_of_one_directory_meet() {
     one.sees("two", is_there).await;
     assert_eq!(*first.membership.twin().borrow(), None);
     for file in ["2", "peers-2"] {
-        // There may be no peers yet.
+        // The peer file may not exist yet.
         std::fs::copy(folder.path().join(file), copied.path().join(file)).ok();
     }
     let second = Process::start(&wire, &copied, 2, None, &seeds);
@@ -323,7 +321,7 @@ async fn copies_of_one_directory_meet() {
     assert_eq!(met, None, "another node is told nothing");
 }
 
-/// A node whose first address leads nowhere is known by both, and reached by all others at the second one.
+/// A node whose first address is unreachable is reached at its second address.
 async fn a_life_at_the_second_address(wire: impl Wire, nowhere: SocketAddr) {
     let folder = tempfile::tempdir().unwrap();
     let one = Process::start(&wire, &folder, 1, None, &[]);
@@ -348,11 +346,11 @@ async fn a_life_at_the_second_address(wire: impl Wire, nowhere: SocketAddr) {
     }
 }
 
-/// A node that nobody can dial joins through the seeds, is probed through a relay that all know of, gets another when that
-/// one dies, and is missed when it dies itself.
+/// A dial-out node joins through the seeds and is probed through its relay. It switches relays when the first one dies,
+/// and is declared down when it dies itself.
 async fn a_life_behind_a_relay(wire: impl Wire) {
     let folder = tempfile::tempdir().unwrap();
-    // A lost relay is noticed after some seconds, which must not cost a life.
+    // Detecting a lost relay takes a few seconds, during which the node must not be declared down.
     let patient = MembershipSettings {
         pause_tolerance: Millis(8_000),
         ..settings()
@@ -409,8 +407,7 @@ async fn a_life_behind_a_relay(wire: impl Wire) {
     }
 }
 
-/// A node returns to a mesh of which no seed lives any more through others that it met; if they can be dialled by nobody but
-/// a relay, through that.
+/// A node whose only seed is gone rejoins through its saved peers. With `hidden`, it is a dial-out node.
 async fn a_return_without_seeds(wire: impl Wire, hidden: bool) {
     let folder = tempfile::tempdir().unwrap();
     let settings = MembershipSettings {
@@ -473,7 +470,7 @@ async fn at_a_second_address_over_the_memory_network() {
 #[tokio::test]
 async fn at_a_second_address_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([6; 16]), wall_clock()).unwrap();
-    // Nobody answers there, and nobody says that the port is closed.
+    // This socket neither responds nor causes "port unreachable" errors.
     let silent = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let nowhere = silent.local_addr().unwrap();
     a_life_at_the_second_address(Quic(authority), nowhere).await;

@@ -1,5 +1,4 @@
-//! The view is kept up to date by what changes; here it is compared with one made from everything, after each of some thousands
-//! of random steps.
+//! Compares the incrementally updated view with a recomputed one after each of several thousand random steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,13 +17,13 @@ use crate::{
 };
 
 const AGENTS: u64 = 6;
-/// Nobody can dial this one.
+/// The id of the dial-out node.
 const HIDDEN: u64 = 6;
 const STEPS: usize = 8_000;
-/// What is under way beyond this is lost.
+/// Messages in flight beyond this number are dropped.
 const UNDER_WAY_MAX: usize = 60;
 
-/// A node's agent, and what the test knows it to believe.
+/// An agent with its last checked view and its pending timers.
 struct Witnessed {
     agent: Agent,
     believed: BTreeMap<NodeId, NodeView>,
@@ -39,7 +38,7 @@ struct Disorder {
     callers: BTreeMap<u64, NodeId>,
     generation: u64,
     rng: StdRng,
-    /// How often each kind of event was seen.
+    /// The number of events seen of each kind.
     seen: BTreeMap<&'static str, u32>,
 }
 
@@ -61,7 +60,7 @@ fn kind(event: &MeshEvent) -> &'static str {
     }
 }
 
-/// What readers have to be told when the view changes from `before` to `after`.
+/// Returns the events expected when the view changes from `before` to `after`.
 fn differences(
     before: &BTreeMap<NodeId, NodeView>,
     after: &BTreeMap<NodeId, NodeView>,
@@ -109,7 +108,7 @@ impl Disorder {
         disorder
     }
 
-    /// Starts a node, or another life of it, sometimes at another address.
+    /// Starts or restarts a node, sometimes at another address.
     fn start(&mut self, node: u64) {
         self.generation += 1;
         let elsewhere = ([10, 9, 9, node as u8], self.rng.random_range(1..9)).into();
@@ -150,7 +149,7 @@ impl Disorder {
         self.perform(node, effects);
     }
 
-    /// The view must be what it is when made from everything, and the events must tell the difference.
+    /// Asserts that the view equals the recomputed view, and that the events describe exactly the changes.
     fn check(&mut self, node: NodeId, effects: &[MeshEffect]) {
         let witnessed = self.agents.get_mut(&node).unwrap();
         let (mut expected, missing) = witnessed.agent.made_from_everything();
@@ -257,7 +256,7 @@ impl Disorder {
         }
     }
 
-    /// Now and then bytes are not what was sent.
+    /// Flips one bit in 5% of datagrams.
     fn damaged(&mut self, input: Input) -> Input {
         match input {
             Input::Datagram { from, payload } if self.rng.random_bool(0.05) => {
@@ -298,7 +297,6 @@ impl Disorder {
     }
 }
 
-/// Whatever happens, in whatever order, to a handful of agents.
 #[test]
 fn the_view_is_that_of_everything_known() {
     let mut seen = BTreeMap::new();

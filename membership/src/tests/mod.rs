@@ -1,4 +1,4 @@
-//! Whole nodes on real links. The agent under a virtual clock is in the `tests` crate.
+//! Tests of the agent and the driver. Simulations of whole meshes are in the `tests` crate.
 
 mod admission;
 mod bodies;
@@ -30,7 +30,7 @@ fn life(node: u64) -> NodeIdentity {
     }
 }
 
-/// An agent that was started just now.
+/// Returns a newly started agent.
 fn agent(node: u64) -> Agent {
     let settings = MembershipSettings::default();
     let mut agent =

@@ -1,4 +1,4 @@
-//! A node has the last word about itself.
+//! Tests that a node supersedes forged announcements about itself.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{Agent, Input, MeshEffect, NodeMetadata};
 
 const NODE: u64 = 1;
 
-/// What somebody says in the node's name.
+/// Returns a forged announcement with the node's id.
 fn lie(generation: u64, version: u32) -> Announcement {
     Announcement {
         node: NodeId(NODE),
@@ -38,7 +38,7 @@ fn view_with(announcement: Announcement) -> WholeView {
     }
 }
 
-/// Takes an input and does with the effects what the driver does: new lives are granted.
+/// Steps the agent and grants new generations as the driver would.
 fn step(agent: &mut Agent, input: Input) {
     let mut effects = agent.step(Millis(1), input);
     while let Some(MeshEffect::Renew { floor }) = effects
@@ -50,7 +50,7 @@ fn step(agent: &mut Agent, input: Input) {
     }
 }
 
-/// What the node says of itself to whoever asks for its view.
+/// Returns the node's own announcement, obtained through a view exchange.
 fn said_by(agent: &mut Agent) -> Announcement {
     let body = encode(&MeshRequest::Exchange(WholeView {
         sender: life(3),
@@ -74,14 +74,13 @@ fn said_by(agent: &mut Agent) -> Announcement {
     own.find(|said| said.node == NodeId(NODE)).unwrap()
 }
 
-/// Whatever is said in its name, in whatever order and on whatever way it comes, a node says what it is, and says it in a way that
-/// whoever heard the rest believes it.
+/// However forged announcements arrive, the node publishes a correct one that supersedes them.
 #[test]
 fn a_node_has_the_last_word() {
     for seed in 0..200 {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut node = agent(NODE);
-        // Somebody who hears all of it, and what the node says after each.
+        // A member that receives each forgery, followed by the node's own announcement.
         let mut listener = Announcements::default();
         let mut name = metadata(NODE).name;
         for round in 0..20 {
@@ -110,7 +109,7 @@ fn a_node_has_the_last_word() {
                     step(&mut node, Input::Request { from, ticket, body });
                 }
                 2 => {
-                    // As foca hands in what gossip brings.
+                    // Deliver the forgery by gossip.
                     let heard = node.overhear(&encode(&lie));
                     assert!(!heard, "a lie is passed on");
                     step(
@@ -142,8 +141,7 @@ fn a_node_has_the_last_word() {
     }
 }
 
-/// An echo of what it said itself is no reason to say more, and what is older is nobody's concern. A node that left says no
-/// more.
+/// A node does not refute its own or older announcements, and refutes nothing after leaving.
 #[test]
 fn echoes_are_left_alone() {
     let mut node = agent(NODE);
@@ -161,7 +159,7 @@ fn echoes_are_left_alone() {
     assert_eq!(effects, []);
 }
 
-/// No number of lives is followed that would leave a node none to live.
+/// A node does not jump to a generation that could exhaust its counter.
 #[test]
 fn absurd_lives_are_not_outdone() {
     let mut node = agent(NODE);

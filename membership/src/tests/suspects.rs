@@ -1,4 +1,4 @@
-//! Members that are suspected hear of it, whatever becomes of datagrams, and a mesh full of suspects has time for other things.
+//! Tests that suspects can refute without datagrams, and that many suspects do not overload the mesh.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{agent, life};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::{Acquaintances, Agent, Input, MeshEffect, NodeState, TimerId};
 
-/// Somebody's view in which these are in this state, in that incarnation.
+/// Returns a view that reports the given nodes in this incarnation and state.
 fn hearsay(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
     let view = WholeView {
         sender: life(2),
@@ -29,7 +29,7 @@ fn requests(effects: &[MeshEffect]) -> impl Iterator<Item = MeshRequest> {
     })
 }
 
-/// Has one agent answer what another one asks, and the other hear it.
+/// Delivers the requests in `effects` to `answerer`, and the responses to `asker`.
 fn converse(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
     for effect in effects {
         let MeshEffect::Exchange { body, .. } = effect else {
@@ -49,7 +49,7 @@ fn converse(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
     }
 }
 
-/// The answer of a suspect is its objection: nothing else has to arrive. In a large mesh it is as short as in a small one.
+/// The suspect's response alone refutes the suspicion, and the request stays small in a large mesh.
 #[test]
 fn a_suspect_that_is_told_objects_at_once() {
     let (mut one, mut two) = (agent(1), agent(2));
@@ -57,7 +57,7 @@ fn a_suspect_that_is_told_objects_at_once() {
     let all: Acquaintances = crowd.iter().chain([&one, &two]).collect();
     one.acquaint(Millis(0), &all);
     two.acquaint(Millis(0), &all);
-    // Some of the others would have to tell it; here it is this one, sooner or later.
+    // Only a random subset of members notifies a suspect, so repeat until this agent does.
     let told = (0..500).find_map(|incarnation| {
         one.step(
             Millis(1),
@@ -82,7 +82,7 @@ fn a_suspect_that_is_told_objects_at_once() {
     assert_eq!(state(&one), NodeState::Alive);
 }
 
-/// However many members are suspected, and however often, an agent compares views with one other member every four seconds, no more.
+/// An agent compares views only once every four seconds, regardless of the number of suspicions.
 #[test]
 fn many_suspects_cost_no_more_comparisons_than_one() {
     let mut agent = agent(1);
@@ -92,7 +92,7 @@ fn many_suspects_cost_no_more_comparisons_than_one() {
     let mut comparisons = 0;
     for now in 1..14_000 {
         let mut inputs = Vec::new();
-        // All but a few are suspected, and object, twice a second.
+        // Most members are suspected and refute twice a second.
         if now % 500 == 0 {
             let incarnation = u16::try_from(now / 500).unwrap();
             inputs.push(hearsay(10..60, incarnation, State::Alive));
