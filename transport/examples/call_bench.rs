@@ -1,4 +1,4 @@
-//! What the QUIC endpoint costs on loopback. Prints one JSON object per figure; run by `cargo xtask bench`.
+//! Benchmarks the QUIC endpoint on loopback. Prints one JSON object per measurement. Run by `cargo xtask bench`.
 
 use std::error::Error;
 use std::io::Write;

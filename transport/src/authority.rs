@@ -16,12 +16,12 @@ use crate::identity::{
 use crate::key::{KeyRequest, NodeKey};
 use crate::secret::{self, pem};
 
-/// Certificates are valid from a little before their issue, since clocks differ.
+/// Certificates are backdated by this much to allow for clock skew.
 const CLOCK_SKEW: Millis = Millis::from_secs(3_600);
-/// How long an authority lives. The cluster is rebuilt or re-keyed before that.
+/// The lifetime of a certificate authority. It must be rotated before it expires.
 const AUTHORITY_LIFETIME: Millis = Millis::from_secs(10 * 365 * 24 * 3_600);
 
-/// Issues node certificates of one cluster. Whoever holds it can become any node.
+/// The certificate authority of one cluster. Its holder can impersonate any node.
 pub struct ClusterAuthority {
     cluster: ClusterId,
     certificate: CertificateDer<'static>,
@@ -29,17 +29,17 @@ pub struct ClusterAuthority {
 }
 
 impl fmt::Debug for ClusterAuthority {
-    /// Leaves out the key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ClusterAuthority({})", self.cluster)
     }
 }
 
 impl ClusterAuthority {
-    /// A fresh authority for `cluster`; `now` is wall-clock time.
+    /// Creates a certificate authority for `cluster`. `now` is wall-clock time.
     ///
     /// # Errors
-    /// [`CredentialError::Crypto`] when the system gives no randomness.
+    /// [`CredentialError::Crypto`] if the system's random number generator fails.
     pub fn create(cluster: ClusterId, now: Millis) -> Result<Self, CredentialError> {
         let key = KeyPair::generate().map_err(crypto)?;
         let mut params = authority_params(cluster);
@@ -52,26 +52,26 @@ impl ClusterAuthority {
         })
     }
 
-    /// The cluster this authority speaks for.
+    /// Returns the id of the authority's cluster.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The hash of the authority's certificate, carried by join tokens.
+    /// Returns the hash of the authority's certificate, which join tokens carry.
     pub fn fingerprint(&self) -> BlobHash {
         BlobHash::of(&self.certificate)
     }
 
-    /// The authority's certificate, which is no secret.
+    /// Returns the authority's public certificate as DER.
     pub fn certificate(&self) -> &[u8] {
         &self.certificate
     }
 
-    /// Issues a key and a certificate to `node`, valid for `lifetime` from `now` (wall-clock time). For the holder of the
-    /// authority itself; others make their keys and ask ([`ClusterAuthority::certify`]).
+    /// Generates a key and certificate for `node`, valid for `lifetime` from `now` (wall-clock time). Meant for the
+    /// node that holds the authority. Other nodes generate their own keys; see [`ClusterAuthority::certify`].
     ///
     /// # Errors
-    /// [`CredentialError::Crypto`] when the system gives no randomness.
+    /// [`CredentialError::Crypto`] if the system's random number generator fails.
     pub fn issue(
         &self,
         node: NodeId,
@@ -84,8 +84,8 @@ impl ClusterAuthority {
         key.certified(&certificate, &self.certificate, now)
     }
 
-    /// Issues a certificate for the key of a request, as DER. Of the request only the key counts: who its holder is and
-    /// what it may do is for the caller to say.
+    /// Issues a DER certificate for a signing request. Only the public key is taken from the request; the caller
+    /// chooses the node id and role.
     ///
     /// # Errors
     /// [`CredentialError::Crypto`].
@@ -131,7 +131,7 @@ impl ClusterAuthority {
         Ok(certificate.der().to_vec())
     }
 
-    /// Key and certificate as PEM. The cluster's greatest secret.
+    /// Returns the private key and certificate as PEM. The result must be kept secret.
     pub fn to_pem(&self) -> String {
         [
             pem("PRIVATE KEY", self.key.serialized_der()),
@@ -140,11 +140,10 @@ impl ClusterAuthority {
         .concat()
     }
 
-    /// Reads what [`ClusterAuthority::to_pem`] wrote.
+    /// Parses the output of [`ClusterAuthority::to_pem`].
     ///
     /// # Errors
-    /// [`CredentialError::Malformed`] when it is something else or damaged, also when key and certificate do not
-    /// belong together.
+    /// [`CredentialError::Malformed`] if the text is invalid or the key does not match the certificate.
     pub fn from_pem(text: &str) -> Result<Self, CredentialError> {
         let key = KeyPair::try_from(&read_key(text)?).map_err(crypto)?;
         let [certificate] = read_certificates(text)?;
@@ -160,7 +159,7 @@ impl ClusterAuthority {
         })
     }
 
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// Returns the start of the certificate's validity, in milliseconds since the Unix epoch.
     ///
     /// # Errors
     /// [`CredentialError::Malformed`].
@@ -180,13 +179,13 @@ impl ClusterAuthority {
     /// Reads an authority from `path`.
     ///
     /// # Errors
-    /// [`CredentialError::Permissions`] when others may read it; see [`CredentialError`] for the rest.
+    /// [`CredentialError::Permissions`] if other users can read the file. See [`CredentialError`] for other failures.
     pub fn read(path: &Path) -> Result<Self, CredentialError> {
         Self::from_pem(&secret::read(path)?)
     }
 }
 
-/// The cluster that the certificate of an authority is for.
+/// Returns the cluster id in an authority's certificate.
 pub(crate) fn authority_cluster(certificate: &[u8]) -> Result<ClusterId, CredentialError> {
     let parsed = parse(certificate)?;
     let name = parsed.subject().iter_common_name().next();
@@ -198,10 +197,11 @@ pub(crate) fn authority_cluster(certificate: &[u8]) -> Result<ClusterId, Credent
     cluster.ok_or_else(reason)
 }
 
-/// In front of the cluster id in the authority's common name.
+/// The prefix of the authority's common name, which is followed by the cluster id.
 const AUTHORITY_NAME: &str = "riftmesh authority ";
 
-/// What an authority's certificate says. Issuing needs the same text again, so it depends on nothing else.
+/// Returns the parameters of an authority's certificate. They depend only on `cluster`, because signing has to
+/// reconstruct them.
 fn authority_params(cluster: ClusterId) -> CertificateParams {
     let mut params = CertificateParams::default();
     params

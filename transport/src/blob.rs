@@ -1,4 +1,5 @@
-//! The receiving end of a blob: written aside, hashed while it arrives, synced and renamed only when it is whole.
+//! Receives a blob: writes it to a temporary file while hashing it, then fsyncs and renames the file if the hash
+//! matches.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,33 +11,25 @@ use tokio::io::AsyncWriteExt;
 
 use crate::link::{CallError, Target};
 
-/// Why a blob did not appear at its destination.
+/// An error from receiving a blob.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlobError {
-    /// Our disk's fault.
+    /// A local I/O error.
     #[error("{path}: {error}", path = .path.display())]
-    Disk {
-        /// What was being written.
-        path: PathBuf,
-        /// What the operating system said.
-        error: io::Error,
-    },
-    /// The sender's fault.
+    Disk { path: PathBuf, error: io::Error },
+    /// The received bytes do not match the requested hash.
     #[error("asked for {expected}, received {length} bytes that hash to {found}")]
     Hash {
-        /// The blob asked for.
         expected: BlobHash,
-        /// What its bytes hash to.
         found: BlobHash,
-        /// How many bytes came.
         length: u64,
     },
 }
 
-/// Numbers the files written aside by this process, so that two fetches of one blob do not share one.
+/// Numbers this process's temporary files, so that concurrent fetches of one blob do not collide.
 static ASIDE: AtomicU64 = AtomicU64::new(0);
 
-/// A blob being received. Dropped before [`BlobSink::finish`], it leaves nothing behind.
+/// A blob being received. Dropping it before [`BlobSink::finish`] removes the temporary file.
 pub(crate) struct BlobSink {
     file: File,
     aside: Aside,
@@ -46,7 +39,7 @@ pub(crate) struct BlobSink {
 }
 
 impl BlobSink {
-    /// Opens a file next to `into`.
+    /// Creates a temporary file next to `into`.
     pub(crate) async fn create(into: &Path) -> Result<Self, BlobError> {
         let number = ASIDE.fetch_add(1, Ordering::Relaxed);
         let mut name = into.file_name().unwrap_or_default().to_owned();
@@ -62,14 +55,13 @@ impl BlobSink {
         })
     }
 
-    /// Appends what arrived.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), BlobError> {
         self.hasher.update(bytes);
         self.length += bytes.len() as u64;
         self.file.write_all(bytes).await.map_err(disk(&self.into))
     }
 
-    /// Checks the hash, makes the bytes durable and moves them into place; gives their number.
+    /// Verifies the hash, fsyncs the file and renames it into place. Returns its length.
     pub(crate) async fn finish(mut self, expected: BlobHash) -> Result<u64, BlobError> {
         let found = BlobHash(*self.hasher.finalize().as_bytes());
         if found != expected {
@@ -91,7 +83,7 @@ impl BlobSink {
     }
 }
 
-/// The file written aside; removed on drop unless it was moved into place.
+/// A temporary file that is removed on drop unless it was renamed.
 struct Aside(Option<PathBuf>);
 
 impl Drop for Aside {
@@ -104,7 +96,7 @@ impl Drop for Aside {
     }
 }
 
-/// A rename is durable once the folder is.
+/// Fsyncs the parent directory of `file`, which makes a rename durable.
 async fn sync_folder(file: &Path) -> io::Result<()> {
     let folder = match file.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -120,7 +112,7 @@ fn disk(path: &Path) -> impl Fn(io::Error) -> BlobError {
     }
 }
 
-/// A blob error in the words of the link.
+/// Converts a [`BlobError`] to a [`CallError`].
 pub(crate) fn blame(target: Target, error: BlobError) -> CallError {
     match error {
         BlobError::Disk { .. } => CallError::Local(error.to_string()),

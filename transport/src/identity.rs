@@ -1,8 +1,10 @@
-//! Who a node is, as its certificate says it: names, the node's own credential, and reading a peer's certificate.
+//! Node certificates and credentials.
 //!
-//! A node certificate carries three DNS-like names. `<node>.<cluster>.riftmesh` says who it is;
-//! `node.<cluster>.riftmesh` says that it is a node of that cluster, which is what a dialler asks for when it does
-//! not know yet who lives at an address; `voter.<cluster>.riftmesh` or `worker.<cluster>.riftmesh` says what it is for.
+//! A node certificate carries three DNS-style names:
+//! - `<node>.<cluster>.riftmesh` identifies the node.
+//! - `node.<cluster>.riftmesh` is shared by all nodes of the cluster. It is the server name used for dialling, because
+//!   the caller may not know which node is at an address.
+//! - `voter.<cluster>.riftmesh` or `worker.<cluster>.riftmesh` gives the node's role.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,53 +25,53 @@ const REALM: &str = "riftmesh";
 /// The first label of the name that all nodes of a cluster share.
 const ANY_NODE: &str = "node";
 
-/// Why a credential or a certificate was refused.
+/// An error from reading, creating or verifying a credential or certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// The operating system's doing.
+    /// The file could not be read or written.
     #[error("{path}: {error}", path = .path.display())]
     Disk {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error message.
         error: String,
     },
-    /// The operator's doing: others could read the key.
+    /// Other users can read the key file.
     #[error("{path} has mode {mode:o}: others may read this key; set it to 600 (`defaultMode: 0400` for a secret of Kubernetes), and replace the key if others had access", path = .path.display())]
     Permissions {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// Its permission bits.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// Not a credential, or a damaged one.
+    /// The credential cannot be parsed.
     #[error("malformed credential: {0}")]
     Malformed(String),
-    /// A valid certificate of something else than a node.
+    /// The certificate is valid but is not a node certificate.
     #[error("not a node certificate: {0}")]
     NotANode(String),
-    /// Issued by the authority of another cluster.
+    /// The certificate was issued by another cluster's authority.
     #[error("{0}: issued by another cluster's authority")]
     WrongCluster(String),
-    /// Too old; the node must renew it.
+    /// The certificate has expired and must be renewed.
     #[error("the certificate has expired")]
     Expired,
-    /// From the future: a clock is wrong, here or at the authority.
+    /// The certificate is not valid yet, so this machine's clock or the issuer's is wrong.
     #[error(
         "the certificate is not valid yet: compare the clocks of this machine and of the issuer"
     )]
     NotYetValid,
-    /// The cryptographic library refused.
+    /// A cryptographic operation failed.
     #[error("cryptography: {0}")]
     Crypto(String),
 }
 
-/// What a node certificate says about its holder.
+/// The identity in a node certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeName {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Of which cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
 }
 
@@ -80,18 +82,18 @@ impl fmt::Display for NodeName {
 }
 
 impl NodeName {
-    /// The name shared by all nodes of `cluster`, asked for when dialling.
+    /// Returns the name shared by all nodes of `cluster`, which is the server name used for dialling.
     pub(crate) fn any_of(cluster: ClusterId) -> String {
         format!("{ANY_NODE}.{cluster}.{REALM}")
     }
 
-    /// The name shared by all nodes of `cluster` with this role.
+    /// Returns the name shared by all nodes of `cluster` with this role.
     pub(crate) fn any_with_role(role: Role, cluster: ClusterId) -> String {
         format!("{role}.{cluster}.{REALM}")
     }
 
-    /// What a stranger asks for who trusts the authority with this fingerprint and no other. No certificate carries
-    /// it: it tells a voter that has certificates of two authorities which to show.
+    /// Returns the server name (SNI) sent by a joining node that trusts only `authority`. No certificate carries this
+    /// name. It selects the certificate on a voter that has one from each of two authorities.
     pub(crate) fn door(authority: BlobHash, cluster: ClusterId) -> String {
         format!("door-{}.{cluster}.{REALM}", authority.short())
     }
@@ -103,7 +105,7 @@ impl NodeName {
     }
 }
 
-/// The first label of a name in our realm, and the cluster behind it.
+/// Parses `<label>.<cluster>.riftmesh` into its label and cluster id.
 fn labels(name: &str) -> Option<(&str, ClusterId)> {
     let mut labels = name.split('.');
     let (first, cluster, realm) = (labels.next()?, labels.next()?, labels.next()?);
@@ -111,25 +113,25 @@ fn labels(name: &str) -> Option<(&str, ClusterId)> {
     ours.then_some((first, cluster.parse().ok()?))
 }
 
-/// Everything a node certificate says that matters here.
+/// The fields of a node certificate that riftmesh uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateFacts {
-    /// Whose it is.
+    /// The holder's identity.
     pub name: NodeName,
-    /// What its holder is for.
+    /// The holder's role.
     pub role: Role,
     /// The hash of the holder's public key.
     pub key: BlobHash,
-    /// Valid from, in milliseconds since the Unix epoch.
+    /// The start of the validity period, in milliseconds since the Unix epoch.
     pub begins: Millis,
-    /// Valid until, likewise.
+    /// The end of the validity period, in milliseconds since the Unix epoch.
     pub expires: Millis,
-    /// The hash of the identifier of the issuer's key, if it names one; ours always do.
+    /// The hash of the authority key identifier. Always present in certificates issued by riftmesh.
     pub issuer: Option<BlobHash>,
 }
 
 impl CertificateFacts {
-    /// Reads them from a certificate. Checks no signature and no date: the handshake has done that.
+    /// Parses a DER certificate. Does not verify the signature or validity period, which the TLS handshake does.
     ///
     /// # Errors
     /// [`CredentialError::Malformed`] or [`CredentialError::NotANode`].
@@ -167,12 +169,12 @@ impl CertificateFacts {
     }
 }
 
-/// Milliseconds since the Unix epoch.
+/// Converts to milliseconds since the Unix epoch.
 fn date(time: ASN1Time) -> Millis {
     Millis::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }
 
-/// The hash of the identifier of the key that signed a certificate.
+/// Returns the hash of the certificate's authority key identifier.
 fn issuer(certificate: &X509Certificate<'_>) -> Option<BlobHash> {
     let named =
         certificate
@@ -184,7 +186,7 @@ fn issuer(certificate: &X509Certificate<'_>) -> Option<BlobHash> {
     named.map(|key| BlobHash::of(key.0))
 }
 
-/// The hash of the identifier of an authority's own key, as those it certifies name it.
+/// Returns the hash of an authority's subject key identifier, which matches `issuer` in the certificates it signs.
 pub(crate) fn key_of_authority(certificate: &[u8]) -> Result<BlobHash, CredentialError> {
     let parsed = parse(certificate)?;
     let own = parsed
@@ -198,7 +200,7 @@ pub(crate) fn key_of_authority(certificate: &[u8]) -> Result<BlobHash, Credentia
     key.ok_or_else(|| CredentialError::Malformed(missing()))
 }
 
-/// The item of an iterator that has exactly one.
+/// Returns the item if the iterator has exactly one.
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     let first = items.next()?;
     items.next().is_none().then_some(first)
@@ -210,22 +212,22 @@ pub(crate) fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, Credentia
         .map_err(|e| CredentialError::Malformed(e.to_string()))
 }
 
-/// Authorities that are trusted at a time: two, while one replaces the other.
+/// The maximum number of trusted authorities. There are two during a rotation.
 const AUTHORITIES_MAX: usize = 2;
 
-/// What a node proves its identity with: its key, its certificate and the authorities it trusts.
+/// A node's private key and certificate, and the certificate authorities that it trusts.
 pub struct NodeCredential {
     pub(crate) facts: CertificateFacts,
     pub(crate) certificate: CertificateDer<'static>,
-    /// The one that issued the certificate.
+    /// The authority that issued `certificate`.
     pub(crate) authority: CertificateDer<'static>,
-    /// Those that are trusted besides.
+    /// Additional trusted authorities.
     pub(crate) others: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivatePkcs8KeyDer<'static>,
 }
 
 impl fmt::Debug for NodeCredential {
-    /// Leaves out the key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, expires) = (self.facts.name, self.facts.expires);
         write!(f, "NodeCredential({name}, expires {expires})")
@@ -233,7 +235,7 @@ impl fmt::Debug for NodeCredential {
 }
 
 impl NodeCredential {
-    /// Puts a credential together and checks it: a node certificate, in its time, issued by this authority.
+    /// Creates a credential after verifying that `certificate` is a currently valid node certificate from `authority`.
     pub(crate) fn new(
         certificate: CertificateDer<'static>,
         authority: CertificateDer<'static>,
@@ -251,10 +253,10 @@ impl NodeCredential {
         Ok(credential)
     }
 
-    /// The same, trusting these authorities (as DER) besides the one that issued its certificate, and no others.
+    /// Returns a copy that trusts exactly its issuer and the given DER `authorities`.
     ///
     /// # Errors
-    /// [`CredentialError::Malformed`]: too many, or one is no authority of this cluster.
+    /// Fails if there are too many authorities, or if one is not an authority of this cluster.
     pub fn trusting(&self, authorities: &[Vec<u8>]) -> Result<Self, CredentialError> {
         let others = authorities.iter();
         let others: Vec<_> = others
@@ -284,7 +286,7 @@ impl NodeCredential {
         })
     }
 
-    /// The certificates of the authorities it trusts, as DER, that of its own issuer first.
+    /// Returns the DER certificates of the trusted authorities, the issuer's first.
     pub fn authorities(&self) -> Vec<Vec<u8>> {
         self.roots().map(|authority| authority.to_vec()).collect()
     }
@@ -293,54 +295,54 @@ impl NodeCredential {
         std::iter::once(&self.authority).chain(&self.others)
     }
 
-    /// The keys of the authorities it trusts; see [`CertificateFacts::issuer`].
+    /// Returns the hashed key identifiers of the trusted authorities; see [`CertificateFacts::issuer`].
     pub(crate) fn trusted_keys(&self) -> Result<BTreeSet<BlobHash>, CredentialError> {
         self.roots()
             .map(|authority| key_of_authority(authority))
             .collect()
     }
 
-    /// What its certificate says.
+    /// Returns the parsed fields of the certificate.
     pub fn facts(&self) -> &CertificateFacts {
         &self.facts
     }
 
-    /// The node this credential names.
+    /// Returns the node id in the certificate.
     pub fn node(&self) -> NodeId {
         self.facts.name.node
     }
 
-    /// The cluster it belongs to.
+    /// Returns the cluster id in the certificate.
     pub fn cluster(&self) -> ClusterId {
         self.facts.name.cluster
     }
 
-    /// When the certificate expires, in milliseconds since the Unix epoch.
+    /// Returns the certificate's expiry, in milliseconds since the Unix epoch.
     pub fn expires(&self) -> Millis {
         self.facts.expires
     }
 
-    /// When to renew it: at half of its life, in milliseconds since the Unix epoch.
+    /// Returns the time to renew the certificate (halfway through its validity), in milliseconds since the Unix epoch.
     pub fn renewal(&self) -> Millis {
         let (begins, expires) = (self.facts.begins, self.facts.expires);
         Millis(begins.0 + expires.since(begins).0 / 2)
     }
 
-    /// The hash of the certificate of the authority that issued it.
+    /// Returns the hash of the issuing authority's certificate.
     pub fn authority(&self) -> BlobHash {
         BlobHash::of(&self.authority)
     }
 
-    /// When the authority that issued it expires, in milliseconds since the Unix epoch. No certificate of it is good
-    /// then.
+    /// Returns the issuing authority's expiry, in milliseconds since the Unix epoch. All its certificates are invalid
+    /// after that.
     ///
     /// # Errors
-    /// [`CredentialError::Malformed`], which the checks at reading leave no room for.
+    /// [`CredentialError::Malformed`], which should not occur because the credential was validated on creation.
     pub fn authority_expires(&self) -> Result<Millis, CredentialError> {
         Ok(date(parse(&self.authority)?.validity().not_after))
     }
 
-    /// Asks for a new certificate for the same key; see [`NodeKey::request`].
+    /// Creates a certificate signing request for the same key; see [`NodeKey::request`].
     ///
     /// # Errors
     /// [`CredentialError::Crypto`].
@@ -348,11 +350,10 @@ impl NodeCredential {
         NodeKey::from_der(&self.key)?.request()
     }
 
-    /// This credential with the certificate that answered [`NodeCredential::renewal_request`]; `now` is wall-clock
-    /// time.
+    /// Returns a copy with the certificate issued for [`NodeCredential::renewal_request`]. `now` is wall-clock time.
     ///
     /// # Errors
-    /// The certificate is another node's, another key's, of another role or of an authority that is not trusted.
+    /// Fails if the certificate has a different node, key or role, or an untrusted issuer.
     pub fn renewed(&self, certificate: &[u8], now: Millis) -> Result<Self, CredentialError> {
         let facts = CertificateFacts::read(certificate)?;
         let mut authorities = self.roots();
@@ -371,7 +372,7 @@ impl NodeCredential {
         Ok(renewed)
     }
 
-    /// Key, certificate and authorities as PEM. A secret.
+    /// Returns the private key, certificate and authorities as PEM. The result must be kept secret.
     pub fn to_pem(&self) -> String {
         let mut text = pem("PRIVATE KEY", self.key.secret_pkcs8_der());
         text.push_str(&pem("CERTIFICATE", &self.certificate));
@@ -381,10 +382,10 @@ impl NodeCredential {
         text
     }
 
-    /// Reads what [`NodeCredential::to_pem`] wrote; `now` is wall-clock time.
+    /// Parses and verifies the output of [`NodeCredential::to_pem`]. `now` is wall-clock time.
     ///
     /// # Errors
-    /// See [`CredentialError`]; nothing else can go wrong.
+    /// See [`CredentialError`].
     pub fn from_pem(text: &str, now: Millis) -> Result<Self, CredentialError> {
         let key = read_key(text)?;
         let mut found = all_certificates(text)?.into_iter();
@@ -396,8 +397,8 @@ impl NodeCredential {
         Self::new(certificate, authority, key, now)?.trusting(&others)
     }
 
-    /// The certificates of the authorities in a file that [`NodeCredential::write`] wrote, as DER, the issuer's
-    /// first. The node's own certificate may have expired.
+    /// Reads the authorities' DER certificates, the issuer's first, from a file written by [`NodeCredential::write`].
+    /// Works even if the node's certificate has expired.
     ///
     /// # Errors
     /// See [`CredentialError`].
@@ -415,10 +416,10 @@ impl NodeCredential {
         secret::write(path, &self.to_pem())
     }
 
-    /// Reads a credential from `path`; `now` is wall-clock time.
+    /// Reads a credential from `path`. `now` is wall-clock time.
     ///
     /// # Errors
-    /// [`CredentialError::Permissions`] when others may read it; see [`CredentialError`] for the rest.
+    /// [`CredentialError::Permissions`] if other users can read the file. See [`CredentialError`] for other failures.
     pub fn read(path: &Path, now: Millis) -> Result<Self, CredentialError> {
         Self::from_pem(&secret::read(path)?, now)
     }
@@ -428,13 +429,13 @@ impl NodeCredential {
     }
 }
 
-/// The one private key in a PEM text.
+/// Parses the private key in a PEM text.
 pub(crate) fn read_key(text: &str) -> Result<PrivatePkcs8KeyDer<'static>, CredentialError> {
     PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes())
         .map_err(|e| CredentialError::Malformed(format!("private key: {e}")))
 }
 
-/// Exactly `N` certificates from a PEM text.
+/// Parses exactly `N` certificates from a PEM text.
 pub(crate) fn read_certificates<const N: usize>(
     text: &str,
 ) -> Result<[CertificateDer<'static>; N], CredentialError> {

@@ -1,4 +1,4 @@
-//! A node's key, made on the node and never sent anywhere, and the request that asks an authority to certify it.
+//! A node's private key, which never leaves the node, and its certificate signing request.
 
 use std::fmt;
 use std::path::Path;
@@ -15,24 +15,24 @@ use crate::authority::crypto;
 use crate::identity::{CredentialError, NodeCredential, read_key};
 use crate::secret::{self, pem};
 
-/// Bytes of an uncompressed point on P-256, the only kind of key that is certified.
+/// The size of an uncompressed P-256 point. Only P-256 keys are certified.
 const PUBLIC_KEY_BYTES: usize = 65;
 
 /// A node's private key.
 pub struct NodeKey(KeyPair);
 
 impl fmt::Debug for NodeKey {
-    /// Leaves out the key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "NodeKey({})", self.fingerprint())
     }
 }
 
 impl NodeKey {
-    /// A new key.
+    /// Generates a key.
     ///
     /// # Errors
-    /// [`CredentialError::Crypto`] when the system gives no randomness.
+    /// [`CredentialError::Crypto`] if the system's random number generator fails.
     pub fn generate() -> Result<Self, CredentialError> {
         KeyPair::generate().map(Self).map_err(crypto)
     }
@@ -45,13 +45,12 @@ impl NodeKey {
         &self.0
     }
 
-    /// The hash of the public key, under which the cluster knows it.
+    /// Returns the hash of the public key, which identifies the key in the cluster.
     pub fn fingerprint(&self) -> BlobHash {
         BlobHash::of(&self.0.subject_public_key_info())
     }
 
-    /// A request to certify this key, signed by it (PKCS #10, DER): it proves that the sender holds the key, and claims
-    /// nothing else.
+    /// Creates a certificate signing request (PKCS #10, DER). It proves possession of the key and claims nothing else.
     ///
     /// # Errors
     /// [`CredentialError::Crypto`].
@@ -62,10 +61,11 @@ impl NodeKey {
         Ok(request.der().to_vec())
     }
 
-    /// The key with the certificate it was given by `authority` (both DER); `now` is wall-clock time.
+    /// Builds a credential from this key, its certificate and the issuing authority (both DER). `now` is wall-clock
+    /// time.
     ///
     /// # Errors
-    /// The certificate is not for this key, not of this authority, no node's, or not valid now.
+    /// Fails unless `certificate` is a currently valid node certificate for this key, issued by `authority`.
     pub fn certified(
         &self,
         certificate: &[u8],
@@ -91,21 +91,21 @@ impl NodeKey {
     /// Reads a key from `path`.
     ///
     /// # Errors
-    /// [`CredentialError::Permissions`] when others may read it; see [`CredentialError`] for the rest.
+    /// [`CredentialError::Permissions`] if other users can read the file. See [`CredentialError`] for other failures.
     pub fn read(path: &Path) -> Result<Self, CredentialError> {
         Self::from_der(&read_key(&secret::read(path)?)?)
     }
 }
 
-/// A request for a certificate whose signature was checked: its sender holds the key.
+/// A certificate signing request with a verified signature, which proves that its sender holds the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRequest(PublicKey);
 
 impl KeyRequest {
-    /// Reads what [`NodeKey::request`] made. Names and usages it may ask for are not looked at.
+    /// Parses and verifies the output of [`NodeKey::request`]. Requested names and key usages are ignored.
     ///
     /// # Errors
-    /// [`CredentialError::Malformed`]: no such request, not signed by its key, or not a P-256 key.
+    /// [`CredentialError::Malformed`] if the request or its signature is invalid, or the key is not P-256.
     pub fn read(request: &[u8]) -> Result<Self, CredentialError> {
         let malformed = |reason: String| {
             CredentialError::Malformed(format!("request for a certificate: {reason}"))
@@ -129,7 +129,7 @@ impl KeyRequest {
         &self.0
     }
 
-    /// The hash of the public key; see [`NodeKey::fingerprint`].
+    /// Returns the hash of the public key; see [`NodeKey::fingerprint`].
     pub fn fingerprint(&self) -> BlobHash {
         BlobHash::of(&self.0.subject_public_key_info())
     }

@@ -1,8 +1,10 @@
-//! One QUIC endpoint per node, TLS 1.3 with both sides authenticated by the cluster's own CA, lanes for gossip
-//! datagrams, Raft, client calls and blobs; and an in-memory twin that passes the same conformance suite. Beside it a
-//! door for machines that have no certificate yet: there a voter proves who it is, and the stranger shows a token.
+//! Messaging between nodes. Payloads are opaque to this crate.
 //!
-//! This crate does not know what the messages mean.
+//! Each node has one QUIC endpoint, secured by mutual TLS 1.3 with the cluster's own certificate authority. It carries
+//! gossip datagrams, Raft RPCs, client calls and blobs. An in-memory implementation passes the same conformance suite.
+//!
+//! Nodes without a certificate use the join endpoint, where the voter authenticates first and the joining node then
+//! presents its join token.
 
 pub mod authority;
 mod blob;

@@ -1,4 +1,4 @@
-//! The door every message leaves and enters by, with two implementations: QUIC and an in-memory twin.
+//! The [`Link`] trait for sending and receiving messages, implemented over QUIC and in memory.
 
 use std::fmt;
 use std::future::Future;
@@ -16,18 +16,18 @@ use tokio::time::Instant;
 /// A boxed future, for traits used as objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Where a node can be reached, and who must answer there. The certificate presented must name `node`, when it is
-/// known; a seed address is dialled with `node: None` and tells us who lives there.
+/// An address to dial and the node expected there. Seeds are dialled with `node: None`, which accepts any node of the
+/// cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Target {
-    /// Who must answer, if known.
+    /// The id that the peer's certificate must carry, if known.
     pub node: Option<NodeId>,
-    /// Where.
+    /// The address to dial.
     pub address: SocketAddr,
 }
 
 impl Target {
-    /// Whoever lives at this address.
+    /// Returns a target that accepts any node of the cluster at `address`.
     pub fn anybody_at(address: SocketAddr) -> Self {
         Self {
             node: None,
@@ -48,15 +48,16 @@ impl fmt::Display for Target {
 /// A peer whose certificate was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
-    /// The node named by its certificate.
+    /// The node id in the peer's certificate.
     pub node: NodeId,
-    /// What its certificate allows it to be.
+    /// The role in the peer's certificate.
     pub role: Role,
-    /// The address it was heard from.
+    /// The peer's source address.
     pub address: SocketAddr,
 }
 
-/// Message lanes, each with its own budget, so that one cannot starve another. Consensus has a connection of its own.
+/// A class of calls. Each lane has its own concurrency limit, so that lanes cannot starve each other. Raft also has its
+/// own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Lane {
     /// Raft RPCs.
@@ -68,7 +69,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Whether a node with this role may call on the lane.
+    /// Returns true if a node with this role may make calls on the lane.
     pub(crate) fn may_ask(self, role: Role) -> bool {
         match self {
             Self::Raft => role == Role::Voter,
@@ -76,7 +77,7 @@ impl Lane {
         }
     }
 
-    /// Whether a node with this role may be believed on the lane: a worker that says it votes is not asked.
+    /// Returns true if a node with this role may serve the lane. This stops a worker from posing as a voter.
     pub(crate) fn may_answer(self, role: Role) -> bool {
         match self {
             Self::Raft | Self::Client => role == Role::Voter,
@@ -95,54 +96,55 @@ impl fmt::Display for Lane {
     }
 }
 
-/// Why a call brought no answer, by blame.
+/// An error from a call. The variant shows whether the peer may have executed the request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No connection: refused, unroutable or timed out before the request left. The peer did not see it.
+    /// Connecting was refused, unroutable or timed out. The peer did not receive the request.
     #[error("{target} is unreachable: {reason}")]
     Unreachable {
-        /// Who.
+        /// The peer that was dialled.
         target: Target,
-        /// What the network said.
+        /// The network error.
         reason: String,
     },
-    /// The peer is not who it should be, or its certificate is not of this cluster. Retrying will not help.
+    /// The peer is not the expected node, or a certificate was rejected. Retrying will not help.
     #[error("{target} was refused: {reason}")]
     Untrusted {
-        /// Who.
+        /// The peer that was dialled.
         target: Target,
-        /// Which check failed.
+        /// The check that failed.
         reason: String,
     },
-    /// The request left, the answer did not come in time or makes no sense. The peer may have acted on it.
+    /// The request was sent, but the response timed out or was invalid. The peer may have executed the request.
     #[error("no answer in time: {0}; the request may have been carried out")]
     Unknown(String),
-    /// The request left, and the connection ended before the answer came: the peer has started anew, left or closed it. It may
-    /// have acted on the request.
+    /// The connection ended before the response arrived, because the peer restarted, left or closed it. The peer may
+    /// have executed the request.
     #[error("the connection ended: {0}; the request may have been carried out")]
     Lost(String),
-    /// The peer's handler refused: overloaded, or no handler on this lane. It did not act on it.
+    /// The peer refused the request without executing it, for example because it is overloaded or does not serve the
+    /// lane.
     #[error("refused by the peer: {0}")]
     Refused(String),
-    /// Request or reply is over its bound. Our fault or the peer's; nothing was carried out if it was the request.
+    /// A message exceeds its size limit. An oversized request is not executed.
     #[error("{what} of {bytes} bytes is over the bound of {max}")]
     TooLarge {
-        /// `request` or `reply`.
+        /// The kind of message: `request`, `reply`, `datagram` or `blob`.
         what: &'static str,
-        /// Its size.
+        /// The message's size in bytes.
         bytes: u64,
-        /// The bound.
+        /// The limit in bytes.
         max: u64,
     },
-    /// The bytes of a blob do not hash to its name; nothing was kept. The peer's copy is damaged: ask another peer.
+    /// A received blob does not match its hash and was discarded. The peer's copy is corrupt, so try another peer.
     #[error("{target} sent a damaged blob: {reason}")]
     Corrupt {
-        /// Who.
+        /// The peer that sent the blob.
         target: Target,
-        /// What was found.
+        /// A description of the mismatch.
         reason: String,
     },
-    /// Our own disk failed while storing a blob; nothing was kept. Asking another peer will not help.
+    /// Writing a blob to the local disk failed, and it was discarded. Trying another peer will not help.
     #[error("storing the blob failed here: {0}")]
     Local(String),
 }
@@ -151,31 +153,31 @@ pub enum CallError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused(pub String);
 
-/// What a node does with what arrives. One per node, shared by all connections.
+/// Handles incoming messages. A node has one handler, shared by all connections.
 pub trait Handler: Send + Sync + 'static {
-    /// Answers a call. Runs in a task of its own; concurrency per lane is bounded by the endpoint.
+    /// Handles a call in its own task. The endpoint limits the concurrency of each lane.
     fn call(&self, from: Peer, lane: Lane, request: Bytes)
     -> BoxFuture<'_, Result<Bytes, Refused>>;
 
-    /// Takes a gossip datagram. Must not block. Datagrams may be lost, repeated and reordered.
+    /// Handles a gossip datagram. Must not block. Datagrams may be lost, duplicated and reordered.
     fn datagram(&self, from: Peer, payload: Bytes);
 
-    /// The file of a blob this node can serve, if it has it.
+    /// Returns the path of a blob if this node can serve it.
     fn blob(&self, from: Peer, hash: BlobHash) -> Option<std::path::PathBuf>;
 
-    /// Who talks to machines without a certificate, if anybody here does.
+    /// Returns the handler for join requests, or `None` if this node does not accept them.
     fn door(&self) -> Option<&dyn Doorkeeper> {
         None
     }
 }
 
-/// Talks to strangers: machines without a certificate, which ask to be let in. All it knows of them is what they show.
+/// Handles join requests from nodes that have no certificate yet. Callers are unauthenticated.
 pub trait Doorkeeper: Send + Sync + 'static {
-    /// Answers a stranger's one request, at most `JOIN_BYTES_MAX` either way.
+    /// Handles one join request. The request and the response are each limited to `JOIN_BYTES_MAX`.
     fn knocked(&self, from: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>>;
 }
 
-/// A relay passes on to this node what others send it, for as long as this lives; see [`crate::relayed`].
+/// A registration with a relay, which forwards packets to this node until this is dropped; see [`crate::relayed`].
 pub struct Attachment {
     relay: Target,
     round_trip: Duration,
@@ -183,7 +185,7 @@ pub struct Attachment {
 }
 
 impl Attachment {
-    /// `lost` ends when the relay no longer does; dropping it ends the attachment.
+    /// `lost` must complete when the relay is lost, and detach from the relay when dropped.
     pub(crate) fn new(
         relay: Target,
         round_trip: Duration,
@@ -196,17 +198,17 @@ impl Attachment {
         }
     }
 
-    /// Who relays, and where.
+    /// Returns the relay's id and address.
     pub fn relay(&self) -> Target {
         self.relay
     }
 
-    /// How long a message to the relay and back took.
+    /// Returns the round-trip time to the relay, as measured when attaching.
     pub fn round_trip(&self) -> Duration {
         self.round_trip
     }
 
-    /// Ends when the relay no longer answers.
+    /// Waits until the relay stops responding.
     pub async fn lost(self) {
         self.lost.await;
     }
@@ -221,7 +223,7 @@ impl fmt::Debug for Attachment {
     }
 }
 
-/// Makes an `attempt` within this time, and another one in what is left of it if the connection ended before the answer.
+/// Runs `attempt`, and retries it once with the remaining time if it fails with [`CallError::Lost`].
 pub(crate) async fn again_if_lost<T, F>(
     deadline: Duration,
     attempt: impl Fn(Duration) -> F,
@@ -236,12 +238,12 @@ where
     }
 }
 
-/// One node's end of the network.
+/// One node's endpoint on the network.
 ///
-/// Create it, hand it to the parts that send, build the [`Handler`] out of them, then [`serve`](Link::serve) it:
-/// peers that call earlier wait until then or until their deadline.
+/// Create the link, pass it to the components that send, build the [`Handler`] from them, and then call
+/// [`serve`](Link::serve). Incoming calls wait until then, or until their deadline.
 pub trait Link: Send + Sync + 'static {
-    /// Starts answering with `handler`. A second call changes nothing and is logged as an error.
+    /// Starts passing incoming messages to `handler`. A second call is ignored and logged as an error.
     fn serve(&self, handler: Arc<dyn Handler>);
 
     /// Sends a request and waits for its reply, both bounded by `MESSAGE_BYTES_MAX`.
@@ -253,8 +255,9 @@ pub trait Link: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, CallError>>;
 
-    /// Like [`Link::call`], for a request that may be carried out twice. A peer that has started anew says that it knows nothing of a
-    /// connection only when something comes on it, so that the first request since then is lost; here it is sent again, once.
+    /// Like [`Link::call`], but retries once if the connection is lost, so the request must be idempotent. The first
+    /// request after a peer restarts is lost, because the peer resets a stale connection only when it receives a packet
+    /// on it.
     fn call_repeatable(
         &self,
         to: Target,
@@ -266,11 +269,11 @@ pub trait Link: Send + Sync + 'static {
         Box::pin(again_if_lost(deadline, call))
     }
 
-    /// Sends a datagram, best effort, at most `DATAGRAM_BYTES_MAX`. An error means it was surely not sent.
+    /// Sends a best-effort datagram of at most `DATAGRAM_BYTES_MAX`. An error means that it was not sent.
     fn datagram(&self, to: Target, payload: Bytes) -> BoxFuture<'_, Result<(), CallError>>;
 
-    /// Streams a blob into `into` (written aside, synced and renamed), verifying its hash; gives its length.
-    /// Nothing appears at `into` unless the bytes are whole and hash to `hash`.
+    /// Downloads a blob to `into` and returns its length. The file appears atomically, after it has been verified
+    /// against `hash` and fsynced.
     fn fetch<'a>(
         &'a self,
         to: Target,
@@ -279,11 +282,11 @@ pub trait Link: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<u64, CallError>>;
 
-    /// Asks who lives somewhere: dials it and reads the certificate it presents.
+    /// Dials `at` and returns the node id in its certificate.
     fn identify(&self, at: Target, deadline: Duration) -> BoxFuture<'_, Result<NodeId, CallError>>;
 
-    /// Makes sure that a connection for calls on this lane stands and that the peer answers on it, dialling anew where it does not:
-    /// a call that is urgent later needs no handshake then.
+    /// Ensures that there is a working connection for `lane`, redialling if needed, so that a later call needs no
+    /// handshake.
     fn prepare(
         &self,
         to: Target,
@@ -291,32 +294,35 @@ pub trait Link: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), CallError>>;
 
-    /// `node` can be reached at each of these addresses, and at no others that were noted before. Whatever is sent to it tries
-    /// them, beginning with the one that worked last, or that of the [`Target`]. A node with one address need not be noted, but
-    /// this node itself, if others reach it elsewhere than where it listens.
+    /// Replaces the known addresses of `node`. Sends try them all, starting with the one that last worked or the one in
+    /// the [`Target`].
+    ///
+    /// This is not needed for a peer with a single address. It is needed for the local node if its advertised address
+    /// differs from its listen address.
     fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>);
 
-    /// Looks for evidence of death: true when the host of the node answered that nothing listens on its port. A host is asked only
-    /// about an address where this link has met the node, since at others somebody else may live. False proves nothing, and true can
-    /// be forged: a hint, never a verdict.
+    /// Probes the node's port and returns true if its machine responds with "port unreachable".
+    ///
+    /// Only an address at which this link has authenticated the node is probed, because other addresses may belong to
+    /// other machines. The result is only a hint: false proves nothing, and true can be forged.
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
 
-    /// The same without asking: true as soon as the host answers packets that went there anyway.
+    /// Like [`Link::port_refused`], but sends no probe and only watches for errors caused by other packets.
     fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
 
-    /// Has the node at `relay` pass on to this one what others send it, for nodes that nobody can dial: they are reached at
-    /// [`crate::relayed::through`] that relay. Every node relays for those that ask, within bounds; relays see who talks to
-    /// whom, and nothing of what is said.
+    /// Registers with the node at `relay`, so that peers that cannot dial this node can reach it at the address from
+    /// [`crate::relayed::through`]. Every node acts as a relay on request, within limits. A relay sees sender and
+    /// recipient but cannot decrypt the traffic.
     fn attach(
         &self,
         relay: SocketAddr,
         within: Duration,
     ) -> BoxFuture<'_, Result<Attachment, CallError>>;
 
-    /// The address this node listens on.
+    /// Returns the address that this node listens on.
     fn local_address(&self) -> SocketAddr;
 
-    /// Stops listening and closes all connections, telling the peers. Later calls are `Unreachable`.
+    /// Stops listening and closes all connections, notifying the peers. Later calls fail with `Unreachable`.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 

@@ -1,5 +1,5 @@
-//! The check a stranger makes before it shows its token to anybody: the other side is a voter certified by the very
-//! authority whose fingerprint the token carries.
+//! Certificate pinning for joining nodes. Before sending its join token, a node verifies that the server is a voter
+//! certified by the authority whose fingerprint is in the token.
 
 use std::sync::Arc;
 
@@ -13,17 +13,19 @@ use rustls::{
     SignatureScheme,
 };
 
-/// Trusts one authority, known by the hash of its certificate, which the other side has to show.
+/// Trusts a single authority, identified by the hash of its certificate. The server must include that certificate in
+/// its chain.
 #[derive(Debug)]
 pub(crate) struct PinnedAuthority {
     pub(crate) fingerprint: BlobHash,
-    /// The name that the other side's certificate has to carry, whatever name was asked for.
+    /// The name that the server's certificate must carry, regardless of the requested server name.
     pub(crate) voter: ServerName<'static>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
 impl ServerCertVerifier for PinnedAuthority {
-    /// The usual check of a chain, with the pinned authority as the only root. What else was shown does not count.
+    /// Verifies the certificate with the pinned authority as the only root. Other certificates in the chain are
+    /// ignored.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

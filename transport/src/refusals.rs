@@ -1,20 +1,20 @@
-//! How often somebody was turned away, by reason.
+//! Counters of rejected peers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Counts refusals. The reasons are those written in the code, so there are few.
+/// Counts rejected peers by reason. Reasons are static strings, which keeps the map small.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<BTreeMap<&'static str, u64>>);
 
 impl Refusals {
-    /// Counts one more.
+    /// Counts one rejection.
     pub fn note(&self, reason: &'static str) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry(reason).or_default() += 1;
     }
 
-    /// All so far; a reason that never occurred is absent.
+    /// Returns the count of each reason that has occurred.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.0
             .lock()

@@ -1,26 +1,28 @@
-//! Addresses of nodes that nobody can dial. Such a node keeps a connection to a relay, and its address says which relay and
-//! which node: an IPv6 address of a kind that is never on a wire, so that it fits wherever an address does.
+//! Relayed addresses, for nodes that cannot accept incoming connections.
 //!
-//! Layout: four bytes that no real address begins with, the node's id, the relay's IPv4 address; the port is the relay's.
-//! Hence a relay has an IPv4 address.
+//! A relayed address encodes a relay and a node as a synthetic IPv6 address, so it fits wherever a `SocketAddr` does.
+//! It never appears in an IP header.
+//!
+//! The layout is a reserved prefix (4 bytes), the node id (8) and the relay's IPv4 address (4). The port is the
+//! relay's. A relay must therefore have an IPv4 address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use riftmesh_base::NodeId;
 
-/// From the range for local use (RFC 4193), with a global id of our own.
+/// A prefix from the unique local address range (RFC 4193).
 const PREFIX: [u8; 4] = [0xfd, b'r', b'm', b'r'];
 
-/// The way to a node that nobody can dial.
+/// A decoded relayed address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Route {
-    /// Where its relay listens; none while the node has none, or while it is not known.
+    /// The relay's address, or `None` if the node has no known relay.
     pub relay: Option<SocketAddr>,
-    /// The node behind it.
+    /// The node behind the relay.
     pub node: NodeId,
 }
 
-/// Where `node` is reached through the relay at `relay`; none if that address is not IPv4.
+/// Returns the address of `node` through `relay`, or `None` if `relay` is not IPv4.
 pub fn through(relay: SocketAddr, node: NodeId) -> Option<SocketAddr> {
     match relay.ip().to_canonical() {
         IpAddr::V4(ip) => Some(address(ip, relay.port(), node)),
@@ -28,12 +30,12 @@ pub fn through(relay: SocketAddr, node: NodeId) -> Option<SocketAddr> {
     }
 }
 
-/// Stands for a node that nobody can dial and whose relay is not known: nothing reaches it there.
+/// Returns the unreachable placeholder address of a dial-out node whose relay is unknown.
 pub fn nowhere(node: NodeId) -> SocketAddr {
     address(Ipv4Addr::UNSPECIFIED, 0, node)
 }
 
-/// Reads such an address; none for one that can be dialled.
+/// Decodes a relayed address. Returns `None` for an ordinary address.
 pub fn route(address: SocketAddr) -> Option<Route> {
     let IpAddr::V6(ip) = address.ip() else {
         return None;
@@ -61,7 +63,7 @@ fn address(relay: Ipv4Addr, port: u16, node: NodeId) -> SocketAddr {
 mod tests {
     use super::*;
 
-    /// A route comes out of an address as it went in; other addresses are no routes.
+    /// Routes round-trip through addresses, and ordinary addresses do not decode as routes.
     #[test]
     fn routes_survive_being_addresses() {
         let node = NodeId(0x0123_4567_89ab_cdef);

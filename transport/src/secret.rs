@@ -11,14 +11,14 @@ use rustix::process::geteuid;
 
 use crate::identity::CredentialError;
 
-/// Permission bits of everybody but the owner.
+/// The permission bits of group and others.
 const OTHERS: u32 = 0o077;
-/// The permission bit with which a group may read.
+/// The group's read permission bit.
 const GROUP_READS: u32 = 0o040;
-/// A PEM file with a key and a few certificates is a few KiB.
+/// The size limit of a secret file. A PEM file with a key and a few certificates is a few KiB.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 
-/// Writes `text` to `path` with mode 0600: aside, synced, renamed.
+/// Atomically and durably writes `text` to `path` with mode 0600.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), CredentialError> {
     let aside = path.with_extension("part");
     write_aside(&aside, path, text).map_err(|error| CredentialError::Disk {
@@ -46,15 +46,14 @@ fn write_aside(aside: &Path, path: &Path, text: &str) -> io::Result<()> {
     }
 }
 
-/// Whether a file with these permission bits is still a secret. systemd (`LoadCredential=`) and Kubernetes
-/// (`fsGroup`) hand credentials to the group of a service, and the service cannot change that: there the group is the
-/// service.
+/// Returns true if `mode` is private enough. Group read is allowed if this process cannot change the mode, because
+/// systemd (`LoadCredential=`) and Kubernetes (`fsGroup`) provide credentials to a service that way.
 fn is_secret(mode: u32, can_change: bool) -> bool {
     let others = mode & OTHERS;
     others == 0 || others == GROUP_READS && !can_change
 }
 
-/// Whether this process could give the file other permissions.
+/// Returns true if this process could change the file's permissions.
 fn can_change(file: &File, owner: u32) -> io::Result<bool> {
     let user = geteuid();
     let may = user.is_root() || user.as_raw() == owner;
@@ -62,7 +61,7 @@ fn can_change(file: &File, owner: u32) -> io::Result<bool> {
     Ok(may && !is_fixed)
 }
 
-/// Reads a secret; refuses a file that others may read, since it is no secret any more.
+/// Reads a secret file. Fails if other users can read it.
 pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
     let disk = |error: io::Error| CredentialError::Disk {
         path: path.to_owned(),
@@ -91,7 +90,7 @@ pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
     io::read_to_string(file).map_err(disk)
 }
 
-/// One PEM section.
+/// Encodes `der` as a PEM section.
 pub(crate) fn pem(label: &str, der: &[u8]) -> String {
     let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
     pem::encode_config(&Pem::new(label, der), config)

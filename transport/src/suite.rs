@@ -1,4 +1,4 @@
-//! What every link must do, run on the in-memory twin and on QUIC over loopback.
+//! The conformance suite for [`Link`], run on the in-memory network and on QUIC over loopback.
 
 mod met;
 
@@ -31,13 +31,13 @@ const DAVE: NodeId = NodeId(0xd);
 /// Starts and kills nodes on one kind of network.
 trait Rig {
     fn start(&self, node: NodeId, address: Option<SocketAddr>, handler: Script) -> SharedLink;
-    /// Ends a node without a farewell, as `kill -9` does.
+    /// Stops a node without closing its connections, like `kill -9`.
     async fn kill(&self, node: NodeId);
-    /// Lets nobody dial a node, where the network can do that.
+    /// Blocks incoming connections to a node, if the network supports that.
     fn hide(&self, _node: NodeId) {}
-    /// An address of a host that is up, with nobody listening.
+    /// Returns the address of a closed port on a running machine.
     fn deserted(&self) -> SocketAddr;
-    /// An address that says nothing, as behind a firewall.
+    /// Returns an address that silently drops packets, like a firewall.
     fn silent(&self) -> SocketAddr;
 }
 
@@ -78,13 +78,13 @@ impl Rig for MemoryRig {
     }
 }
 
-/// Each node has a runtime of its own, whose sudden end is the node's.
+/// Runs each node on its own runtime. Shutting the runtime down kills the node.
 struct QuicRig {
     authority: ClusterAuthority,
-    /// As PEM: a restarted node comes back with the credential it had.
+    /// Each node's credential as PEM, reused when the node restarts.
     credentials: Mutex<BTreeMap<NodeId, String>>,
     runtimes: Mutex<BTreeMap<NodeId, (Runtime, SocketAddr)>>,
-    /// Nobody reads it.
+    /// A socket that is never read.
     silent: UdpSocket,
 }
 
@@ -143,7 +143,7 @@ impl Rig for QuicRig {
     }
 
     fn deserted(&self) -> SocketAddr {
-        // Bound, so that nobody else gets it, and closed again.
+        // Bind to find a free port, then close it.
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.local_addr().unwrap()
     }
@@ -161,7 +161,7 @@ impl Drop for QuicRig {
     }
 }
 
-/// A handler told by the request's text what to do.
+/// A handler whose behaviour is selected by the request's text.
 #[derive(Clone, Default)]
 struct Script {
     datagrams: Option<mpsc::Sender<(Peer, Bytes)>>,
@@ -211,7 +211,7 @@ fn pair(rig: &impl Rig, bob: Script) -> (SharedLink, Target) {
     (alice, target)
 }
 
-/// Each lane carries a call to the handler, which learns who called, and its reply back, up to the bound.
+/// Each lane delivers the request with the caller's id and returns the response. Messages at the size limit work.
 async fn calls_are_answered(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     for lane in [Lane::Raft, Lane::Client, Lane::Mesh] {
@@ -230,7 +230,7 @@ async fn calls_are_answered(rig: &impl Rig) {
     assert_eq!(reply.unwrap().len(), MESSAGE_BYTES_MAX);
 }
 
-/// A handler that takes too long costs its caller the deadline and no more, and the outcome is unknown.
+/// A call to a slow handler fails at its deadline with an unknown outcome.
 async fn deadlines_hold(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let started = Instant::now();
@@ -246,7 +246,7 @@ async fn deadlines_hold(rig: &impl Rig) {
         .unwrap();
 }
 
-/// What is over a bound is refused on the side that knows it first, and names the bound.
+/// Oversized requests, responses and datagrams fail with an error that gives the limit.
 async fn bounds_hold(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let huge = Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1]);
@@ -274,7 +274,7 @@ async fn bounds_hold(rig: &impl Rig) {
     );
 }
 
-/// A refusal reaches the caller with its reason; a handler that panics is nobody's answer.
+/// A refusal reaches the caller with its reason, whereas a handler's panic gives an unknown outcome.
 async fn refusals_and_panics_are_told_apart(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let error = alice
@@ -287,7 +287,7 @@ async fn refusals_and_panics_are_told_apart(rig: &impl Rig) {
     assert!(matches!(error, Err(CallError::Unknown(_))), "{error:?}");
 }
 
-/// A port nobody listens on is reported at once, not at the deadline. It says nothing about a node that was never met there.
+/// A call to a closed port fails before its deadline. The port is no evidence about a node that was never seen there.
 async fn deserted_ports_fail_fast(rig: &impl Rig) {
     let (alice, _) = pair(rig, Script::default());
     let address = rig.deserted();
@@ -307,7 +307,7 @@ async fn deserted_ports_fail_fast(rig: &impl Rig) {
     assert!(!alice.port_refused(nobody, DEADLINE).await);
 }
 
-/// A call meant for one node is not given to another that took its address.
+/// A call for one node is not delivered to another node at that address.
 async fn the_wrong_node_is_noticed(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let carol = Target {
@@ -323,7 +323,7 @@ async fn the_wrong_node_is_noticed(rig: &impl Rig) {
     );
 }
 
-/// An address tells who lives there.
+/// `identify` returns the id of the node at an address.
 async fn addresses_are_identified(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let anyone = Target::anybody_at(bob.address);
@@ -334,7 +334,7 @@ async fn addresses_are_identified(rig: &impl Rig) {
         .unwrap();
 }
 
-/// Datagrams arrive with their sender's name, also at the largest size.
+/// Datagrams up to the size limit arrive with their sender's id.
 async fn datagrams_arrive(rig: &impl Rig) {
     let (sender, mut datagrams) = mpsc::channel(16);
     let script = Script {
@@ -350,7 +350,7 @@ async fn datagrams_arrive(rig: &impl Rig) {
     }
 }
 
-/// A blob appears whole under its name or not at all: missing and damaged ones leave the folder empty.
+/// A blob appears complete or not at all. Missing and corrupt blobs leave no files.
 async fn blobs_are_verified(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
     let bytes = vec![42; 3 << 20];
@@ -391,7 +391,7 @@ async fn blobs_are_verified(rig: &impl Rig) {
     assert!(matches!(local, Err(CallError::Local(_))), "{local:?}");
 }
 
-/// A thousand calls at once, each with its own answer.
+/// A thousand concurrent calls each get their own response.
 async fn many_calls_run_at_once(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let calls = (0..1_000).map(|size| {
@@ -405,7 +405,7 @@ async fn many_calls_run_at_once(rig: &impl Rig) {
     futures::future::join_all(calls).await;
 }
 
-/// A closed link answers nobody and reaches nobody, and says so without waiting.
+/// Calls to and from a closed link fail promptly.
 async fn closing_is_final(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());
@@ -431,7 +431,7 @@ async fn closing_is_final(rig: &impl Rig) {
     assert!(started.elapsed() <= short + short / 10);
 }
 
-/// A killed peer's waiting calls fail within a second, not at their deadline; so do later ones.
+/// Pending and new calls to a killed peer fail within a second, well before their deadline.
 async fn a_killed_peer_is_noticed(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let waiting = tokio::spawn({
@@ -462,7 +462,7 @@ async fn a_killed_peer_is_noticed(rig: &impl Rig) {
     );
 }
 
-/// A peer killed and restarted on the same address is reached again within a second, over whatever was left.
+/// A peer that restarts at the same address is reachable within a second, despite stale connections.
 async fn a_restarted_peer_is_reached_again(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     for lane in [Lane::Client, Lane::Raft] {
@@ -486,8 +486,8 @@ async fn a_restarted_peer_is_reached_again(rig: &impl Rig) {
     );
 }
 
-/// What may be carried out twice reaches a peer that was killed and started anew at the first try, whatever connection is left from its
-/// former life; a vote asked for in vain costs an election.
+/// The first `call_repeatable` after a peer's restart succeeds despite a stale connection. This matters because a lost
+/// vote request can cost an election.
 async fn what_may_be_repeated_survives_a_restart(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let requests = [Bytes::from("hello"), vec![7; 100_000].into()];
@@ -510,7 +510,8 @@ fn behind(relay: &SharedLink, node: NodeId) -> Target {
     }
 }
 
-/// The script of a node that has a blob, kept in `folder`, and hands on datagrams; with the blob, its hash, and where they go.
+/// Creates a blob in `folder`. Returns its bytes and hash, a handler that serves it, and the receiver of that handler's
+/// datagrams.
 fn generous(folder: &Path) -> (Vec<u8>, BlobHash, Script, mpsc::Receiver<(Peer, Bytes)>) {
     let bytes = vec![42; 1 << 20];
     let (hash, file) = (BlobHash::of(&bytes), folder.join("source"));
@@ -523,8 +524,7 @@ fn generous(folder: &Path) -> (Vec<u8>, BlobHash, Script, mpsc::Receiver<(Peer, 
     (bytes, hash, script, datagrams)
 }
 
-/// A node that nobody can dial is reached through its relay by everybody, the relay included, for all that a node is reached
-/// for; and it reaches others as ever.
+/// Peers and the relay itself reach a dial-out node with calls, datagrams and blob fetches. Its own calls go directly.
 async fn the_hidden_are_reached_through_a_relay(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
     let (bytes, hash, script, mut datagrams) = generous(folder.path());
@@ -555,7 +555,7 @@ async fn the_hidden_are_reached_through_a_relay(rig: &impl Rig) {
     assert_eq!(reply.await.unwrap(), format!("{BOB} client 5"));
 }
 
-/// Two nodes that nobody can dial reach each other, each through the other's relay.
+/// Two dial-out nodes reach each other, each through the other's relay.
 async fn the_hidden_reach_each_other(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());
@@ -574,7 +574,7 @@ async fn the_hidden_reach_each_other(rig: &impl Rig) {
     }
 }
 
-/// A relay that leads to somebody else, by mistake or on purpose, leads nowhere: who answers must be who was meant.
+/// A call fails if the relay delivers it to the wrong node, or if the node is not attached.
 async fn a_relay_cannot_pass_off_one_for_another(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let carol = rig.start(CAROL, None, Script::default());
@@ -602,7 +602,7 @@ async fn a_relay_cannot_pass_off_one_for_another(rig: &impl Rig) {
     assert!(matches!(error, CallError::Unreachable { .. }), "{error}");
 }
 
-/// A relay's end is noticed by those behind it, and another relay takes its place.
+/// An attached node detects the loss of its relay and can attach to another.
 async fn a_lost_relay_is_replaced(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());

@@ -1,4 +1,4 @@
-//! TLS 1.3 with both sides authenticated by the cluster's authority. There is no other way in, in tests either.
+//! TLS 1.3 configurations. Connections between nodes always use mutual authentication, even in tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,16 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use crate::identity::{CredentialError, NodeCredential, NodeName};
 use crate::pinned::PinnedAuthority;
 
-/// The protocol spoken inside; other versions and other services are turned away in the handshake.
+/// The ALPN protocol between nodes. Other versions and services are rejected during the handshake.
 const PROTOCOL: &[u8] = b"riftmesh/4";
-/// The version of it, the only one that this build speaks.
+/// The version of the protocol between nodes. A build supports exactly one.
 pub const PROTOCOL_VERSION: u16 = 4;
 
-/// What is spoken at the door for those without a certificate.
+/// The ALPN protocol of the join endpoint.
 const DOOR_PROTOCOL: &[u8] = b"riftmesh-join/1";
 
-/// The answering side: asks every client for a certificate of the cluster. No tickets, so no 0-RTT.
+/// Builds the server configuration, which requires a client certificate of this cluster. Session tickets, and therefore
+/// 0-RTT, are disabled.
 pub(crate) fn server(credential: &NodeCredential) -> Result<ServerConfig, CredentialError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -40,9 +41,9 @@ pub(crate) fn server(credential: &NodeCredential) -> Result<ServerConfig, Creden
     Ok(config)
 }
 
-/// The door for those without a certificate: asks for none, and shows the authority's own too, whose fingerprint their
-/// token carries. While one authority replaces another, there are credentials of both; the first is shown to those who ask
-/// for neither.
+/// Builds the join endpoint's configuration. It requests no client certificate, and its chain includes the authority's
+/// certificate, which join tokens pin. During a rotation `credentials` has one entry per authority; the first is the
+/// default.
 pub(crate) fn door(credentials: &[&NodeCredential]) -> Result<ServerConfig, CredentialError> {
     let keys: Result<Vec<_>, _> = credentials.iter().map(|one| door_key(one)).collect();
     let mut config = ServerConfig::builder_with_provider(provider())
@@ -56,7 +57,7 @@ pub(crate) fn door(credentials: &[&NodeCredential]) -> Result<ServerConfig, Cred
     Ok(config)
 }
 
-/// What is shown at the door, each under the name that strangers ask for who trust its authority.
+/// The join endpoint's certificates, by the server name (SNI) that selects them.
 #[derive(Debug)]
 struct DoorKeys(Vec<(String, Arc<CertifiedKey>)>);
 
@@ -77,8 +78,8 @@ fn door_key(credential: &NodeCredential) -> Result<(String, Arc<CertifiedKey>), 
     Ok((name, Arc::new(key)))
 }
 
-/// The side of a stranger at that door: trusts the one authority that has this fingerprint, and nobody else, to say who
-/// is a voter of the cluster.
+/// Builds the configuration of a joining node, which accepts only a voter of `cluster` certified by the authority with
+/// this fingerprint.
 pub(crate) fn stranger(
     authority: BlobHash,
     cluster: ClusterId,
@@ -101,7 +102,7 @@ pub(crate) fn stranger(
     Ok(config)
 }
 
-/// The dialling side: presents the node's certificate and checks the other's.
+/// Builds the client configuration, which presents this node's certificate and verifies the server's.
 pub(crate) fn client(credential: &NodeCredential) -> Result<ClientConfig, CredentialError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -110,12 +111,12 @@ pub(crate) fn client(credential: &NodeCredential) -> Result<ClientConfig, Creden
         .with_client_auth_cert(vec![credential.certificate.clone()], credential.key())
         .map_err(crypto)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
-    // A resumed session would skip looking at the certificate again.
+    // A resumed session would skip certificate verification.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
 
-/// Checks a credential as its peers will.
+/// Verifies a credential in the same way as peers will.
 pub(crate) fn check(credential: &NodeCredential, now: Millis) -> Result<(), CredentialError> {
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
     client_verifier(credential)?
@@ -124,7 +125,7 @@ pub(crate) fn check(credential: &NodeCredential, now: Millis) -> Result<(), Cred
     server(credential).map(drop)
 }
 
-/// Whose fault a refused certificate is.
+/// Converts a verification error to a [`CredentialError`].
 fn blame(error: &rustls::Error, name: &str) -> CredentialError {
     let rustls::Error::InvalidCertificate(reason) = error else {
         return CredentialError::Crypto(error.to_string());

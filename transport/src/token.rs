@@ -1,7 +1,7 @@
-//! Join tokens: the text that lets a machine into a cluster.
+//! Join tokens, which admit new nodes to a cluster.
 //!
-//! A token says which cluster and authority to trust, and carries a secret of which the cluster keeps only a hash. What
-//! else it says (role, expiry, uses) is for people and for early refusals: the cluster's own record decides.
+//! A token names the cluster and certificate authority to trust, and carries a secret whose hash the cluster stores.
+//! Its role, expiry and use count are only for display and early errors; the cluster's record is authoritative.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,32 +13,32 @@ use riftmesh_base::{BlobHash, ClusterId, DecodeError, JoinTokenId, Millis, Role,
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
-/// In front of every token, so that people and secret scanners recognise one.
+/// The prefix of every token, so that people and secret scanners can recognise it.
 const PREFIX: &str = "riftmesh-join-";
 const MAGIC: [u8; 4] = *b"RMjt";
 const VERSION: u16 = 1;
-/// Longest text that is looked at.
+/// The maximum length of a token after its prefix.
 const TEXT_BYTES_MAX: usize = 512;
-/// Separates the hash of a token's secret from hashes of anything else.
+/// The domain separation string for hashing token secrets.
 const CONTEXT: &str = "riftmesh 2026 join token secret";
 
-/// What a token is redeemed with. Wiped from memory when dropped, and absent from logs.
+/// The secret of a join token. It is zeroed on drop and omitted from `Debug` output.
 #[derive(Clone)]
 pub struct TokenSecret(Zeroizing<[u8; 32]>);
 
 impl TokenSecret {
-    /// A new one, from the system's randomness.
+    /// Generates a random secret.
     pub fn generate() -> Self {
         Self(Zeroizing::new(rand::rng().random()))
     }
 
-    /// The hash that the cluster keeps.
+    /// Returns the hash that the cluster stores.
     pub fn hash(&self) -> BlobHash {
         BlobHash(blake3::derive_key(CONTEXT, self.0.as_slice()))
     }
 }
 
-/// Compares hashes: how long that takes says nothing about the secrets.
+/// Compares hashes, so that timing reveals nothing about the secrets.
 impl PartialEq for TokenSecret {
     fn eq(&self, other: &Self) -> bool {
         self.hash() == other.hash()
@@ -68,41 +68,41 @@ impl fmt::Debug for TokenSecret {
 /// A join token with its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// The cluster it lets into.
+    /// The cluster to join.
     pub cluster: ClusterId,
-    /// Its id, which is no secret.
+    /// The token's public id.
     pub id: JoinTokenId,
-    /// What it is redeemed with.
+    /// The secret that the joining node presents.
     pub secret: TokenSecret,
-    /// What it lets machines become.
+    /// The role given to nodes that join with this token.
     pub role: Role,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires: Millis,
-    /// How many machines it lets in.
+    /// The number of nodes that may join with this token.
     pub uses: u32,
     /// The hash of the certificate of the cluster's authority.
     pub authority: BlobHash,
 }
 
-/// Why a text is no token. The text itself is not repeated: it may hold a secret.
+/// An error from parsing a [`JoinToken`]. It never includes the input, which may contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Something else.
+    /// The input is not a join token.
     #[error("not a join token: one begins with `{PREFIX}`; `riftmesh token create` makes one")]
     NotAToken,
-    /// Cut off or mistyped.
+    /// The token is truncated or mistyped.
     #[error("damaged join token: {0}; copy it again, all of it")]
     Damaged(String),
-    /// Of another build.
+    /// The token has an unsupported format version.
     #[error("join token of version {found}: this build knows version {VERSION}")]
     Version {
-        /// Its version.
+        /// The token's version.
         found: u16,
     },
 }
 
 impl JoinToken {
-    /// The text that is handed to the machine that is to join. A secret.
+    /// Returns the text to give to a joining node. It contains the secret.
     pub fn to_text(&self) -> Zeroizing<String> {
         let bytes = Zeroizing::new(encode(self));
         let sealed = Zeroizing::new(seal(MAGIC, VERSION, &bytes));

@@ -1,4 +1,4 @@
-//! Ways to nodes that have more than one address: which there are, which of them worked last, and how they are tried.
+//! The address book: each node's addresses, the one that last worked, and the order in which to try them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,37 +13,37 @@ use tokio::time::sleep;
 use crate::link::Target;
 use crate::relayed::{self, Route};
 
-/// An address that does not answer keeps the next one waiting for so long, as RFC 8305 recommends.
+/// The delay before also trying the next address, as recommended by RFC 8305 (Happy Eyeballs).
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Nodes remembered at most, as many as a mesh may have members. Others are reached at the first address only, and no host is asked
-/// about them.
+/// Maximum nodes tracked, equal to the mesh size limit. Further nodes are dialled only at their first address, and
+/// their ports are never probed.
 const NODES_MAX: usize = 16_384;
 
-/// What a node knows of the addresses of others, and of its own.
+/// The known addresses of peers and of this node.
 #[derive(Debug)]
 pub(crate) struct Ways {
     own: NodeId,
-    /// The address by which this node names itself as a relay.
+    /// This node's canonical address as a relay.
     home: SocketAddr,
-    /// Nodes with several addresses or that were met, and this one.
+    /// Entries for this node, and for peers that have several addresses or have been connected.
     nodes: RwLock<BTreeMap<NodeId, Known>>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Its addresses, if there are several.
+    /// The node's addresses. Empty for a peer with only one.
     addresses: Vec<SocketAddr>,
-    /// Where it answered last.
+    /// The address at which the node last responded.
     reached: Option<SocketAddr>,
-    /// From where it dialled this node last.
+    /// The source address of the node's last incoming connection.
     dialled_from: Option<SocketAddr>,
 }
 
 impl Ways {
-    /// For the node `own`, which listens on `address`.
+    /// Creates the address book of node `own`, which listens on `address`.
     pub(crate) fn new(own: NodeId, address: SocketAddr) -> Self {
         let home = match address.ip() {
-            // All of this machine's addresses, those of the other kind too.
+            // `[::]` is dual-stack, and a relay needs an IPv4 address.
             IpAddr::V6(ip) if ip.is_unspecified() => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
             _ => address,
         };
@@ -54,12 +54,12 @@ impl Ways {
         }
     }
 
-    /// The address by which this node names itself as a relay.
+    /// Returns this node's canonical address as a relay.
     pub(crate) fn home(&self) -> SocketAddr {
         self.home
     }
 
-    /// From now on `node` can be reached at these addresses.
+    /// Replaces the addresses of `node`. An empty list removes its entry.
     pub(crate) fn note(&self, node: NodeId, addresses: Vec<SocketAddr>) {
         if addresses.is_empty() {
             self.write().remove(&node);
@@ -70,7 +70,7 @@ impl Ways {
         }
     }
 
-    /// `node` has answered at this address.
+    /// Records that `node` responded at `address`.
     pub(crate) fn answered(&self, node: NodeId, address: SocketAddr) {
         let reached = |known: &Known| known.reached;
         if self.read().get(&node).and_then(reached) != Some(address) {
@@ -78,7 +78,7 @@ impl Ways {
         }
     }
 
-    /// `node` has dialled this one from there, and took its answers.
+    /// Records that `node` completed a handshake from `address`.
     pub(crate) fn dialled_from(&self, node: NodeId, address: SocketAddr) {
         self.change(node, |known| known.dialled_from = Some(address));
     }
@@ -90,7 +90,7 @@ impl Ways {
         }
     }
 
-    /// Where to look for a target, the likeliest address first.
+    /// Returns the addresses to try for `target`, the most likely first.
     pub(crate) fn to(&self, target: Target) -> Vec<SocketAddr> {
         let mut addresses = vec![self.by_home(target.address)];
         let nodes = self.read();
@@ -100,15 +100,15 @@ impl Ways {
                     addresses.push(*address);
                 }
             }
-            // Where it answered in former times, and is not any more, does not count.
+            // Move the last working address to the front, if the node still has it.
             let reached = addresses.iter().position(|a| Some(*a) == known.reached);
             addresses[..=reached.unwrap_or(0)].rotate_right(1);
         }
         addresses
     }
 
-    /// The address whose host can testify to the end of the target: one of its own where it was met. At the others somebody else
-    /// may live, as at addresses that are private to another network.
+    /// Returns a current address of the target at which it has been authenticated. Only a closed port there is evidence
+    /// of its exit, because other addresses, such as private ones, may lead to different machines.
     pub(crate) fn proven(&self, target: Target) -> Option<SocketAddr> {
         let addresses = self.to(target);
         let nodes = self.read();
@@ -117,7 +117,8 @@ impl Ways {
         met.find(|address| addresses.contains(address))
     }
 
-    /// The nodes that say that they have this address among several. A machine that lost its disk is another node at the same ones.
+    /// Returns the nodes that advertise `address` as one of several. There can be more than one, because a machine with
+    /// a wiped disk returns as a new node.
     pub(crate) fn owners(&self, address: SocketAddr) -> Vec<NodeId> {
         let nodes = self.read();
         let owners = nodes
@@ -126,21 +127,21 @@ impl Ways {
         owners.map(|(node, _)| *node).collect()
     }
 
-    /// Whether two addresses are of one node.
+    /// Returns true if both addresses belong to the same node.
     pub(crate) fn are_one(&self, one: SocketAddr, other: SocketAddr) -> bool {
         let nodes = self.read();
         let mut all = nodes.values().map(|known| &known.addresses);
         one == other || all.any(|of| of.contains(&one) && of.contains(&other))
     }
 
-    /// Whether this node itself is reached at the address.
+    /// Returns true if `address` belongs to this node.
     pub(crate) fn is_own(&self, address: SocketAddr) -> bool {
         let nodes = self.read();
         let own = nodes.get(&self.own);
         address == self.home || own.is_some_and(|own| own.addresses.contains(&address))
     }
 
-    /// A node behind this one has one address here, by whichever of this one's it was told of.
+    /// Rewrites an address relayed by this node to use `home`, so that each attached node has one address here.
     fn by_home(&self, address: SocketAddr) -> SocketAddr {
         let home = match relayed::route(address) {
             Some(Route {
@@ -161,8 +162,8 @@ impl Ways {
     }
 }
 
-/// The first success of `tries`, of which each begins when the one before has failed or has had its head start. When there is
-/// none, all failures.
+/// Races `tries`, starting each when an earlier one fails or after `HEAD_START`. Returns the first success, or all
+/// failures.
 pub(crate) async fn first<T, E>(
     tries: impl IntoIterator<Item = impl Future<Output = Result<T, E>>>,
 ) -> Result<T, Vec<E>> {
@@ -206,8 +207,8 @@ mod tests {
         }
     }
 
-    /// The address that answered last comes first, as long as it is one of the node's; only the host of an address where the node
-    /// was met may say that it is gone.
+    /// The last working address comes first while the node still has it, and only authenticated addresses count as
+    /// verified.
     #[test]
     fn what_worked_comes_first() {
         let ways = Ways::new(NodeId(1), at(1));
@@ -229,7 +230,7 @@ mod tests {
         assert_eq!(ways.proven(bob(2)), Some(at(4)));
         assert_eq!(ways.owners(at(3)), [BOB]);
         assert!(ways.are_one(at(2), at(4)) && !ways.are_one(at(2), at(5)));
-        // It has moved.
+        // The node moves to new addresses.
         ways.note(BOB, vec![at(5), at(6)]);
         assert_eq!(ways.to(bob(5)), [at(5), at(6)]);
         assert_eq!(ways.proven(bob(5)), None);
@@ -242,7 +243,7 @@ mod tests {
         assert_eq!(ways.to(anybody), [at(5)]);
     }
 
-    /// Whoever is behind this node is found there, by whichever of this node's addresses it was told of.
+    /// A relay recognises addresses relayed through any of its own addresses.
     #[test]
     fn a_relay_knows_itself_by_all_its_addresses() {
         let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 7_000));
@@ -257,7 +258,8 @@ mod tests {
         assert_eq!(ways.to(behind(at(2))), [behind(at(2)).address]);
     }
 
-    /// The next one is tried after a failure and after silence; the first success counts, a late one too, and no success is all failures.
+    /// The next attempt starts after a failure or a delay. The first success wins even if it is slow; otherwise all
+    /// failures are returned.
     #[tokio::test]
     async fn the_first_success_counts() {
         type Try = BoxFuture<'static, Result<u8, u8>>;

@@ -1,4 +1,4 @@
-//! The door for machines without a certificate, and what a certificate is good for afterwards.
+//! Tests of the join endpoint, and of roles, revocation and expiry of certificates.
 
 #![cfg(test)]
 
@@ -23,7 +23,7 @@ mod cases {
     const DEADLINE: Duration = Duration::from_secs(5);
     const NEWCOMER: NodeId = NodeId(9);
 
-    /// Echoes calls, and at the door, if it has one, certifies whoever sends a request for a certificate.
+    /// Echoes calls. With an authority, it also signs every certificate request sent to its join endpoint.
     struct Voter {
         authority: Option<Arc<ClusterAuthority>>,
         knocks: Arc<AtomicUsize>,
@@ -91,7 +91,7 @@ mod cases {
         }
     }
 
-    /// Waits until somebody was turned away at `node` for this reason, which it learns after the stranger does.
+    /// Waits until `node` has counted a rejection with this reason, which happens after the client sees the error.
     async fn counted(node: &Node, reason: &str) {
         let counted = async {
             while !node.link.refusals().contains_key(reason) {
@@ -102,8 +102,8 @@ mod cases {
         counted.unwrap_or_else(|_| panic!("no {reason} in {:?}", node.link.refusals()));
     }
 
-    /// A machine that has nothing but the authority's fingerprint makes a key, is certified, and is a node; the
-    /// certificate is of no use with another key or as another role's.
+    /// A node that knows only the authority's fingerprint obtains a working certificate. The certificate cannot be used
+    /// with another key, or renewed with another role or id.
     #[tokio::test]
     async fn a_stranger_becomes_a_node() {
         let authority = authority();
@@ -135,8 +135,8 @@ mod cases {
         assert!(given.renewed(&sign(NodeId(8), Role::Worker), now).is_err());
     }
 
-    /// A stranger says nothing to those who cannot show what its token pins: another cluster, another authority that
-    /// claims the same cluster, a worker that opens a door of its own, a node without a door. Those whose cluster it is not for count it.
+    /// A joining node sends no request to another cluster, another authority with the same cluster id, a worker, or a
+    /// node that accepts no joins. Servers with the wrong authority count the failure.
     #[tokio::test]
     async fn a_stranger_trusts_nobody_else() {
         let (ours, theirs) = (authority(), authority());
@@ -162,7 +162,7 @@ mod cases {
                 counted(&node, "wrong-cluster").await;
             }
         }
-        // The right authority, of a cluster that the token does not name.
+        // The fingerprint matches, but the cluster id does not.
         let node = Node::start(&credential(&elsewhere, 1, Role::Voter), Some(&elsewhere));
         let error = node.knock(elsewhere.fingerprint(), "x".into()).await;
         assert!(
@@ -174,7 +174,7 @@ mod cases {
         assert!(error.to_string().contains("lets nobody in"), "{error}");
     }
 
-    /// What is no request for a certificate is refused, whole or in part, and so is too much of it.
+    /// Invalid, truncated and oversized certificate requests are rejected.
     #[tokio::test]
     async fn malformed_requests_are_refused() {
         let authority = authority();
@@ -183,7 +183,7 @@ mod cases {
             let error = KeyRequest::read(&request[..cut]).unwrap_err();
             assert!(matches!(error, CredentialError::Malformed(_)), "{error}");
         }
-        // What is not signed, such as the encoding of the signature itself, can differ; the key cannot.
+        // A change to unsigned bytes, such as the signature's encoding, may be accepted, but must not change the key.
         let key = KeyRequest::read(&request).unwrap();
         for at in 0..request.len() {
             let mut changed = request.clone();
@@ -202,7 +202,7 @@ mod cases {
         assert!(error.is_err() && voter.knocks.load(Ordering::SeqCst) == 1);
     }
 
-    /// A worker's certificate opens no voters' lane, and nobody believes a worker that answers like a voter.
+    /// A worker cannot call on the Raft lane, and cannot serve the Raft or client lane.
     #[tokio::test]
     async fn roles_are_kept_apart() {
         let authority = authority();
@@ -218,7 +218,7 @@ mod cases {
         assert!(voter.call(&worker, Lane::Mesh).await.is_ok());
     }
 
-    /// A revoked node loses the connections it has and gets no new ones, either way, and is told why.
+    /// A revoked node loses its connections, gets no new ones in either direction, and receives the reason.
     #[tokio::test]
     async fn revoked_nodes_are_cut_off() {
         let authority = authority();
@@ -246,8 +246,7 @@ mod cases {
         assert!(worker.call(&voter, Lane::Client).await.is_ok());
     }
 
-    /// A connection does not outlive the certificate it was made with: a node that can no longer renew is out, however
-    /// long it keeps talking.
+    /// A connection is closed when its certificate expires, even if it is in constant use.
     #[tokio::test]
     async fn connections_end_with_their_certificate() {
         let authority = authority();

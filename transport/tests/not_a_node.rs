@@ -1,5 +1,5 @@
-//! Certificates that the cluster's own authority signed, and that are none of a node. Trust in the authority alone is not
-//! enough: whoever holds it may have signed something else, for another purpose, with another tool.
+//! Tests with certificates that the cluster's authority signed but that are not node certificates. A valid signature is
+//! not enough, because the authority's key may have been used for other purposes.
 
 #![cfg(test)]
 
@@ -32,12 +32,12 @@ mod cases {
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
 
-    /// What nodes of this build speak.
+    /// Returns this build's ALPN protocol.
     fn protocol() -> Vec<u8> {
         format!("riftmesh/{}", riftmesh_transport::PROTOCOL_VERSION).into_bytes()
     }
 
-    /// Counts what gets through to it.
+    /// Counts the calls and datagrams that it receives.
     #[derive(Default)]
     struct Counting {
         times: AtomicUsize,
@@ -64,7 +64,7 @@ mod cases {
         }
     }
 
-    /// What another tool had signed by the cluster's authority.
+    /// A certificate with arbitrary names and usages, signed by the cluster's authority.
     struct Odd {
         certificate: CertificateDer<'static>,
         key: PrivatePkcs8KeyDer<'static>,
@@ -99,7 +99,7 @@ mod cases {
             PrivateKeyDer::Pkcs8(self.key.clone_key())
         }
 
-        /// Dials a node with it and asks for something; gives how that ended.
+        /// Dials a node with this certificate and sends a datagram. Returns the error that ends the connection.
         async fn dial(&self, authority: &ClusterAuthority, to: SocketAddr) -> ConnectionError {
             let mut roots = rustls::RootCertStore::empty();
             roots.add(authority.certificate().to_vec().into()).unwrap();
@@ -119,7 +119,7 @@ mod cases {
                     Ok(connection) => connection,
                     Err(error) => return error,
                 };
-                // The handshake is over for who dials before its certificate is looked at.
+                // The client's handshake completes before the server verifies its certificate.
                 connection.send_datagram("let me in".into()).ok();
                 connection.closed().await
             };
@@ -127,7 +127,7 @@ mod cases {
             ended.expect("the connection goes on")
         }
 
-        /// Listens with it as a node would.
+        /// Starts a server with this certificate.
         fn listen(&self) -> Endpoint {
             let mut tls = rustls::ServerConfig::builder_with_provider(provider())
                 .with_protocol_versions(&[&TLS13])
@@ -160,7 +160,7 @@ mod cases {
         (link, counting)
     }
 
-    /// What a peer was told when its connection was ended.
+    /// Returns the reason given for closing a connection.
     fn told(error: &ConnectionError) -> String {
         match error {
             ConnectionError::ApplicationClosed(close) => {
@@ -170,8 +170,8 @@ mod cases {
         }
     }
 
-    /// Names that make no node, and of one that is no client: each is sent away with the reason and counted, and nothing it
-    /// said was heard.
+    /// Client certificates with invalid names or without the client usage are rejected with a reason and counted. No
+    /// message reaches the handler.
     #[tokio::test]
     async fn who_dials_with_another_certificate_is_sent_away() {
         let authority = authority();
@@ -189,7 +189,7 @@ mod cases {
             (&[&whose, &other, &any, &voter], &BOTH, named),
             (&[&whose, &any], &BOTH, "exactly one role"),
             (&[&whose, &any, &voter, &worker], &BOTH, "exactly one role"),
-            // By TLS, which has a word for it.
+            // TLS itself rejects the missing usage.
             (&[&whose, &any, &voter], &BOTH[..1], "certificate"),
         ];
         for (at, (names, uses, reason)) in (1..).zip(odd) {
@@ -199,7 +199,7 @@ mod cases {
             assert_eq!(link.refusals()["not-a-node"], at, "{names:?}");
         }
         assert_eq!(heard.times.load(Ordering::SeqCst), 0, "somebody was heard");
-        // With all that a node's has, it is heard: what was wrong with the others is what they differ in.
+        // Control case: a complete node certificate made in the same way is accepted.
         let whole = Odd::new(&authority, &[&whose, &any, &voter], &BOTH);
         tokio::select! {
             ended = whole.dial(&authority, link.local_address()) => panic!("{ended}"),
@@ -207,7 +207,7 @@ mod cases {
         }
     }
 
-    /// The same of those who answer: a node says nothing to them, and both sides know why.
+    /// A node sends no request to a server with an invalid certificate, and both sides get the reason.
     #[tokio::test]
     async fn nobody_calls_those_who_show_another_certificate() {
         let authority = authority();
@@ -217,7 +217,7 @@ mod cases {
             format!("node.{CLUSTER}.riftmesh"),
         );
         let odd: [(&[&str], _, _); 2] = [
-            // By TLS: it does not carry the name that was asked for.
+            // TLS itself rejects the missing server name.
             (
                 &["metrics.example"],
                 "is not a valid node certificate",

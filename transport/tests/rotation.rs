@@ -1,4 +1,4 @@
-//! One authority replaces another: who is trusted meanwhile, what strangers are shown, and what ends with the old one.
+//! Tests of certificate authority rotation.
 
 #![cfg(test)]
 
@@ -19,7 +19,7 @@ mod cases {
     const HOUR: Millis = Millis::from_secs(3_600);
     const DEADLINE: Duration = Duration::from_secs(5);
 
-    /// Echoes calls, and at the door too.
+    /// Echoes calls and join requests.
     struct Echo;
 
     impl Handler for Echo {
@@ -69,8 +69,8 @@ mod cases {
             .await
     }
 
-    /// Nodes of both authorities meet as long as both sides trust both, and a node that has not heard of the next one is
-    /// told why it is alone. What ends the old one ends standing connections under it too.
+    /// Nodes from the old and new authorities connect while both sides trust both. A node that knows only the old one
+    /// gets a clear error. Retiring the old authority closes its existing connections.
     #[tokio::test]
     async fn both_are_trusted_for_a_while() {
         let (old, next) = (authority(), authority());
@@ -100,7 +100,7 @@ mod cases {
         for (link, node) in [(&first, 1), (&second, 2)] {
             link.renew(&issue(&next, node)).unwrap();
         }
-        // What stood under the old authority is closed from both sides: a call that meets the end of it is lost.
+        // Both sides close the connections made under the old authority, so a call that races with the close fails.
         let anew = async {
             while call(&first, &second).await.is_err() {
                 tokio::task::yield_now().await;
@@ -119,8 +119,8 @@ mod cases {
         assert_eq!(first.refusals()["authority-retired"], 1);
     }
 
-    /// A stranger is shown a certificate of the authority that its token pins, whichever of the two that is, and of no
-    /// third one.
+    /// The join endpoint presents a certificate from whichever of the two authorities the token pins. Other tokens
+    /// fail.
     #[tokio::test]
     async fn tokens_of_both_open_the_door() {
         let (old, next) = (authority(), authority());
@@ -144,7 +144,7 @@ mod cases {
         assert!(shown(&old).await.is_err(), "its time is over");
     }
 
-    /// Whom a node trusts survives the disk, also when its own certificate does not; and nobody else's authority gets in.
+    /// The trusted authorities survive saving and renewal. Unknown, foreign and excess authorities are rejected.
     #[test]
     fn trust_is_kept() {
         let folder = tempfile::tempdir().unwrap();

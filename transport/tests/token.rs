@@ -1,4 +1,4 @@
-//! The text of join tokens: what it looks like, and what happens to damaged ones.
+//! Tests of the text format of join tokens.
 
 #![cfg(test)]
 
@@ -22,7 +22,8 @@ mod cases {
         }
     }
 
-    /// The text of a token stays what it is: people keep it in scripts. So does the hash that the state keeps.
+    /// The text format and the secret's hash must not change, because they are stored in scripts and in the replicated
+    /// state.
     #[test]
     fn the_text_is_pinned() {
         assert_eq!(*token().to_text(), PINNED);
@@ -30,7 +31,7 @@ mod cases {
         assert_eq!(token().secret.hash().short(), "8d855408");
     }
 
-    /// Every prefix and every changed character is refused, and no error repeats the token.
+    /// Every truncation and changed character is rejected, and no error message includes the secret.
     #[test]
     fn damage_is_noticed_and_not_repeated() {
         let changed = (0..PINNED.len()).map(|at| {
@@ -53,7 +54,7 @@ mod cases {
         }
     }
 
-    /// A newer build's token is refused by its version, not misread.
+    /// A token from a newer build fails with a version error.
     #[test]
     fn later_versions_are_refused_by_name() {
         let text = |sealed: &[u8]| {
@@ -70,7 +71,7 @@ mod cases {
         assert_eq!(text(&seal(*b"RMjt", 1, payload)), PINNED);
     }
 
-    /// Neither the token nor its secret shows up where values are printed for logs.
+    /// The `Debug` output omits the secret.
     #[test]
     fn secrets_are_not_printed() {
         let text = format!("{:?}", token());

@@ -1,4 +1,4 @@
-//! Who sent how much to whom, as both ends count it.
+//! Tests of per-peer traffic counters.
 
 #![cfg(test)]
 
@@ -20,7 +20,7 @@ mod cases {
 
     const DEADLINE: Duration = Duration::from_secs(5);
 
-    /// Answers calls, and has a permit for each datagram that came.
+    /// Echoes calls, and adds a permit for each datagram received.
     struct Counting(Arc<Semaphore>);
 
     impl Handler for Counting {
@@ -52,8 +52,8 @@ mod cases {
         }
     }
 
-    /// Calls of every size, a blob, and datagrams are on the account of the peer at both ends, bytes are, and stay there when
-    /// the connection is gone; a third node is not charged for them. What is too long to be a datagram is counted and not sent.
+    /// Both ends attribute calls, blob requests, datagrams and bytes to the right peer, and keep the counts after the
+    /// connection closes. An oversized datagram is counted and not sent.
     #[tokio::test]
     async fn both_ends_count_the_same() {
         let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();

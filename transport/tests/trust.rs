@@ -1,4 +1,4 @@
-//! Who gets in and who does not: credentials on disk, and handshakes between nodes that should not trust each other.
+//! Tests of credential files, and of handshakes between nodes that must not trust each other.
 
 #![cfg(test)]
 
@@ -29,8 +29,8 @@ mod cases {
             .unwrap()
     }
 
-    /// Authority and credential survive the disk, the reread authority still issues what the first one trusts, and
-    /// a key that others can read is refused by name and mode.
+    /// Authorities and credentials round-trip through files with mode 0600. A key that others can read is rejected with
+    /// its path and mode.
     #[test]
     fn secrets_stay_secret() {
         let folder = tempfile::tempdir().unwrap();
@@ -60,7 +60,7 @@ mod cases {
         assert!(ClusterAuthority::read(&ca).is_err());
     }
 
-    /// Each unusable credential is refused when it is read, and told apart by whose fault it is.
+    /// Each kind of invalid credential fails with its own error variant.
     #[test]
     fn bad_credentials_are_blamed() {
         let (ours, theirs) = (authority(1), authority(2));
@@ -144,7 +144,7 @@ mod cases {
     #[tokio::test]
     async fn clusters_do_not_mix() {
         let ours = bind(&issue(&authority(1), NODE));
-        // Same cluster id, another authority: the id is not what is trusted.
+        // The second case has the same cluster id but another authority, which must not be trusted either.
         for stranger in [authority(2), authority(1)] {
             let theirs = bind(&issue(&stranger, NodeId(6)));
             for (from, to) in [(&ours, &theirs), (&theirs, &ours)] {
@@ -152,13 +152,13 @@ mod cases {
                 assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
                 assert!(error.to_string().contains("cluster"), "{error}");
             }
-            // Who dials looks first.
+            // The client verifies first, so it counts the rejection.
             assert!(theirs.refusals()["wrong-cluster"] >= 1);
         }
         assert!(ours.refusals()["wrong-cluster"] >= 2);
     }
 
-    /// A certificate that ran out after its node started is refused by peers, until the node renews it.
+    /// Peers reject a running node's expired certificate until the node renews it.
     #[tokio::test]
     async fn certificates_run_out_and_are_renewed() {
         let authority = authority(1);

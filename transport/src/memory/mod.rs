@@ -1,10 +1,8 @@
-//! The in-memory twin of the QUIC endpoint: a whole network in one process, with seeded latency and loss, directed
-//! cuts and crashes.
+//! An in-memory network for tests, with seeded latency and loss, one-way partitions (cuts) and crashes.
 //!
-//! It runs on tokio's clock, so tests may pause time; then one seed gives one history. Like QUIC it delays calls
-//! instead of losing them when packets are lost, while datagrams are lost for good. A cut swallows everything
-//! silently, as a firewall does; a stopped node's host answers "refused". There are no certificates here: every node
-//! counts as a voter.
+//! It uses tokio's clock, so a run with paused time is deterministic for a given seed. As with QUIC, packet loss delays
+//! calls but drops datagrams. A cut drops packets silently, like a firewall, whereas a stopped node's machine refuses
+//! them. There are no certificates, and every node counts as a voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -28,37 +26,37 @@ use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, R
 use crate::relayed;
 use crate::ways::{Ways, first};
 
-/// How long a lost packet of a call delays it the first time; doubles with each further loss.
+/// The retransmission delay after the first loss of a packet. It doubles with each further loss.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(50);
 /// A datagram to a node with several addresses waits this long for one of them to answer.
 const DATAGRAM_DIAL: Duration = Duration::from_secs(1);
-/// A relay is looked at this often by those attached to it, and given up after so long without an answer.
+/// The heartbeat interval of a relay attachment. The relay is considered lost after `SILENCE_MAX` without a response.
 const BEAT: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
-/// Bytes moved at a time while a blob is copied.
+/// The chunk size for copying blobs.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A network whose nodes live in this process. Clones share one network.
+/// A simulated network within this process. Clones share the same network.
 #[derive(Clone)]
 pub struct MemoryNetwork(Arc<Mutex<Weather>>);
 
-/// What the network does to packets, and who listens where.
+/// The network's fault settings and endpoints.
 struct Weather {
     rng: StdRng,
     latency: RangeInclusive<Duration>,
     loss: f64,
     cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Nobody can dial them.
+    /// Nodes that accept no incoming connections.
     hidden: BTreeSet<NodeId>,
-    /// How many attachments a node has to a relay.
+    /// The number of attachments for each pair of relay and node.
     attached: BTreeMap<(SocketAddr, NodeId), u64>,
     stations: BTreeMap<SocketAddr, Arc<Station>>,
 }
 
-/// One life of a node at one address.
+/// The endpoint of one run of a node.
 struct Station {
     node: NodeId,
-    /// Names the machine to the weather: the node, unless another one has the node's id too.
+    /// The id used for cuts and crashes. Equals `node`, except on a cloned machine.
     machine: NodeId,
     address: SocketAddr,
     handler: watch::Sender<Option<Arc<dyn Handler>>>,
@@ -67,7 +65,7 @@ struct Station {
 }
 
 impl MemoryNetwork {
-    /// A network with a latency of 0.2 to 2 ms and no loss.
+    /// Creates a network with a latency of 0.2 to 2 ms and no loss.
     pub fn new(seed: Seed) -> Self {
         Self(Arc::new(Mutex::new(Weather {
             rng: StdRng::seed_from_u64(seed.0),
@@ -85,21 +83,21 @@ impl MemoryNetwork {
         self.weather().latency = latency;
     }
 
-    /// Sets the share of packets lost, from 0 (none) to below 1.
+    /// Sets the probability of losing a packet.
     ///
     /// # Panics
-    /// When `loss` is outside that range.
+    /// Panics unless `loss` is in `0.0..1.0`.
     pub fn set_loss(&self, loss: f64) {
         assert!((0.0..1.0).contains(&loss), "loss is a share below 1");
         self.weather().loss = loss;
     }
 
-    /// Starts a life of `node` at `address`. An earlier life of the node, or of another at this address, is stopped.
+    /// Starts an endpoint for `node` at `address`. Stops the node's previous endpoint and any other at this address.
     pub fn link(&self, node: NodeId, address: SocketAddr) -> Arc<MemoryLink> {
         self.link_from(node, address, node)
     }
 
-    /// Starts a life of `node` beside one that goes on, as on a machine that was cloned. Cuts and crashes know it as
+    /// Starts a second endpoint for a running `node`, as on a cloned machine. Cuts and crashes refer to it as
     /// `machine`.
     pub fn link_from(&self, machine: NodeId, address: SocketAddr, node: NodeId) -> Arc<MemoryLink> {
         self.stop(machine);
@@ -121,7 +119,7 @@ impl MemoryNetwork {
         })
     }
 
-    /// Crashes `node`: its handlers stop where they are, calls to it fail, its host answers "refused".
+    /// Crashes `node`: its running handlers are cancelled, and its machine refuses connections.
     pub fn stop(&self, node: NodeId) {
         for station in self.weather().stations.values() {
             if station.machine == node {
@@ -130,7 +128,7 @@ impl MemoryNetwork {
         }
     }
 
-    /// Swallows everything that `from` sends to `to` from now on.
+    /// Silently drops all further packets from `from` to `to`.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.weather().cuts.insert((from, to));
     }
@@ -150,7 +148,7 @@ impl MemoryNetwork {
         }
     }
 
-    /// Puts `node` behind a router that lets nobody in: it can dial, and what others send to its address vanishes.
+    /// Simulates NAT: `node` can dial, but packets sent to its address are dropped.
     pub fn hide(&self, node: NodeId) {
         self.weather().hidden.insert(node);
     }
@@ -166,7 +164,7 @@ impl MemoryNetwork {
 }
 
 impl Weather {
-    /// How long a packet takes, or `None` when it never arrives.
+    /// Returns a packet's delay, or `None` if it is dropped.
     fn trip(&mut self, from: NodeId, to: NodeId, retransmitted: bool) -> Option<Duration> {
         if self.cuts.contains(&(from, to)) {
             return None;
@@ -183,7 +181,7 @@ impl Weather {
         Some(delay)
     }
 
-    /// Who is behind the relay at `relay` under this id, if it is attached there.
+    /// Returns the endpoint of `node` if it is attached to `relay`.
     fn behind(&self, relay: SocketAddr, node: NodeId) -> Option<Arc<Station>> {
         self.attached.get(&(relay, node))?;
         let mut stations = self.stations.values();
@@ -198,7 +196,7 @@ impl Station {
         *self.running.borrow()
     }
 
-    /// Waits for the end of this life.
+    /// Waits until this endpoint stops.
     async fn stopped(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         self.running
@@ -208,7 +206,7 @@ impl Station {
             .ok();
     }
 
-    /// Waits until the node serves.
+    /// Waits until the node has a handler.
     async fn handler(&self) -> Option<Arc<dyn Handler>> {
         let mut handler = self.handler.subscribe();
         let served = handler.wait_for(Option::is_some).await.ok()?;
@@ -216,20 +214,20 @@ impl Station {
     }
 }
 
-/// One node's end of a [`MemoryNetwork`].
+/// One node's endpoint on a [`MemoryNetwork`].
 pub struct MemoryLink {
     network: MemoryNetwork,
     station: Arc<Station>,
 }
 
-/// Who was reached, and how.
+/// The endpoint that was reached, and the relay used, if any.
 struct Reached {
     station: Arc<Station>,
     relay: Option<NodeId>,
 }
 
 impl MemoryLink {
-    /// Sleeps through one trip to or from `peer`; for ever when the packet is swallowed.
+    /// Sleeps for one packet's delay, or forever if the path is cut.
     async fn travel(&self, from: NodeId, to: NodeId) {
         let trip = self.network.weather().trip(from, to, true);
         match trip {
@@ -242,7 +240,7 @@ impl MemoryLink {
         self.network.weather().stations.get(&address).cloned()
     }
 
-    /// The way back from who was reached.
+    /// Sleeps for the delay of the return path.
     async fn back(&self, from: &Reached) {
         let own = self.station.machine;
         match from.relay {
@@ -254,7 +252,7 @@ impl MemoryLink {
         }
     }
 
-    /// Travels to `to` by the first of its addresses where it answers.
+    /// Connects to the first address of `to` that responds.
     async fn reach(&self, to: Target) -> Result<Reached, CallError> {
         let ways = self.station.ways.to(to).into_iter();
         let tries = ways.map(|address| self.reach_at(Target { address, ..to }));
@@ -270,7 +268,7 @@ impl MemoryLink {
         Ok(reached)
     }
 
-    /// Travels to an address, through a relay if need be: the station there, if it lives and is who it should be.
+    /// Connects to one address, through a relay if needed, and checks that the expected node is there.
     async fn reach_at(&self, to: Target) -> Result<Reached, CallError> {
         let Some(route) = relayed::route(to.address) else {
             let station = self.dial(to).await?;
@@ -292,7 +290,7 @@ impl MemoryLink {
                 station,
                 relay: Some(relay),
             }),
-            // The relay has nobody to pass it on to, and says nothing.
+            // A relay silently drops packets for nodes that are not attached.
             None => std::future::pending().await,
         }
     }
@@ -307,7 +305,7 @@ impl MemoryLink {
         }
     }
 
-    /// Travels to an address and knocks.
+    /// Connects directly to an address.
     async fn dial(&self, to: Target) -> Result<Arc<Station>, CallError> {
         let unreachable = |reason: &str| CallError::Unreachable {
             target: to,
@@ -349,7 +347,7 @@ impl MemoryLink {
         let station = &reached.station;
         let died = |_| CallError::Unknown(format!("{} broke off the call", station.node));
         let lost = || CallError::Lost(format!("connection to {}", station.node));
-        // A task of its own: a caller that gives up does not stop the work, as over a real network.
+        // Spawn a task so that, as on a real network, the handler keeps running if the caller gives up.
         let work = tokio::spawn(answer(station.clone(), self.peer(), lane, request));
         let reply = work.await.map_err(died)?.ok_or_else(lost)?;
         self.back(&reached).await;
@@ -382,8 +380,8 @@ impl MemoryLink {
         }
     }
 
-    /// Who is at an address that a datagram is sent to, and how long it takes there unless it is lost; none if the host
-    /// there answers that nobody is.
+    /// Returns a datagram's recipient and its delay, which is `None` if the datagram is dropped. Returns `None` if the
+    /// port is closed.
     fn aim(&self, address: SocketAddr) -> Option<(Arc<Station>, Option<Duration>)> {
         let own = self.station.machine;
         let mut weather = self.network.weather();
@@ -409,7 +407,7 @@ impl MemoryLink {
         ))
     }
 
-    /// To `at` and back: who lives there.
+    /// Makes a round trip to `at` and returns the node's id.
     async fn look(&self, at: Target) -> Result<NodeId, CallError> {
         let reached = self.reach(at).await?;
         self.back(&reached).await;
@@ -425,7 +423,7 @@ impl MemoryLink {
     }
 }
 
-/// A node's being attached to a relay.
+/// Keeps a node attached to a relay until dropped.
 struct Line {
     network: MemoryNetwork,
     key: (SocketAddr, NodeId),
@@ -454,7 +452,7 @@ impl Drop for Line {
     }
 }
 
-/// Lets `station` answer a call; `None` when it stops meanwhile.
+/// Runs the handler of `station`. Returns `None` if the endpoint stops first.
 async fn answer(
     station: Arc<Station>,
     from: Peer,
@@ -566,7 +564,7 @@ impl Link for MemoryLink {
         ))
     }
 
-    /// Calls need no connection here, so there is nothing to do.
+    /// Does nothing, because in-memory calls need no connection.
     fn prepare(&self, _: Target, _: Lane, _: Duration) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(ready(Ok(())))
     }
@@ -585,7 +583,7 @@ impl Link for MemoryLink {
         })
     }
 
-    /// Every packet is a question here.
+    /// The in-memory network records no bounced packets, so this probes the port.
     fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         self.port_refused(of, within)
     }

@@ -1,4 +1,4 @@
-//! What only the in-memory network has: cuts, loss and crashes.
+//! Tests of the in-memory network's fault injection: cuts, loss and crashes.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ use super::*;
 
 const DEADLINE: Duration = Duration::from_millis(400);
 
-/// Counts what arrives.
+/// Counts incoming calls and datagrams.
 #[derive(Default)]
 struct Counter(AtomicUsize);
 
@@ -62,8 +62,7 @@ async fn call(pair: &Pair, from: usize) -> Result<Bytes, CallError> {
     link.call(to, Lane::Raft, "x".into(), DEADLINE).await
 }
 
-/// A cut swallows one direction: requests there vanish, requests the other way arrive but their replies vanish;
-/// healing restores both.
+/// A cut drops requests in its direction, and the responses to requests in the other direction. Healing restores both.
 #[tokio::test]
 async fn cuts_have_a_direction() {
     let pair = pair(1);
@@ -81,7 +80,7 @@ async fn cuts_have_a_direction() {
     call(&pair, 1).await.unwrap();
 }
 
-/// Loss delays calls and loses datagrams, about as many as asked for.
+/// Loss delays calls and drops about the configured fraction of datagrams.
 #[tokio::test]
 async fn loss_delays_calls_and_takes_datagrams() {
     let pair = pair(2);
@@ -102,7 +101,7 @@ async fn loss_delays_calls_and_takes_datagrams() {
     );
 }
 
-/// A node that starts again ends its former life; what is sent to the former address finds nobody.
+/// Restarting a node stops its previous endpoint, so its old address becomes unreachable.
 #[tokio::test]
 async fn a_node_lives_once() {
     let pair = pair(3);

@@ -1,5 +1,4 @@
-//! What went to each peer and came from it. Counting costs an addition; QUIC counts the bytes anyway, so they are looked up when
-//! somebody asks.
+//! Per-peer traffic statistics and call limits. Byte counts are read from quinn on demand.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,22 +12,22 @@ use tokio::sync::Semaphore;
 use super::CLOSED;
 use crate::link::Lane;
 
-/// Peers with an account of their own at most, as many as a mesh may have members. More share one, unless somebody has gone since: what was
-/// counted of that one is on the common account then.
+/// The maximum number of peers tracked individually, equal to the mesh size limit. At the limit, a disconnected peer's
+/// counts are moved to a shared entry. If all peers are connected, new ones use the shared entry.
 const ACCOUNTS_MAX: usize = 16_384;
 
-/// Datagrams that were too long, since this endpoint was opened.
+/// Counts of oversized datagrams since the endpoint was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OversizeCounts {
-    /// Over the bound, and refused to whoever wanted to send them here.
+    /// Outgoing datagrams that exceeded the size limit and were refused.
     pub refused: u64,
-    /// Within the bound and too long for the path: they took a stream.
+    /// Outgoing datagrams that exceeded only the path MTU and were sent on a stream.
     pub streamed: u64,
-    /// Over the bound, and dropped when they came.
+    /// Incoming datagrams that exceeded the size limit and were dropped.
     pub dropped: u64,
 }
 
-/// All accounts of an endpoint.
+/// The statistics of all peers of an endpoint.
 #[derive(Default)]
 pub(super) struct Accounts {
     peers: Mutex<BTreeMap<NodeId, Arc<Account>>>,
@@ -39,7 +38,7 @@ pub(super) struct Accounts {
 }
 
 impl Accounts {
-    /// The account of a peer; the common one, if it is one too many.
+    /// Returns the peer's entry, or the shared entry if there is no room.
     pub(super) fn of(&self, node: NodeId) -> Arc<Account> {
         let mut peers = lock(&self.peers);
         if let Some(account) = peers.get(&node) {
@@ -51,9 +50,9 @@ impl Accounts {
         Arc::clone(peers.entry(node).or_default())
     }
 
-    /// Closes the account of somebody who has no connection here. False if there is none.
+    /// Evicts a peer that has no connections. Returns false if there is none.
     fn close_one(&self, peers: &mut BTreeMap<NodeId, Arc<Account>>) -> bool {
-        // Whoever uses an account holds it, and nobody gets hold of one while the list is locked.
+        // Every user of an entry holds a reference, and no new reference can be taken while the map is locked.
         let mut idle = peers
             .iter()
             .filter(|(_, account)| Arc::strong_count(account) == 1);
@@ -66,13 +65,13 @@ impl Accounts {
         true
     }
 
-    /// Ends the connections that a peer has dialled, but for the latest `max`: none takes the places of all others. Peers on the common
-    /// account are not told apart, and left alone.
+    /// Closes all but the newest `max` incoming connections of a peer, so that it cannot use up all slots. Does nothing
+    /// for peers on the shared entry.
     pub(super) fn keep_latest(&self, node: NodeId, max: usize) {
         let Some(account) = lock(&self.peers).get(&node).cloned() else {
             return;
         };
-        // Held until the lock is free again, as in `bytes`.
+        // These references must outlive the lock guard, as in `bytes`.
         let live: Vec<_> = {
             let wires = lock(&account.wires);
             wires.live.iter().filter_map(Weak::upgrade).collect()
@@ -89,13 +88,13 @@ impl Accounts {
         }
     }
 
-    /// What is on a peer's own account, if it has one.
+    /// Returns the peer's traffic if it is tracked individually.
     pub(super) fn peer(&self, node: NodeId) -> Option<PeerTraffic> {
         let account = lock(&self.peers).get(&node).cloned();
         account.map(|account| account.read())
     }
 
-    /// What is on all of them.
+    /// Returns the total traffic of all peers.
     pub(super) fn total(&self) -> PeerTraffic {
         let all: Vec<_> = lock(&self.peers).values().cloned().collect();
         let all = all.iter().chain([&self.others]);
@@ -133,7 +132,7 @@ impl Accounts {
     }
 }
 
-/// One peer's.
+/// The statistics and call limits of one peer.
 #[derive(Default)]
 pub(super) struct Account {
     calls_made: AtomicU64,
@@ -141,11 +140,10 @@ pub(super) struct Account {
     datagrams_sent: AtomicU64,
     datagrams_received: AtomicU64,
     wires: Mutex<Wires>,
-    /// Room for its calls.
     calls: OnceLock<Arc<PeerPlaces>>,
 }
 
-/// Room for the calls of one peer, on each lane by itself.
+/// The permits for one peer's concurrent calls, per lane.
 pub(super) struct PeerPlaces([Arc<Semaphore>; 3]);
 
 impl PeerPlaces {
@@ -157,13 +155,14 @@ impl PeerPlaces {
 #[derive(Default)]
 struct Wires {
     live: Vec<Weak<Wire>>,
-    /// Bytes of those that have ended.
+    /// The bytes of closed connections.
     ended: WireBytes,
-    /// The most that was ever read, so that nobody reads less: a connection that ends at this moment is on neither list.
+    /// The highest total reported so far. Keeps the total monotonic while a closing connection is in neither `live` nor
+    /// `ended`.
     read: WireBytes,
 }
 
-/// Sent and received.
+/// Bytes sent and bytes received.
 #[derive(Debug, Clone, Copy, Default)]
 struct WireBytes(u64, u64);
 
@@ -178,7 +177,7 @@ impl WireBytes {
 }
 
 impl Account {
-    /// A connection's bytes are on this account from now on, for as long as what this returns is held.
+    /// Counts the connection's bytes for this peer until the returned value is dropped.
     pub(super) fn open(self: &Arc<Self>, connection: &Connection) -> Arc<Wire> {
         let wire = Arc::new(Wire {
             connection: connection.clone(),
@@ -188,13 +187,13 @@ impl Account {
         wire
     }
 
-    /// Room for `max` calls of the peer at a time on each lane, whatever connections they come on.
+    /// Returns the permits that limit the peer to `max` concurrent calls per lane, across all its connections.
     pub(super) fn calls(&self, max: usize) -> Arc<PeerPlaces> {
         let places = || Arc::new(PeerPlaces([(); 3].map(|()| Arc::new(Semaphore::new(max)))));
         Arc::clone(self.calls.get_or_init(places))
     }
 
-    /// Adds what is on the account of somebody who has gone.
+    /// Adds the counts of an evicted peer.
     fn take_over(&self, gone: &Self) {
         for (own, theirs) in [
             (&self.calls_made, &gone.calls_made),
@@ -210,7 +209,7 @@ impl Account {
     }
 
     fn bytes(&self) -> WireBytes {
-        // Held until the lock is free again: the end of a wire takes the lock.
+        // These references must outlive the lock guard, because dropping the last one takes the lock.
         let (live, ended): (Vec<_>, _) = {
             let wires = lock(&self.wires);
             let live = wires.live.iter().filter_map(Weak::upgrade).collect();
@@ -237,7 +236,7 @@ impl Account {
     }
 }
 
-/// A connection on its peer's account.
+/// A connection whose traffic is counted for its peer.
 pub(super) struct Wire {
     connection: Connection,
     account: Arc<Account>,
@@ -291,8 +290,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// However many peers come, there are so many accounts; those who are too many are counted together, until somebody has gone. No
-    /// count is lost by that.
+    /// Peers beyond the limit share one entry until another peer disconnects. No counts are lost.
     #[test]
     fn accounts_are_bounded() {
         let accounts = Accounts::default();

@@ -1,4 +1,5 @@
-//! The calling side of a stream that carries many calls: a stream for each costs both sides several times as much.
+//! The client side of a stream that multiplexes many calls. One stream per call would cost both sides several times as
+//! much.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,24 +14,23 @@ use super::frame::{self, FrameError, Kind, Outcome};
 use super::pieces::{self, Message, Piece, Pieces};
 use crate::link::Lane;
 
-/// Calls that wait to be written; more wait for a place.
+/// The capacity of the write queue. Callers wait when it is full.
 const QUEUE_MAX: usize = 1_024;
 
-/// How a call ended.
 type Answer = Result<(Outcome, Bytes), FrameError>;
 
-/// The calls on one stream of a connection.
+/// A stream that multiplexes calls.
 pub(super) struct Calls {
     queue: mpsc::Sender<Message>,
     table: Arc<Mutex<Table>>,
 }
 
-/// Who waits for what.
+/// The calls that are waiting for a response, by call number.
 #[derive(Default)]
 struct Table {
     last: u32,
     waiting: HashMap<u32, Waiting>,
-    /// The stream carries nothing any more.
+    /// True once the stream has failed or ended.
     lost: bool,
 }
 
@@ -44,7 +44,7 @@ struct Waiting {
 pub(super) struct NotSent;
 
 impl Calls {
-    /// A fresh stream on `connection`; what it needs to run runs on `runtime`.
+    /// Opens a stream on `connection` and spawns its reader and writer on `runtime`.
     pub(super) async fn open(
         connection: &Connection,
         runtime: &Handle,
@@ -66,18 +66,18 @@ impl Calls {
         Ok(Self { queue, table })
     }
 
-    /// Whether it carries nothing any more.
+    /// Returns true if the stream has failed or ended.
     pub(super) fn is_lost(&self) -> bool {
         self.queue.is_closed() || lock(&self.table).lost
     }
 
-    /// Calls whose answers are waited for.
+    /// Returns the number of pending calls.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         lock(&self.table).waiting.len()
     }
 
-    /// Puts a call on the stream. Its answer may be waited for, or not.
+    /// Queues a request and returns a handle for awaiting its response.
     pub(super) async fn ask(&self, lane: Lane, body: Bytes) -> Result<Asked, NotSent> {
         let place = self.queue.reserve().await.map_err(|_| NotSent)?;
         let (caller, answer) = oneshot::channel();
@@ -105,12 +105,12 @@ impl Table {
         }
         self.last = self.last.wrapping_add(1);
         let so_far = BytesMut::new();
-        // A call that was still waiting after four billion others ends here, without an answer.
+        // If the number wraps around, a call that is still pending under it fails without a response.
         self.waiting.insert(self.last, Waiting { caller, so_far });
         Ok(self.last)
     }
 
-    /// Takes a piece of a reply. That of a call that nobody waits for any more is dropped.
+    /// Handles one chunk of a response. Chunks of cancelled calls are dropped.
     fn take(&mut self, piece: Piece) -> Result<(), FrameError> {
         let outcome = Outcome::of(piece.tag)?;
         let Some(waiting) = self.waiting.get_mut(&piece.number) else {
@@ -136,7 +136,7 @@ impl Table {
     }
 }
 
-/// A call that is on its way. Dropped, it is forgotten; the peer may carry it out all the same.
+/// A pending call. Dropping it discards the response, but the peer may still execute the request.
 pub(super) struct Asked {
     number: u32,
     answer: oneshot::Receiver<Answer>,
@@ -144,10 +144,10 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    /// The answer.
+    /// Waits for the response.
     ///
     /// # Errors
-    /// The stream was lost, or the answer is over the bound. The call may have been carried out.
+    /// Fails if the stream is lost or the response is too large. The request may have been executed.
     pub(super) async fn answer(&mut self) -> Answer {
         let lost = |_| FrameError::Lost("the connection was lost".to_owned());
         (&mut self.answer).await.map_err(lost)?
@@ -160,7 +160,7 @@ impl Drop for Asked {
     }
 }
 
-/// Hands answers to those who wait for them. When it is gone, whyever, nobody waits.
+/// Reads responses and passes them to their callers. Dropping it fails all pending calls.
 struct Listener(Arc<Mutex<Table>>);
 
 impl Listener {

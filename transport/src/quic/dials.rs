@@ -1,8 +1,8 @@
-//! How many connections for gossip are dialled at a time: as many as stand in time.
+//! An adaptive limit on concurrent handshakes for gossip connections.
 //!
-//! Everybody dials everybody when a mesh starts, and a machine that begins more handshakes than it and its peers can finish
-//! finishes none. So dials wait for places, and the number of places follows what becomes of them, as a congestion window does.
-//! A host that says nothing costs nothing: who dials it soon leaves the place to others, and learns nothing about how busy anybody is.
+//! All nodes dial each other when a mesh starts, and a machine that starts too many handshakes finishes none in time.
+//! Dials therefore wait for a slot, and the number of slots adapts like a congestion window. A dial to an unresponsive
+//! address releases its slot early and does not affect the limit.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,36 +11,36 @@ use tokio::pin;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// Places to begin with.
+/// The initial number of slots.
 const FIRST: usize = 4;
-/// Dials that wait for a place at most. Members may be told of any number of addresses where nobody answers, and whoever lives would wait behind
-/// all of them.
+/// Maximum dials waiting for a slot. Gossip can report any number of dead addresses, which would otherwise delay dials
+/// to live members without bound.
 const WAITING_MAX: usize = 512;
-/// A dial that has heard nothing for this long leaves its place.
+/// A dial releases its slot after this long without a response.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
-/// One that heard something, but took longer than this, was late.
+/// A dial that got a response but took longer than this counts as slow.
 const IN_TIME: Duration = Duration::from_secs(2);
 
-/// Places for dials.
+/// Limits the number of concurrent dials.
 pub(super) struct Dials {
     pace: Mutex<Pace>,
-    /// Wakes those who wait for a place.
+    /// Wakes the dials that wait for a slot.
     freed: Notify,
-    /// Room to wait in.
+    /// Bounds the number of waiting dials.
     waiting: Semaphore,
 }
 
-/// How many places there are, and why there may soon be more.
+/// The current limit and its usage.
 struct Pace {
     places: usize,
     places_max: usize,
     taken: usize,
-    /// Dials that were over in time since the last change.
+    /// The number of fast dials since the limit last changed.
     in_time: usize,
 }
 
 impl Pace {
-    /// One place more when as many dials as there are places were over in time, one fewer for each that was late.
+    /// Adds a slot after a full window of fast dials, and removes one for each slow dial.
     fn note(&mut self, was_late: bool) {
         if was_late {
             (self.places, self.in_time) = ((self.places - 1).max(1), 0);
@@ -54,7 +54,6 @@ impl Pace {
 }
 
 impl Dials {
-    /// With at most so many places.
     pub(super) fn new(places_max: usize) -> Self {
         let places_max = places_max.max(1);
         Self {
@@ -69,13 +68,13 @@ impl Dials {
         }
     }
 
-    /// Waits for a place; none if too many do.
+    /// Waits for a slot. Returns `None` if too many dials are already waiting.
     pub(super) async fn turn(&self) -> Option<Turn<'_>> {
         let _waits = self.waiting.try_acquire().ok()?;
         loop {
             let freed = self.freed.notified();
             pin!(freed);
-            // From here on it hears of a place that comes free after the look.
+            // Register before checking, so that no wakeup is missed.
             freed.as_mut().enable();
             if self.take_place() {
                 return Some(Turn {
@@ -101,7 +100,7 @@ impl Dials {
     }
 }
 
-/// A dial whose turn it is, until it is over.
+/// The permit of a dial in progress.
 pub(super) struct Turn<'a> {
     dials: &'a Dials,
     begin: Instant,
@@ -110,7 +109,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Waits for the other side's first answer. If there is none soon, somebody else may have the place.
+    /// Waits for the peer's first response, releasing the slot if that takes longer than `SILENCE_MAX`.
     pub(super) async fn hear<T>(&mut self, answer: impl Future<Output = T>) {
         pin!(answer);
         if timeout(SILENCE_MAX, &mut answer).await.is_err() {
@@ -132,7 +131,7 @@ impl Drop for Turn<'_> {
     fn drop(&mut self) {
         if self.heard {
             self.dials.lock().note(self.begin.elapsed() > IN_TIME);
-            // There may be a place more, besides the one that this dial had.
+            // The limit may have grown, which frees a slot in addition to this dial's.
             self.dials.freed.notify_one();
         }
         self.leave();
@@ -153,8 +152,8 @@ mod tests {
     const QUICK: Duration = Duration::from_millis(50);
     const SLOW: Duration = Duration::from_millis(2_900);
 
-    /// Has 64 dial at once, again and again. How long each takes depends on how many do at its beginning; gives how many did at most
-    /// in each round.
+    /// Runs rounds of 64 dials and returns each round's peak concurrency. `takes` maps the concurrency at the start of
+    /// a dial to its duration.
     async fn crowds(rounds: usize, takes: fn(usize) -> Duration) -> Vec<usize> {
         let dials = Dials::new(32);
         let mut crowds = Vec::new();
@@ -174,7 +173,7 @@ mod tests {
         crowds
     }
 
-    /// A quiet machine soon dials as many at a time as it may, and no more.
+    /// With fast dials, the limit grows to its maximum.
     #[tokio::test(start_paused = true)]
     async fn places_grow_while_dials_are_quick() {
         let crowds = crowds(16, |_| QUICK).await;
@@ -182,7 +181,7 @@ mod tests {
         assert_eq!(crowds.last(), Some(&32));
     }
 
-    /// One that can finish ten at a time comes to dial about ten.
+    /// If more than ten concurrent dials are slow, the limit settles near ten.
     #[tokio::test(start_paused = true)]
     async fn places_follow_what_the_machine_can_do() {
         let crowds = crowds(32, |others| if others > 10 { SLOW } else { QUICK }).await;
@@ -194,13 +193,12 @@ mod tests {
         );
     }
 
-    /// When all are late, there is still one at a time.
     #[tokio::test(start_paused = true)]
     async fn one_place_always_stays() {
         assert_eq!(crowds(4, |_| SLOW).await.last(), Some(&1));
     }
 
-    /// Half of a mesh has fallen silent, and all of it is dialled: who lives does not wait for the dead to be given up.
+    /// A dial to a live node does not wait for dials to dead nodes to time out.
     #[tokio::test(start_paused = true)]
     async fn the_silent_do_not_hold_up_the_living() {
         let dials = Arc::new(Dials::new(32));
@@ -215,12 +213,12 @@ mod tests {
         let begin = Instant::now();
         dials.turn().await.unwrap();
         assert!(begin.elapsed() <= 5 * SILENCE_MAX, "{:?}", begin.elapsed());
-        // Nor do they make anybody slower afterwards.
+        // Dials to dead nodes do not lower the limit either.
         sleep(2 * SLOW).await;
         assert_eq!(dials.lock().places, FIRST);
     }
 
-    /// However many are dialled of whom nobody answers, so many wait and no more, and later there is room again.
+    /// Dials beyond `WAITING_MAX` are rejected until the queue drains.
     #[tokio::test(start_paused = true)]
     async fn the_queue_has_an_end() {
         let dials = Dials::new(1);

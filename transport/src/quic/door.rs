@@ -1,5 +1,7 @@
-//! The door for machines that have no certificate yet. Connections to it are marked in their very first packet and meet
-//! a TLS configuration of their own, so that the one for nodes needs no exception; the mark decides nothing else.
+//! The join endpoint, for nodes that have no certificate yet.
+//!
+//! Join connections are recognised by a connection id prefix and use a separate TLS configuration, so that the normal
+//! configuration can always require a client certificate. The prefix grants nothing else.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,17 +28,17 @@ use crate::identity::{CredentialError, NodeCredential, NodeName};
 use crate::link::{CallError, Doorkeeper, Refused, Target};
 use crate::tls;
 
-/// Strangers talked to at a time.
+/// Maximum concurrent join connections.
 pub(super) const STRANGERS_MAX: usize = 32;
-/// A stranger has this long for its handshake and again for its request.
+/// The timeout for the handshake, and again for reading the request.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The answer waits for an entry in the log, and must then be taken.
+/// The timeout for handling a request, which commits a log entry, and sending the response.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
-/// A node's door.
+/// The server side of the join endpoint.
 pub(super) struct Door {
     config: Mutex<Arc<ServerConfig>>,
-    /// What is shown to strangers who trust another authority than that of the node's own certificate.
+    /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate.
     others: Mutex<Vec<NodeCredential>>,
     places: Semaphore,
 }
@@ -57,12 +59,12 @@ impl Door {
         Ok(())
     }
 
-    /// Shows these, too, the next time that [`Door::renew`] is called.
+    /// Replaces the additional credentials. Takes effect at the next [`Door::renew`].
     pub(super) fn replace_others(&self, others: Vec<NodeCredential>) {
         *lock(&self.others) = others;
     }
 
-    /// Hears one stranger out; `gate` counts those who did not get so far.
+    /// Serves one join connection. Failed handshakes are counted in `gate`.
     pub(super) async fn open(&self, incoming: Incoming, keeper: &dyn Doorkeeper, gate: &Gate) {
         let from = canonical(incoming.remote_address());
         let Ok(_place) = self.places.try_acquire() else {
@@ -77,7 +79,7 @@ impl Door {
             Err(_) => return tracing::debug!(%from, "a stranger's handshake took too long"),
         };
         match listen(&connection, from, keeper).await {
-            // The stranger closes once it has the answer; one that does not is not waited for.
+            // Give the client a limited time to read the response and close the connection.
             Ok(()) => drop(timeout(PATIENCE, connection.closed()).await),
             Err(error) => tracing::debug!(%from, %error, "a stranger's request was dropped"),
         }
@@ -118,11 +120,12 @@ async fn listen(
     timeout(ANSWER_MAX, answered).await.map_err(late)?
 }
 
-/// Asks the voter at `address` to be let in: one request, one answer, at most `JOIN_BYTES_MAX` each. Nothing is sent
-/// before the other side has shown that it is a voter of `cluster`, certified by the authority with this fingerprint.
+/// Sends a join request to the voter at `address` and returns the response. Each is limited to `JOIN_BYTES_MAX`. The
+/// request is sent only after the server has proved that it is a voter of `cluster`, certified by the authority with
+/// the given fingerprint.
 ///
 /// # Errors
-/// [`CallError::Untrusted`] when it shows something else; see [`CallError`] for the rest.
+/// [`CallError::Untrusted`] if the server fails that check. See [`CallError`] for other failures.
 pub async fn knock(
     address: SocketAddr,
     cluster: ClusterId,
@@ -149,7 +152,7 @@ pub async fn knock(
             "{to} did not answer within {deadline:?}"
         )))
     });
-    // Lets the farewell leave.
+    // Wait for the close frame to be sent.
     timeout(PATIENCE, endpoint.wait_idle()).await.ok();
     answer
 }
@@ -167,7 +170,7 @@ async fn ask(connection: &Connection, to: Target, request: Bytes) -> Result<Byte
     judge(to, outcome, body)
 }
 
-/// A door that is shut refuses the connection; only a voter with the cluster's authority opens one.
+/// Explains a failed join handshake. Only a voter that holds the certificate authority accepts join connections.
 fn blame_door(error: &quinn::ConnectionError) -> DialFailure {
     match error {
         quinn::ConnectionError::ConnectionClosed(close)
@@ -207,7 +210,7 @@ fn server(credentials: &[&NodeCredential]) -> Result<Arc<ServerConfig>, Credenti
     Ok(Arc::new(config))
 }
 
-/// A stranger has one stream, no datagrams, and little room.
+/// Limits a join connection to one stream, no datagrams and a small receive window.
 fn transport() -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let window = VarInt::from_u32(4 * settings::bytes_u32(JOIN_BYTES_MAX));

@@ -1,4 +1,4 @@
-//! One request on a stream of its own, and what an answer, or none, means to the caller.
+//! Requests that use a dedicated stream, and the conversion of responses to call results.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use super::pool::Dialled;
 use crate::blob::{BlobSink, blame};
 use crate::link::{CallError, Lane, Target};
 
-/// Bytes of a blob taken from the stream at a time.
+/// The chunk size for reading a blob.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// One request's stream and the connection it runs on.
@@ -76,7 +76,7 @@ impl Stream {
     }
 }
 
-/// Whether a peer may be asked on this lane at all.
+/// Checks that the peer's role may serve `lane`.
 pub(super) fn may_answer(to: Target, lane: Lane, dialled: &Dialled) -> Result<(), CallError> {
     let role = dialled.peer.role;
     if lane.may_answer(role) {
@@ -86,7 +86,7 @@ pub(super) fn may_answer(to: Target, lane: Lane, dialled: &Dialled) -> Result<()
     Err(CallError::Untrusted { target: to, reason })
 }
 
-/// What came back, or did not, to the caller.
+/// Converts a response or read error to the result of the call.
 pub(super) fn understand(
     to: Target,
     reply: Result<(Outcome, Bytes), FrameError>,
@@ -98,7 +98,7 @@ pub(super) fn understand(
     }
 }
 
-/// What a stream that ended or makes no sense means to a caller whose request had left.
+/// Converts a stream error that occurred after the request was sent.
 fn unanswered(to: Target, error: &FrameError) -> CallError {
     let reason = format!("{to}: {error}");
     match error {
@@ -107,7 +107,7 @@ fn unanswered(to: Target, error: &FrameError) -> CallError {
     }
 }
 
-/// What a reply means to the caller.
+/// Converts the outcome in a response to the result of the call.
 pub(super) fn judge(to: Target, outcome: Outcome, body: Bytes) -> Result<Bytes, CallError> {
     let text = || String::from_utf8_lossy(&body).into_owned();
     match outcome {

@@ -1,4 +1,4 @@
-//! What is written on a stream: one request with its kind, one reply with its outcome, each with its length in front.
+//! The wire format of a stream: one request and one response, each a type byte, a length and a body.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quinn::{ReadExactError, RecvStream, SendStream, WriteError};
@@ -6,10 +6,10 @@ use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 
 use crate::link::Lane;
 
-/// Room is made for a message as it arrives, so that an announced length alone costs nothing.
+/// The read buffer grows in steps of this size, so that a large length prefix alone allocates little.
 const GROW_BYTES: usize = 64 << 10;
 
-/// What a stream is for: its first byte.
+/// The type of a request, which is the first byte of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Sent once on each new connection: the reply shows that the peer accepted our certificate.
@@ -18,39 +18,39 @@ pub(super) enum Kind {
     Call(Lane),
     /// A request for a blob by its hash.
     Blob,
-    /// A stranger's request to be let in, at the door only.
+    /// A join request. Valid only on the join endpoint.
     Knock,
-    /// Asks for this connection to be a line: what comes on it from now on is packets for other nodes.
+    /// Turns the connection into a relay tunnel, which from then on carries packets for other nodes.
     Relay,
-    /// Many calls on one stream, in pieces; see `pieces`.
+    /// Opens a stream of multiplexed calls; see `chunks`.
     Calls,
 }
 
-/// How a peer answers: the first byte of a reply.
+/// The status of a response, which is its first byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The reply follows.
+    /// Success. The body is the response.
     Done,
-    /// A reason follows; the request was not carried out.
+    /// The request was not executed. The body is the reason.
     Refused,
-    /// The request was over this bound, which follows as text.
+    /// The request was too large. The body is the limit, as text.
     TooLarge,
-    /// The reply was over the bound; the request was carried out.
+    /// The request was executed, but its response was too large.
     ReplyTooLarge,
-    /// Carrying it out ended without a reply, on a stream that other calls share.
+    /// The handler of a multiplexed call ended without a response.
     Died,
 }
 
-/// Why a frame could not be read.
+/// An error from reading or writing a frame.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
     /// The stream or its connection ended.
     #[error("{0}")]
     Lost(String),
-    /// The other side does not speak this protocol.
+    /// The type byte is unknown.
     #[error("unknown frame type {0}")]
     Unknown(u8),
-    /// Over the bound.
+    /// The frame exceeds the size limit.
     #[error("a frame of {0} bytes is over the bound of {MESSAGE_BYTES_MAX}")]
     TooLarge(u64),
 }
@@ -122,7 +122,7 @@ impl Outcome {
     }
 }
 
-/// Says what a stream is for that stays open.
+/// Writes the header of a long-lived stream.
 pub(super) async fn write_opening(send: &mut SendStream, kind: Kind) -> Result<(), FrameError> {
     write_open(send, kind.byte(), Bytes::new()).await
 }
@@ -156,7 +156,7 @@ pub(super) async fn write_head(
 
 async fn write(send: &mut SendStream, first: u8, body: Bytes) -> Result<(), FrameError> {
     write_open(send, first, body).await?;
-    // Fails only when the stream was ended before, which is not so: it was just written to.
+    // `finish` fails only on a stream that has already ended, and this one was just written to.
     send.finish().ok();
     Ok(())
 }
@@ -189,7 +189,7 @@ async fn read_header(recv: &mut RecvStream) -> Result<(u8, u32), FrameError> {
     Ok((first, u32::from_be_bytes(length)))
 }
 
-/// Reads a body of `length` bytes, if that is within the bound.
+/// Reads a body of `length` bytes. Fails if `length` exceeds the limit.
 pub(super) async fn read_body(recv: &mut RecvStream, length: u32) -> Result<Bytes, FrameError> {
     let length = length as usize;
     if length > MESSAGE_BYTES_MAX {

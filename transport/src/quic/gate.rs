@@ -1,4 +1,4 @@
-//! Who is let through once a handshake stands: the checks that both sides of a connection make of each other.
+//! The certificate checks that both sides make after the TLS handshake: cluster, revocation and expiry.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,21 +21,21 @@ use crate::refusals::Refusals;
 /// The nodes whose certificates were revoked.
 pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
 
-/// Why somebody is not let through: a word for the count, a sentence for both sides.
+/// The reason for rejecting a peer: a metric label, and a message for both sides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reason {
     pub(super) word: &'static str,
     pub(super) text: String,
 }
 
-/// What this endpoint knows about who is welcome.
+/// Checks peers' certificates against the current revocations and trusted authorities.
 pub(super) struct Gate {
     cluster: ClusterId,
     revoked: watch::Sender<Revoked>,
-    /// Keys of the authorities that are trusted.
+    /// The hashed key identifiers of the trusted authorities.
     trusted: watch::Sender<BTreeSet<BlobHash>>,
     pub(super) refusals: Refusals,
-    /// What those who were let through send and get.
+    /// Traffic statistics of accepted peers.
     pub(super) accounts: Accounts,
 }
 
@@ -50,7 +50,7 @@ impl Gate {
         }
     }
 
-    /// Turns these nodes away from now on; false if they were the ones before.
+    /// Replaces the set of revoked nodes. Returns true if it changed.
     pub(super) fn revoke(&self, nodes: BTreeSet<NodeId>) -> bool {
         self.revoked.send_if_modified(|revoked| {
             let changed = **revoked != nodes;
@@ -61,7 +61,7 @@ impl Gate {
         })
     }
 
-    /// Trusts these authorities from now on; false if they were the ones before.
+    /// Replaces the set of trusted authorities. Returns true if it changed.
     pub(super) fn trust(&self, trusted: BTreeSet<BlobHash>) -> bool {
         self.trusted.send_if_modified(|known| {
             let changed = *known != trusted;
@@ -70,7 +70,7 @@ impl Gate {
         })
     }
 
-    /// Whether the authority that issued a certificate is trusted still. The handshake has checked that it was then.
+    /// Returns true if the certificate's issuer, which was trusted during the handshake, is still trusted.
     pub(super) fn is_trusted(&self, facts: &CertificateFacts) -> bool {
         is_of(facts, &self.trusted.borrow())
     }
@@ -79,8 +79,8 @@ impl Gate {
         self.revoked.borrow().contains(&node)
     }
 
-    /// Who is at the other end, from the certificate that the handshake verified. Somebody who is not welcome is counted
-    /// and told why.
+    /// Checks and returns the peer's certificate. On failure, counts the rejection and closes the connection with the
+    /// reason.
     pub(super) fn check(&self, connection: &Connection) -> Result<CertificateFacts, Reason> {
         let facts = shown(connection).and_then(|facts| self.judge(facts));
         if let Err(reason) = &facts {
@@ -102,14 +102,14 @@ impl Gate {
         if self.is_revoked(name.node) {
             return Err(because("revoked", "was revoked"));
         }
-        // TLS compares whole seconds, and lets a certificate in for the rest of its last one.
+        // TLS compares whole seconds, so it accepts a certificate for up to a second after it expires.
         if wall_clock() >= facts.expires {
             return Err(because("expired", "has expired"));
         }
         Ok(facts)
     }
 
-    /// Counts a handshake that failed because the other side's certificate was refused here, and says so.
+    /// Counts and logs a failed handshake if this node rejected the peer's certificate.
     pub(super) fn note_failed(&self, address: SocketAddr, error: &ConnectionError) {
         let Some(word) = trust::refused_here(error) else {
             return;
@@ -120,8 +120,7 @@ impl Gate {
         }
     }
 
-    /// Counts a stranger whose handshake at the door failed for what one side showed the other, and says so. Most often its token
-    /// is of another cluster, and it does not trust this one.
+    /// Counts and logs a join handshake that either side rejected. The usual cause is a join token for another cluster.
     pub(super) fn note_stranger(&self, address: SocketAddr, error: &ConnectionError) {
         let word = trust::refused_there(error).or_else(|| trust::refused_here(error));
         let Some(word) = word else {
@@ -135,7 +134,7 @@ impl Gate {
         tracing::warn!(%address, reason, "a stranger did not get in");
     }
 
-    /// Ends when `facts` stop being good for a connection: the certificate runs out, or it or its authority is revoked.
+    /// Waits until the certificate expires or is revoked, or its authority is no longer trusted.
     pub(super) async fn end_of(&self, facts: &CertificateFacts) -> Reason {
         let name = facts.name;
         let (mut revoked, mut trusted) = (self.revoked.subscribe(), self.trusted.subscribe());

@@ -1,21 +1,21 @@
-//! What a connection is for, as far as the other side has to know before the first handshake message: a mark in the connection id
-//! that its first packet is addressed to. It only chooses how the connection is accepted; what a caller may do is decided by its
-//! certificate.
+//! Prefixes of the initial connection id, which tell the server a connection's purpose before the handshake.
+//!
+//! A prefix only selects the server configuration. The caller's certificate determines its permissions.
 
 use quinn::{ConnectionId, Incoming};
 use rand::RngExt;
 
-/// The first bytes of the id. The other twelve are random.
+/// The first eight bytes of a connection id. The other twelve are random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark([u8; 8]);
 
-/// A machine that has no certificate yet.
+/// Marks a connection to the join endpoint.
 pub(super) const JOINING: Mark = Mark(*b"rm-join1");
-/// A member that gossips.
+/// Marks a gossip connection.
 pub(super) const GOSSIP: Mark = Mark(*b"rm-mesh1");
 
 impl Mark {
-    /// An id for the first packet.
+    /// Returns a random connection id with this prefix.
     pub(super) fn id(self) -> ConnectionId {
         let mut id = [0; 20];
         id[..self.0.len()].copy_from_slice(&self.0);

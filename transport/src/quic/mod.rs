@@ -1,8 +1,7 @@
-//! The real network: one QUIC endpoint per node that both dials and answers.
+//! The QUIC implementation of [`Link`]: one endpoint per node, acting as both client and server.
 //!
-//! Four kinds of connections go to a peer, dialled when first needed: consensus, gossip, everything else that is small, and
-//! blobs. A node answers on connections dialled by its peers and calls on those it dialled itself, so two nodes dialling
-//! each other at once is no conflict.
+//! A node dials up to four connections to a peer, on demand: for Raft, gossip, other calls, and blobs. It makes calls
+//! only on outgoing connections and serves only incoming ones, so simultaneous dials do not conflict.
 
 mod accounts;
 mod calls;
@@ -58,30 +57,30 @@ use crate::identity::{CredentialError, NodeCredential};
 use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, again_if_lost};
 use crate::ways::Ways;
 
-/// A waiting call whose connection brings nothing for this long asks whether the peer's port is still open.
+/// A pending call checks that its peer is alive after receiving no packets for this long.
 const DOUBT_AFTER: Duration = Duration::from_millis(300);
-/// It asks less and less often, for calls that take long by nature.
+/// The maximum backoff between liveness checks during a long call.
 const DOUBT_MAX: Duration = Duration::from_secs(5);
-/// A living peer acknowledges within this time; a distant one is asked again.
+/// The time to wait for the ack of a liveness ping. A more distant peer is checked again later.
 const NUDGE: Duration = Duration::from_millis(100);
 /// A datagram that needs a new connection waits this long for it.
 const DATAGRAM_DIAL: Duration = Duration::from_secs(1);
-/// Closing waits this long for peers to hear of it.
+/// The time that `close` waits for peers to be notified.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// Why we closed a connection, as its peer sees it.
+/// The application close codes sent to peers: normal close, certificate rejected, and port found closed.
 const CLOSED: VarInt = VarInt::from_u32(0);
 const STRANGER: VarInt = VarInt::from_u32(1);
 const GONE: VarInt = VarInt::from_u32(2);
 
-/// Why an endpoint did not start.
+/// An error from [`QuicLink::bind`].
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The address cannot be listened on.
+    /// The socket could not be bound.
     #[error("cannot listen on {address}: {error}")]
     Socket {
-        /// The address asked for.
+        /// The requested listen address.
         address: SocketAddr,
-        /// What the operating system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
     /// The credential is not usable.
@@ -102,7 +101,7 @@ pub struct QuicLink {
     sent: Arc<AtomicU64>,
     gate: Arc<Gate>,
     door: Arc<Door>,
-    /// What connections for gossip are accepted with.
+    /// The server configuration for gossip connections.
     gossip: watch::Sender<Arc<ServerConfig>>,
     settings: QuicSettings,
     runtime: Handle,
@@ -110,8 +109,8 @@ pub struct QuicLink {
 }
 
 impl QuicLink {
-    /// Listens on `address` (port 0 picks one) as the node that `credential` names. Must be called on a tokio
-    /// runtime, on which all its work runs from then on. Nothing is answered before [`Link::serve`].
+    /// Listens on `address` (port 0 picks a free port) as the node in `credential`. Must be called within a tokio
+    /// runtime, which then runs the endpoint's tasks. Incoming calls wait until [`Link::serve`].
     ///
     /// # Errors
     /// See [`BindError`].
@@ -176,16 +175,17 @@ impl QuicLink {
         }))
     }
 
-    /// The node this endpoint speaks for.
+    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Uses a renewed credential for connections from now on; standing ones go on, unless it does not trust the authority
-    /// of the other side's certificate any more.
+    /// Uses `credential` for new connections. Existing connections stay open unless their peer's authority is no longer
+    /// trusted.
     ///
     /// # Errors
-    /// [`CredentialError::WrongCluster`] when it is another node's or another cluster's; nothing changes then.
+    /// Fails with [`CredentialError::WrongCluster`], changing nothing, if the credential is for another node or
+    /// cluster.
     pub fn renew(&self, credential: &NodeCredential) -> Result<(), CredentialError> {
         let trusted = credential.trusted_keys()?;
         if (credential.node(), credential.cluster()) != (self.node, self.cluster) {
@@ -204,11 +204,11 @@ impl QuicLink {
         Ok(())
     }
 
-    /// Like [`QuicLink::renew`]; strangers who trust another authority than that of `credential` are shown the one of
-    /// `others` that is of theirs.
+    /// Like [`QuicLink::renew`], but also sets credentials from other authorities. The join endpoint presents the one
+    /// whose authority the joining node trusts.
     ///
     /// # Errors
-    /// As there.
+    /// See [`QuicLink::renew`].
     pub fn renew_with_others(
         &self,
         credential: &NodeCredential,
@@ -218,44 +218,44 @@ impl QuicLink {
         self.renew(credential)
     }
 
-    /// Turns away nodes whose certificates were revoked: exactly these from now on. Their connections are closed.
+    /// Replaces the set of revoked nodes. Their connections are closed and new ones are rejected.
     pub fn revoke(&self, nodes: BTreeSet<NodeId>) {
         if self.gate.revoke(nodes) {
             self.pool.drop_unwelcome();
         }
     }
 
-    /// How many connections were refused here because of the other side's certificate, by reason.
+    /// Returns the number of connections rejected because of the peer's certificate, by reason.
     pub fn refusals(&self) -> BTreeMap<&'static str, u64> {
         self.gate.refusals.counts()
     }
 
-    /// Bytes sent so far, in UDP datagrams.
+    /// Returns the total bytes sent in UDP datagrams.
     pub fn bytes_sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// What went to a peer and came from it, if there was ever a connection to it, or from it.
+    /// Returns the traffic exchanged with `peer`, or `None` if no connection with it is on record.
     pub fn traffic(&self, peer: NodeId) -> Option<PeerTraffic> {
         self.gate.accounts.peer(peer)
     }
 
-    /// The same of all peers together.
+    /// Returns the total traffic exchanged with all peers.
     pub fn traffic_of_all(&self) -> PeerTraffic {
         self.gate.accounts.total()
     }
 
-    /// How many datagrams were too long.
+    /// Returns the counts of oversized datagrams.
     pub fn oversize(&self) -> OversizeCounts {
         self.gate.accounts.oversize()
     }
 
-    /// What this node did as a relay for others.
+    /// Returns this node's statistics as a relay.
     pub fn relay_counts(&self) -> RelayCounts {
         self.board.counts()
     }
 
-    /// How long a packet takes to each node that this one has dialled, and back, as its connection measures it.
+    /// Returns QUIC's round-trip time estimate for each peer that this node has dialled.
     pub fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         self.pool.round_trips()
     }
@@ -269,8 +269,8 @@ impl QuicLink {
         ))
     }
 
-    /// Has `begin` done on a connection to `to`. It sends nothing yet, so a connection that turns out to be closed is
-    /// replaced once.
+    /// Runs `begin` on a connection to `to`, redialling once if the connection is closed. The retry is safe because
+    /// `begin` sends no request.
     async fn begin<T>(
         &self,
         to: Target,
@@ -291,7 +291,7 @@ impl QuicLink {
         }
     }
 
-    /// Like [`QuicLink::begin`], before a deadline.
+    /// Like [`QuicLink::begin`], with a deadline.
     async fn begin_before<T>(
         &self,
         to: Target,
@@ -306,7 +306,7 @@ impl QuicLink {
         })
     }
 
-    /// Waits for the outcome of something that was begun: until the deadline, and as long as the peer lives.
+    /// Awaits `exchange`, failing if the deadline passes or the peer's port is found closed.
     async fn attend<T>(
         &self,
         to: Target,
@@ -348,7 +348,7 @@ impl QuicLink {
         self.attend(to, class, until, &dialled, exchange).await
     }
 
-    /// A call that is small enough to share a stream with others.
+    /// Makes a call on the connection's multiplexed stream.
     async fn small_call(
         &self,
         to: Target,
@@ -372,7 +372,7 @@ impl QuicLink {
         self.attend(to, class, until, &dialled, exchange).await
     }
 
-    /// Has the node at `at` answer on a connection for `class`, and gives who it is.
+    /// Sends a hello on a connection of `class` and returns the peer's id.
     async fn greet(
         &self,
         at: Target,
@@ -386,7 +386,7 @@ impl QuicLink {
         again_if_lost(deadline, |left| self.request(at, class, left, greet)).await
     }
 
-    /// Whether the host's word that a port is closed has come lately, or comes within this time, for the address where the node was met.
+    /// Returns true if the port at the node's verified address was recently reported closed, or is within the timeout.
     async fn is_told<F: Future<Output = ()>>(
         &self,
         of: Target,
@@ -408,13 +408,14 @@ impl QuicLink {
         if is_fresh {
             return Ok(());
         }
-        // The peer may have started anew since the last packet of this connection, and says so when it gets this one.
+        // The peer may have restarted while the connection was idle. It then resets the connection on receiving this
+        // packet.
         let ended = timeout(DATAGRAM_DIAL, dialled.connection.closed()).await;
         if ended.is_ok() {
             let dialled = self.for_datagrams(to).await?;
             return self.put(&dialled, to, payload).await;
         }
-        // A living peer has acknowledged it by now. One that has not may have another way to it.
+        // A live peer would have acked by now. Drop a silent connection, because another address may work.
         self.pool.suspect(Class::Gossip, &dialled);
         Ok(())
     }
@@ -427,7 +428,7 @@ impl QuicLink {
         })
     }
 
-    /// Sends a datagram on a connection, as such or as a stream.
+    /// Sends `payload` as a QUIC datagram, or on a stream if it does not fit.
     async fn put(&self, dialled: &Dialled, to: Target, payload: Bytes) -> Result<(), CallError> {
         let connection = &dialled.connection;
         let fits = connection
@@ -436,7 +437,7 @@ impl QuicLink {
         let sent = if fits {
             connection.send_datagram(payload).map_err(|e| e.to_string())
         } else {
-            // The path takes smaller packets than it should: a stream of its own carries the datagram instead.
+            // The path MTU is too small for this datagram.
             self.gate.accounts.streamed();
             timeout(DATAGRAM_DIAL, send_as_stream(connection, &payload))
                 .await
@@ -454,7 +455,7 @@ async fn send_as_stream(connection: &quinn::Connection, payload: &[u8]) -> Resul
     stream.finish().map_err(|e| e.to_string())
 }
 
-/// When a call has to be over.
+/// A call's timeout and the instant at which it expires.
 #[derive(Debug, Clone, Copy)]
 struct Until {
     deadline: Duration,
@@ -468,21 +469,21 @@ impl Until {
     }
 }
 
-/// Ends when the peer's host says that its port is closed, asked only while nothing arrives on the connection.
-/// Meanwhile takes a connection that stays silent out of use, so that new calls try a fresh one.
+/// Completes when the peer's port is found closed. The port is probed only while the connection is silent. A connection
+/// that stays silent is removed from the pool, so that new calls redial.
 async fn found_dead(pool: &Pool, class: Class, dialled: &Dialled) {
     let (mut doubt, mut since) = (DOUBT_AFTER, Instant::now());
     loop {
         let (before, begin) = (dialled.packets(), Instant::now());
         sleep(doubt).await;
         if dialled.packets() != before {
-            // It lived then, and may have died since.
+            // The peer was alive during this interval, so ignore earlier closed-port reports.
             since = begin;
             continue;
         }
         doubt = (2 * doubt).min(DOUBT_MAX);
-        // An empty datagram has to be acknowledged and is otherwise ignored: a peer that merely works on a long
-        // call shows that it lives. If it cannot be sent, the connection is closing and the call ends by itself.
+        // Ping with an empty datagram, which the peer acks and otherwise ignores, even during a long call. If the send
+        // fails, the connection is closing and the call will fail anyway.
         dialled.connection.send_datagram(Bytes::new()).ok();
         sleep(NUDGE).await;
         if dialled.packets() != before {
@@ -601,7 +602,7 @@ impl Link for QuicLink {
     fn close(&self) -> BoxFuture<'_, ()> {
         self.endpoint.close(CLOSED, b"this node is leaving");
         Box::pin(async move {
-            // Peers that do not hear the farewell notice by themselves.
+            // Peers that miss the close frame will time out.
             timeout(FAREWELL, self.endpoint.wait_idle()).await.ok();
         })
     }

@@ -1,8 +1,7 @@
-//! Many messages on one stream: each in pieces that carry its number, so that a long one does not hold up the short ones
-//! behind it.
+//! Multiplexes messages on one stream as interleaved chunks, so that a long message does not block short ones.
 //!
-//! A piece is a tag, the number of its message, a length and that many bytes. The tag is the first byte of what would
-//! stand on a stream of its own, and says whether more pieces of the message follow.
+//! A chunk consists of a tag, the call number, a length and the data. The tag is the frame's type byte, plus a flag
+//! that is set if more chunks follow.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,32 +14,33 @@ use tokio::time::timeout;
 
 use super::frame::FrameError;
 
-/// Longest piece. A request longer than this has a stream of its own.
+/// The maximum chunk size. Longer requests use a dedicated stream.
 pub(super) const PIECE_BYTES_MAX: usize = 16 << 10;
-/// Messages that take turns at most. More wait in the queue, which has an end: a peer may ask for any number of answers and read none.
+/// Maximum messages interleaved at a time. The rest wait in a bounded queue, because a peer could request many
+/// responses and read none.
 const TURNS_MAX: usize = 512;
-/// Pieces are written together up to about this size.
+/// Chunks are batched into writes of about this size.
 const WRITE_BYTES: usize = 64 << 10;
-/// The peer must take what was written within this time.
+/// The write timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Set in a tag while more pieces follow.
+/// Set in a tag if more chunks follow.
 const MORE: u8 = 0x80;
-/// Tag, number, length.
+/// The size of the tag (1), call number (4) and length (4).
 const HEADER_BYTES: usize = 9;
 
-/// A message to be sent in pieces.
+/// A message to be sent in chunks.
 #[derive(Debug)]
 pub(super) struct Message {
     /// The kind of a request or the outcome of a reply.
     pub(super) tag: u8,
-    /// Which of the stream's calls it belongs to.
+    /// The number of the call within the stream.
     pub(super) number: u32,
     pub(super) body: Bytes,
-    /// That of the call which it answers, free once the last piece is written.
+    /// For a response, the call's concurrency permit, which is released with the last chunk.
     pub(super) _place: Option<OwnedSemaphorePermit>,
 }
 
-/// A piece that arrived.
+/// A received chunk.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub(super) tag: u8,
@@ -49,7 +49,7 @@ pub(super) struct Piece {
     pub(super) is_last: bool,
 }
 
-/// Writes messages as they come, a piece of each in turn, until nobody can send any more or the stream fails.
+/// Writes queued messages round-robin, one chunk at a time, until the queue closes or the stream fails.
 pub(super) async fn write_all(
     mut stream: SendStream,
     mut queue: mpsc::Receiver<Message>,
@@ -58,7 +58,7 @@ pub(super) async fn write_all(
     let mut buffer = BytesMut::new();
     while let Some(message) = queue.recv().await {
         sending.push_back(message);
-        // Who woke this task is often one of many that are about to send: one packet then carries them all.
+        // Let other tasks queue their messages first, so that one packet can carry them all.
         yield_now().await;
         while !sending.is_empty() {
             while sending.len() < TURNS_MAX
@@ -81,7 +81,7 @@ pub(super) async fn write_all(
     Ok(())
 }
 
-/// Puts the next piece of a message behind what is there; gives the rest.
+/// Appends the message's next chunk to `buffer` and returns the remainder, if any.
 fn put_piece(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
     let body = message
         .body
@@ -98,7 +98,7 @@ fn put_piece(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
     (more != 0).then_some(message)
 }
 
-/// Reads pieces from a stream.
+/// Reads chunks from a stream.
 pub(super) struct Pieces {
     stream: RecvStream,
     unread: BytesMut,
@@ -110,10 +110,10 @@ impl Pieces {
         Self { stream, unread }
     }
 
-    /// The next piece; none at the end of the stream. Nothing is lost when this is dropped before it is through.
+    /// Returns the next chunk, or `None` at the end of the stream. Cancel safe.
     ///
     /// # Errors
-    /// The stream failed, or what is on it is no piece.
+    /// Fails if the stream fails or a chunk is invalid.
     pub(super) async fn next(&mut self) -> Result<Option<Piece>, FrameError> {
         loop {
             if let Some(piece) = take_piece(&mut self.unread)? {
@@ -133,7 +133,7 @@ impl Pieces {
     }
 }
 
-/// The first piece of `unread`, if it is there as a whole.
+/// Removes and returns the first chunk of `unread` if it is complete.
 fn take_piece(unread: &mut BytesMut) -> Result<Option<Piece>, FrameError> {
     let mut header = &unread[..];
     if header.len() < HEADER_BYTES {
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    /// What was put comes back, however it is cut on its way; half a piece is no piece yet.
+    /// Chunks round-trip even if they arrive one byte at a time.
     #[test]
     fn pieces_come_back() {
         let mut bytes = BytesMut::new();
@@ -195,7 +195,7 @@ mod tests {
         );
     }
 
-    /// A length that no piece has is refused before anything is kept for it.
+    /// An oversized length is rejected before any data is buffered.
     #[test]
     fn long_pieces_are_refused() {
         let mut unread = BytesMut::new();

@@ -1,4 +1,4 @@
-//! The connections this node has dialled, one per peer address and purpose.
+//! The pool of outgoing connections, one per peer address and class.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -27,24 +27,24 @@ use crate::link::{BoxFuture, CallError, Lane, Target};
 use crate::relayed;
 use crate::ways::{Ways, first};
 
-/// A dialled connection unused for this long is let go.
+/// A connection is dropped from the pool after being unused for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
-/// One for gossip after this: in a mesh of two thousand each member is probed every 23 minutes, and a handshake costs more than
-/// what keeps the connection alive for so long.
+/// The same limit for gossip connections. In a mesh of 2,000 a node probes each peer every 23 minutes, and keeping the
+/// connection alive for that long is cheaper than a new handshake.
 const UNUSED_GOSSIP_MAX: Duration = Duration::from_secs(1_800);
-/// A connection that brings nothing although calls wait on it is replaced after this long. Not sooner: a busy or
-/// distant peer may miss a few short deadlines.
+/// A connection with pending calls is replaced after receiving nothing for this long. A shorter time would affect busy
+/// or distant peers, which may miss a few short deadlines.
 const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 
-/// What a connection is for. Consensus shares with nobody, neither can bulk data hold up small calls, and on a line to a relay
-/// nothing else has a place. Gossip goes to everybody, but rarely, so that its connections may be silent for long.
+/// The purpose of a connection. Separate connections keep Raft, small calls, blobs and relayed packets from delaying
+/// each other. Gossip connections are numerous and rarely used, so they have a longer idle timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Class {
     Consensus,
     General,
     Gossip,
     Bulk,
-    /// A line to a relay.
+    /// A tunnel to a relay.
     Relay,
 }
 
@@ -59,7 +59,7 @@ impl From<Lane> for Class {
 }
 
 impl Class {
-    /// How long a connection may go unused.
+    /// Returns the time after which an unused connection is dropped.
     fn unused_max(self) -> Duration {
         match self {
             Self::Gossip => UNUSED_GOSSIP_MAX,
@@ -72,20 +72,20 @@ impl Class {
 #[derive(Clone)]
 pub(super) struct Dialled {
     pub(super) connection: Connection,
-    /// Where it was dialled.
+    /// The address that was dialled.
     pub(super) address: SocketAddr,
-    /// What the other side's certificate says.
+    /// The peer's certificate.
     pub(super) peer: CertificateFacts,
-    /// Its place on the peer's account.
+    /// Counts this connection's traffic.
     pub(super) wire: Arc<Wire>,
     progress: Arc<Mutex<Progress>>,
-    /// The stream for small calls, once there was one.
+    /// The multiplexed stream for small calls, opened on first use.
     calls: Arc<Mutex<Option<Arc<Calls>>>>,
-    /// Where its work is done.
+    /// The runtime for this connection's tasks.
     runtime: Handle,
 }
 
-/// When packets last arrived, as far as calls noticed.
+/// The count of received packets, and the time at which it was last seen to change.
 struct Progress {
     packets: u64,
     at: Instant,
@@ -96,31 +96,31 @@ impl Dialled {
         self.peer.name.node
     }
 
-    /// The stream for small calls: the one that stands, or a fresh one.
+    /// Returns the multiplexed stream for small calls, opening it if needed.
     pub(super) async fn calls(&self) -> Result<Arc<Calls>, ConnectionError> {
         let standing = lock(&self.calls).clone();
         if let Some(calls) = standing.filter(|calls| !calls.is_lost()) {
             return Ok(calls);
         }
-        // Of two that are opened at once both work, and the second is used from then on.
+        // If two callers race, both streams work and the later one is kept.
         let calls = Arc::new(Calls::open(&self.connection, &self.runtime).await?);
         *lock(&self.calls) = Some(Arc::clone(&calls));
         Ok(calls)
     }
 
-    /// Packets received so far.
+    /// Returns the number of packets received.
     pub(super) fn packets(&self) -> u64 {
         self.connection.stats().udp_rx.datagrams
     }
 
-    /// True when nothing has arrived for too long. Asked after a call went unanswered.
+    /// Returns true if no packet has arrived for `SILENCE_MAX`.
     fn is_silent(&self) -> bool {
         self.note_progress();
         lock(&self.progress).at.elapsed() >= SILENCE_MAX
     }
 
-    /// Whether something was known to have arrived within this time. Asked before each use, so that the first one after a long
-    /// silence can tell.
+    /// Returns true if an earlier check saw new packets within `within`. Called before each use, to detect the first
+    /// use after a long idle period.
     pub(super) fn is_fresh(&self, within: Duration) -> bool {
         let noted = lock(&self.progress).at;
         self.note_progress();
@@ -137,7 +137,7 @@ impl Dialled {
     }
 }
 
-/// Why no connection stands. Shared by all who waited for it.
+/// A dial error, shared by all callers that waited for the dial.
 #[derive(Debug, Clone)]
 pub(super) enum DialFailure {
     Unreachable(String),
@@ -152,7 +152,7 @@ impl DialFailure {
         }
     }
 
-    /// Several ways were tried, and each failed. One that leads to nobody may lead somewhere later.
+    /// Combines the failures of several addresses. The result is retryable if any address was merely unreachable.
     fn of_all(failures: Vec<(SocketAddr, Self)>) -> Self {
         let is_final = failures
             .iter()
@@ -177,7 +177,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// Neither failed nor closed: standing or on its way.
+    /// Returns true if the dial is in progress, or the connection is open and the peer's certificate has not expired.
     fn is_usable(&self) -> bool {
         match self.dial.peek() {
             Some(Ok(dialled)) => {
@@ -195,13 +195,13 @@ pub(super) struct Pool {
     cluster: ClusterId,
     gate: Arc<Gate>,
     ways: Arc<Ways>,
-    /// What hosts say of packets that went to them.
+    /// Recent "port unreachable" errors.
     pub(super) ports: Arc<ClosedPorts>,
     configs: Mutex<DialConfigs>,
     dial_timeout: Duration,
     connections_max: usize,
     gossip_dials: Arc<Dials>,
-    /// Where dialling and the connections run, whatever runtime the callers are on.
+    /// The runtime for dials and connections, which may differ from the callers' runtimes.
     runtime: Handle,
     entries: Mutex<HashMap<(SocketAddr, Class), Entry>>,
 }
@@ -236,7 +236,7 @@ impl Pool {
         *lock(&self.configs) = configs;
     }
 
-    /// How far the nodes are to which there are connections; of several to a node the shortest counts.
+    /// Returns the lowest round-trip time among each peer's connections.
     pub(super) fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let mut shortest = BTreeMap::new();
         for entry in lock(&self.entries)
@@ -252,7 +252,7 @@ impl Pool {
         shortest
     }
 
-    /// Closes the connections to nodes that are no longer welcome, or were so with a certificate that is not any more.
+    /// Closes connections to peers that are revoked or whose authority is no longer trusted.
     pub(super) fn drop_unwelcome(&self) {
         lock(&self.entries).retain(|_, entry| {
             let dialled = entry.dial.peek().and_then(|result| result.as_ref().ok());
@@ -267,8 +267,8 @@ impl Pool {
         });
     }
 
-    /// A connection to `target`, standing or freshly dialled, at the first of its addresses where it answers. Whoever asks
-    /// meanwhile waits for the same dials, and one that gives up does not end them for the others.
+    /// Returns a pooled or new connection to the first address of `target` that responds. Concurrent callers share a
+    /// dial, which continues if one of them is cancelled.
     pub(super) async fn get(&self, target: Target, class: Class) -> Result<Dialled, CallError> {
         let ways = self.ways.to(target).into_iter();
         let tries = ways.map(|address| async move {
@@ -286,7 +286,7 @@ impl Pool {
         Ok(dialled)
     }
 
-    /// A connection to the node at `address`, if it is the one that is expected there.
+    /// Returns a connection to `address`, checking that the peer is the `expected` node.
     async fn at(
         &self,
         address: SocketAddr,
@@ -363,8 +363,8 @@ impl Pool {
         result.boxed().shared()
     }
 
-    /// Looks at a connection on which a call went unanswered; a silent one serves no new calls. Calls that still
-    /// wait on it keep it until they end: the peer may only be paused.
+    /// Removes the connection from the pool if it is silent. Pending calls keep using it, because the peer may only be
+    /// paused.
     pub(super) fn suspect(&self, class: Class, dialled: &Dialled) {
         if !dialled.is_silent() {
             return;
@@ -381,8 +381,8 @@ impl Pool {
     }
 }
 
-/// Dials, checks who answered and waits until the peer has accepted us too: in TLS 1.3 the dialler is done before
-/// its own certificate is looked at.
+/// Dials, checks the peer's certificate, and exchanges a hello to confirm that the peer accepted ours. The hello is
+/// needed because a TLS 1.3 client finishes its handshake before the server verifies the client certificate.
 async fn establish(
     endpoint: &Endpoint,
     config: ClientConfig,
@@ -429,7 +429,7 @@ async fn establish(
     }
 }
 
-/// The endpoint takes any address; the socket beneath it may not.
+/// Rejects addresses that quinn would accept but the underlying socket cannot send to.
 fn can_dial(endpoint: &Endpoint, address: SocketAddr) -> Result<(), DialFailure> {
     let unreachable = |reason: &str| Err(DialFailure::Unreachable(reason.to_owned()));
     let own = endpoint.local_addr().map(canonical);
@@ -455,7 +455,7 @@ async fn greet(connection: &Connection) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// A lost connection in one word for callers.
+/// Formats a connection error for callers.
 pub(super) fn lost(error: &ConnectionError) -> String {
     format!("connection lost: {error}")
 }

@@ -1,4 +1,4 @@
-//! Evidence of death: a host that is up answers for a port nobody listens on.
+//! Detects closed UDP ports from ICMP "port unreachable" errors, which indicate that a peer's process has exited.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -11,23 +11,23 @@ use tokio::time::{Instant, timeout};
 
 use crate::relayed;
 
-/// Hosts limit how many refusals they send, so ask again now and then.
+/// The probe interval. Probes are repeated because machines rate-limit ICMP errors.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// No QUIC packet: a living endpoint drops it.
+/// The probe payload. It is not a QUIC packet, so a live endpoint ignores it.
 const KNOCK: [u8; 1] = [0];
-/// What a host said longer ago is forgotten: somebody may listen by now, who has said nothing yet.
+/// Reports expire after this time, because a new process may have bound the port since.
 pub(super) const SAID_MAX: Duration = Duration::from_secs(2);
-/// A packet that is read so soon after a refusal may have come before it.
+/// A packet read this soon after a report may have arrived before it, so it does not clear the report.
 const OVERTAKEN: Duration = Duration::from_millis(50);
-/// Closed ports remembered at a time.
+/// The maximum number of closed ports remembered.
 const PORTS_MAX: usize = 1_024;
 
-/// Ports of which their hosts said lately that nobody listens there, in answer to packets that this endpoint sent.
+/// The addresses that recently responded with "port unreachable", and when.
 #[derive(Debug, Default)]
 pub(super) struct ClosedPorts(watch::Sender<BTreeMap<SocketAddr, Instant>>);
 
 impl ClosedPorts {
-    /// A host said so just now.
+    /// Records a "port unreachable" error from `address`.
     pub(super) fn note(&self, address: SocketAddr) {
         let now = Instant::now();
         self.0.send_modify(|ports| {
@@ -38,7 +38,7 @@ impl ClosedPorts {
         });
     }
 
-    /// Packets came from there, so somebody does listen.
+    /// Clears the reports for addresses from which packets have arrived.
     pub(super) fn heard_from(&self, addresses: impl Iterator<Item = SocketAddr>) {
         if self.0.borrow().is_empty() {
             return;
@@ -49,12 +49,13 @@ impl ClosedPorts {
                 let age = said.elapsed();
                 age < SAID_MAX && (age < OVERTAKEN || !heard.contains(address))
             });
-            // Those who wait do so for a port to be closed.
+            // Do not wake the waiters, which are interested only in new reports.
             false
         });
     }
 
-    /// Ends when the host at `address` says that nothing listens there, or has said so since `since`; never ends otherwise.
+    /// Probes `address` until its port is reported closed. Any report at or after `since` counts. Never completes
+    /// otherwise.
     pub(super) async fn refused(&self, address: SocketAddr, since: Instant) {
         tokio::select! {
             biased;
@@ -63,7 +64,7 @@ impl ClosedPorts {
         }
     }
 
-    /// The same without asking.
+    /// Like `refused`, but sends no probes.
     pub(super) async fn said(&self, address: SocketAddr, since: Instant) {
         let mut ports = self.0.subscribe();
         let is_closed = |ports: &BTreeMap<_, _>| ports.get(&address).is_some_and(|at| *at >= since);
@@ -72,10 +73,10 @@ impl ClosedPorts {
     }
 }
 
-/// Ends when the host at `address` says, when asked now, that nothing listens there; never ends otherwise.
+/// Probes `address` and completes if its port is closed. Never completes otherwise.
 pub(super) async fn refused(address: SocketAddr) {
     if relayed::route(address).is_some() {
-        // Its host is not to be asked, and a relay's word about it would be no evidence.
+        // A relayed node's machine cannot be probed, and an error from the relay would prove nothing about the node.
         std::future::pending::<()>().await;
     }
     if let Err(error) = knock(address).await {
@@ -99,7 +100,7 @@ async fn knock(address: SocketAddr) -> io::Result<()> {
         match timeout(ASK_EVERY, heard).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Ok(()),
             Ok(Err(error)) => return Err(error),
-            // Somebody answered in bytes: the port is open.
+            // A response means that the port is open.
             Ok(Ok(_)) => return Err(ErrorKind::AddrInUse.into()),
             Err(_) => {}
         }

@@ -1,4 +1,4 @@
-//! The answering side: connections accepted from peers, and the streams and datagrams on them.
+//! The server side: accepts connections and handles their streams and datagrams.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,46 +26,46 @@ use crate::link::{Handler, Lane, Peer, Refused};
 use crate::relayed;
 use crate::ways::Ways;
 
-/// A peer must finish its handshake within this time; whoever dials has given up before.
+/// The handshake timeout. It is longer than the client's dial timeout.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(5);
-/// Connections that one node has here at a time; of more the oldest end. It dials one for each of five purposes, at each of up to four
-/// addresses, and some of an earlier life may not have ended yet.
+/// Maximum incoming connections per node; beyond this the oldest are closed. Allows for five classes at each of four
+/// addresses, plus stale connections from before a restart.
 const CONNECTIONS_PER_NODE_MAX: usize = 32;
-/// A peer must send its request and take its reply within this time each.
+/// The timeout for reading a request, and again for writing its response.
 const PEER_PATIENCE: Duration = Duration::from_secs(30);
-/// A blob's peer must take each piece within this time.
+/// The timeout for writing each chunk of a blob.
 const PIECE_PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes of a blob read from disk at a time.
+/// The chunk size for reading a blob from disk.
 const PIECE_BYTES: usize = 256 << 10;
-/// Behind everything else on the wire.
+/// Blob streams have a lower priority than all other streams.
 const BULK_PRIORITY: i32 = -1;
 
-/// Longest one-way stream: a datagram that did not fit a packet, or a message on a line.
+/// The size limit of a unidirectional stream, which carries one oversized datagram or tunnel message.
 const ONE_WAY_BYTES_MAX: usize = if DATAGRAM_BYTES_MAX > FRAME_BYTES_MAX {
     DATAGRAM_BYTES_MAX
 } else {
     FRAME_BYTES_MAX
 };
 
-/// The other end of an accepted connection.
+/// The state of an accepted connection.
 #[derive(Clone)]
 struct Caller {
     from: Peer,
     connection: Connection,
     gate: Arc<Gate>,
-    /// The connection's place on the peer's account.
+    /// Counts this connection's traffic.
     wire: Arc<Wire>,
-    /// Set once it has asked for the connection to be a line.
+    /// Set once the connection has become a relay tunnel.
     port: Arc<OnceCell<Port>>,
-    /// Room for its calls, whatever connection they come on.
+    /// The peer's call permits, shared by all its connections.
     open: Arc<PeerPlaces>,
 }
 
 impl Caller {
-    /// Gives a datagram to whom it is for.
+    /// Passes a datagram to the relay if this connection is a tunnel, and otherwise to the handler.
     fn sort(&self, handler: &dyn Handler, payload: Bytes) {
         if payload.is_empty() {
-            // It only asks for an acknowledgement.
+            // An empty datagram is a ping, or a tunnel's heartbeat.
             if let Some(port) = self.port.get() {
                 port.tried();
             }
@@ -81,11 +81,11 @@ impl Caller {
     }
 }
 
-/// Answers what arrives at an endpoint.
+/// Serves an endpoint's incoming connections.
 pub(super) struct Server {
     gate: Arc<Gate>,
     door: Arc<Door>,
-    /// What connections for gossip are accepted with.
+    /// The server configuration for gossip connections.
     gossip: watch::Receiver<Arc<ServerConfig>>,
     ways: Arc<Ways>,
     board: Arc<Switchboard>,
@@ -132,12 +132,12 @@ impl Server {
     /// Accepts connections until the endpoint is closed.
     pub(super) async fn run(self: Arc<Self>, endpoint: Endpoint) {
         while let Some(incoming) = endpoint.accept().await {
-            // Where it is crowded a place is only for those who can be reached at the address they write from: others cost nothing to make.
-            // The door has so few places that it always is.
+            // Under load, validate the source address with a Retry, so that spoofed packets cannot occupy slots. Always
+            // do so for the join endpoint, which has few slots.
             let is_crowded = self.connections.available_permits() <= self.connections_max / 2
                 || marks::JOINING.is_on(&incoming);
             if is_crowded && !incoming.remote_address_validated() && incoming.may_retry() {
-                // It may be retried, as was just asked.
+                // Cannot fail, because `may_retry` is true.
                 incoming.retry().ok();
                 continue;
             }
@@ -184,7 +184,7 @@ impl Server {
         }
     }
 
-    /// Serves one connection until it ends, or the certificate behind it does.
+    /// Serves a connection until it closes or the peer's certificate becomes invalid.
     async fn attend(
         self: &Arc<Self>,
         connection: &Connection,
@@ -263,7 +263,7 @@ impl Server {
                 reply(send, Outcome::Refused, reason.into()).await
             }
             Kind::Relay => {
-                // Asked twice it is still the one line.
+                // A repeated request reuses the existing tunnel.
                 let connect = async || self.board.connect(from.node, &caller.connection);
                 match caller.port.get_or_try_init(connect).await {
                     Ok(_) => reply(send, Outcome::Done, Bytes::new()).await,
@@ -276,7 +276,7 @@ impl Server {
         }
     }
 
-    /// Carries out what comes on a stream of many calls, all at once and each in its own time.
+    /// Handles the calls on a multiplexed stream concurrently.
     async fn calls(
         self: Arc<Self>,
         caller: Caller,
@@ -290,7 +290,7 @@ impl Server {
             }
         });
         let mut requests = Pieces::new(recv);
-        // Who reads no more answers gets none, even if it goes on asking; and what it was owed is forgotten.
+        // Stop once the peer no longer reads responses, even if it keeps sending. Pending responses are discarded.
         while let Some(request) = tokio::select! {
             request = requests.next() => request?,
             () = replies.closed() => None,
@@ -300,7 +300,7 @@ impl Server {
                 _ => return Err(FrameError::Unknown(request.tag)),
             };
             caller.wire.call_answered();
-            // Nothing more is read while so many answers on this stream are owed, or wait for their turn to be written.
+            // Backpressure: stop reading while too many responses on this stream are pending or unwritten.
             let Ok(place) = replies.clone().reserve_owned().await else {
                 return Ok(());
             };
@@ -318,7 +318,8 @@ impl Server {
         Ok(())
     }
 
-    /// With the answer comes the call's place among those of the peer: who reads no answers gets no more calls carried out.
+    /// Handles a call and returns the response with the peer's permit. The permit is held until the response is
+    /// written, which throttles a peer that does not read.
     async fn carry_out(
         &self,
         from: Peer,
@@ -332,7 +333,8 @@ impl Server {
         }
     }
 
-    /// A place for a call on a lane, among those of the peer and among all, or why there is none.
+    /// Checks the caller's role and acquires the per-peer and per-lane permits. On failure, returns the refusal
+    /// message.
     async fn admit(
         &self,
         from: Peer,
@@ -359,7 +361,8 @@ impl Server {
         }
     }
 
-    /// One large call. The place comes before the body: requests that wait for one cost no memory.
+    /// Handles a call on a dedicated stream. Permits are acquired before the body is read, so waiting requests use no
+    /// memory.
     async fn call(
         &self,
         caller: &Caller,
@@ -442,7 +445,7 @@ impl Server {
     }
 }
 
-/// The answer that is owed to a call on a shared stream.
+/// The pending response to a multiplexed call.
 struct Answer {
     place: Option<OwnedPermit<Message>>,
     number: u32,
@@ -467,7 +470,7 @@ impl Answer {
 }
 
 impl Drop for Answer {
-    /// The handler panicked, or its runtime is going down: the caller need not wait until its deadline.
+    /// Fails the call at once if the handler panicked or the runtime is shutting down.
     fn drop(&mut self) {
         self.send(Outcome::Died, Bytes::new(), None);
     }
@@ -485,7 +488,7 @@ async fn patiently<T>(work: impl Future<Output = Result<T, FrameError>>) -> Resu
     })
 }
 
-/// Announces the file's length in the reply and streams its bytes behind it.
+/// Sends the file's length as the response, followed by its contents.
 async fn pour(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), FrameError> {
     let disk = |error: std::io::Error| FrameError::Lost(format!("reading the blob: {error}"));
     let length = file.metadata().await.map_err(disk)?.len();
@@ -509,7 +512,7 @@ async fn pour(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), Fra
     }
 }
 
-/// A datagram that did not fit a packet came as a stream.
+/// Receives a datagram that was sent as a stream because it did not fit a packet.
 async fn large_datagram(handler: Arc<dyn Handler>, caller: Caller, mut recv: RecvStream) {
     let peer = caller.from.node;
     match timeout(PEER_PATIENCE, recv.read_to_end(ONE_WAY_BYTES_MAX)).await {

@@ -1,4 +1,4 @@
-//! What the endpoint is tuned to, and the sockets and configurations built from it.
+//! Endpoint settings, and the sockets and quinn configurations built from them.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -22,34 +22,34 @@ use crate::tls;
 /// Tuning of a QUIC endpoint. The defaults are meant for production; tests shorten some of them.
 #[derive(Debug, Clone)]
 pub struct QuicSettings {
-    /// Whoever dialled a connection sends a packet on it at least this often.
+    /// The interval at which the dialling side sends keep-alives.
     pub keep_alive: Duration,
-    /// A connection silent for this long is lost.
+    /// The idle timeout of a connection.
     pub idle: Duration,
-    /// The same for connections that carry gossip only. In time there is one to every member, and each is used once in a round
-    /// of probes: what keeps them alive must not cost more than the gossip.
+    /// The keep-alive interval of gossip connections. A node eventually has one to every member and uses each once per
+    /// probe round, so frequent keep-alives would cost more than the gossip.
     pub gossip_keep_alive: Duration,
-    /// See [`QuicSettings::gossip_keep_alive`]. Whether a member lives is found out by probing it, not by this.
+    /// The idle timeout of gossip connections. Failures are detected by probes, not by this timeout.
     pub gossip_idle: Duration,
-    /// A new connection must stand within this time.
+    /// The timeout for establishing a connection.
     pub dial: Duration,
-    /// Connections for gossip that are dialled at a time at most, where they stand in time; others wait.
+    /// The upper bound of the adaptive limit on concurrent gossip dials.
     pub gossip_dials_max: usize,
-    /// Connections kept open to peers at most; beyond that the least recently used ones are let go.
+    /// Maximum pooled outgoing connections. The least recently used one is evicted first.
     pub connections_dialled_max: usize,
-    /// Connections accepted from peers at most; more are refused.
+    /// Maximum incoming connections. Further ones are refused.
     pub connections_accepted_max: usize,
-    /// Calls answered at a time on each lane.
+    /// Maximum concurrent incoming calls on each lane.
     pub calls_per_lane_max: usize,
-    /// Calls of one peer that are carried out at a time on each lane, so that none takes a lane from all others.
+    /// Maximum concurrent calls from one peer on each lane, so that a peer cannot monopolise a lane.
     pub calls_per_peer_max: usize,
-    /// Blobs served at a time.
+    /// Maximum blobs served concurrently.
     pub blobs_served_max: usize,
-    /// Nodes that this one relays for at most. Four times as many may talk to those at a time.
+    /// Maximum nodes attached to this node as their relay. Four times as many may call them through it.
     pub relay_lines_max: usize,
-    /// Bytes a second that each of them, and each node that talks to one of them, may send through this one.
+    /// The rate limit for each node that sends through this relay.
     pub relay_bytes_per_second: u32,
-    /// How long a call may wait for one of those places before it is refused as overloaded.
+    /// The time that a call may wait for a permit before it is refused as overloaded.
     pub patience: Duration,
 }
 
@@ -74,34 +74,35 @@ impl Default for QuicSettings {
     }
 }
 
-/// Streams that one connection may have open at a time. Small calls share one; each of the others may hold a long message.
+/// Maximum open bidirectional streams per connection. Small calls share one; each of the others may buffer a large
+/// message.
 const STREAMS_MAX: u32 = 64;
-/// One-way streams carry only datagrams that do not fit a packet.
+/// Maximum open unidirectional streams. They carry only datagrams that do not fit a packet.
 const UNI_STREAMS_MAX: u32 = 64;
-/// Bytes in flight on one stream and on one connection: 1 Gbit/s over 100 ms is 12 MB.
+/// The flow control windows of a stream and a connection. For comparison, 1 Gbit/s at a 100 ms RTT needs 12 MB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-/// The same of what is sent on a connection for gossip: a member's view may take megabytes, and whoever asks for a sign of life meanwhile waits
-/// until what is in flight has arrived.
+/// The send window of a gossip connection. It is small because a view can be megabytes, and the response to a ping
+/// waits behind the data in flight.
 const GOSSIP_WINDOW_BYTES: u64 = 1 << 20;
-/// Datagrams waiting to be read or sent; the oldest are dropped.
+/// The size of the datagram send and receive buffers. The oldest datagrams are dropped first.
 const DATAGRAM_BUFFER_BYTES: usize = 1 << 20;
-/// Largest packet that a path is tried with: within one machine and where frames are jumbo, a sixth of the packets do. The
-/// library hands ten of them to the system at once, which takes 64 KiB.
+/// The upper bound for MTU discovery. Large packets greatly reduce the packet count on loopback and with jumbo frames.
+/// quinn sends batches of ten, which must fit the kernel's limit of 64 KiB.
 const PACKET_BYTES_MAX: u16 = 6_144;
-/// A peer acknowledges after so many packets, or after this time. Most calls are answered sooner, and the answer says as much.
+/// Peers ack after this many packets or after `ACK_WITHIN`. Most responses are sent sooner and carry the ack.
 const ACK_EVERY_PACKETS: u32 = 10;
 const ACK_WITHIN: Duration = Duration::from_millis(5);
-/// Asked of the operating system, which may give less.
+/// The requested socket buffer size. The operating system may grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
-/// A bound from `limits`, as QUIC counts.
+/// Converts a size limit to the `u32` that quinn expects.
 pub(super) const fn bytes_u32(bytes: usize) -> u32 {
     assert!(bytes <= 1 << 24, "small enough for every window");
     bytes as u32
 }
 
-/// What is sent so that a connection does not end, how often, and after what silence it ends all the same.
+/// The keep-alive interval and idle timeout of a connection.
 struct Patience {
     keep_alive: Option<Duration>,
     idle: Duration,
@@ -131,8 +132,8 @@ fn transport(patience: &Patience) -> TransportConfig {
     config
 }
 
-/// Gossip fits the smallest packets. The search for larger ones sends over eighty kilobytes on each connection, ten times as much as its
-/// handshake, and there is one to every member.
+/// Disables MTU discovery, because gossip fits minimum-size packets. Discovery sends over 80 kB per connection, ten
+/// times as much as the handshake, and there is a connection to every member.
 fn gossip_transport(patience: &Patience) -> TransportConfig {
     let mut config = transport(patience);
     config
@@ -141,15 +142,14 @@ fn gossip_transport(patience: &Patience) -> TransportConfig {
     config
 }
 
-/// What connections are accepted with.
+/// The configurations for incoming connections.
 pub(super) struct AcceptConfigs {
     pub(super) usual: ServerConfig,
-    /// For those that carry gossip only.
     pub(super) gossip: Arc<ServerConfig>,
 }
 
-/// Who answers leaves it to who dialled to keep the connection alive, and to say how long its silence may last: of what both
-/// sides offer the shorter time counts.
+/// Builds the server configurations. Only the dialling side sends keep-alives and chooses the idle timeout: QUIC uses
+/// the smaller of both offers, so the server offers the longest.
 pub(super) fn server(
     credential: &NodeCredential,
     settings: &QuicSettings,
@@ -171,11 +171,10 @@ pub(super) fn server(
     })
 }
 
-/// What connections are dialled with.
+/// The configurations for outgoing connections.
 #[derive(Clone)]
 pub(super) struct DialConfigs {
     pub(super) usual: ClientConfig,
-    /// For those that carry gossip only.
     pub(super) gossip: ClientConfig,
 }
 
@@ -199,8 +198,8 @@ pub(super) fn client(
     Ok(DialConfigs { usual, gossip })
 }
 
-/// A restarted node must be able to tell its peers that their old connections are gone, so the key of those
-/// resets is derived from the node's key instead of being drawn at each start.
+/// Builds the endpoint configuration. The stateless reset key is derived from the node's private key, so that a
+/// restarted node can reset its peers' stale connections.
 pub(super) fn endpoint(credential: &NodeCredential) -> Result<EndpointConfig, CredentialError> {
     let secret = credential.key.secret_pkcs8_der();
     let key = blake3::derive_key("riftmesh 2026 QUIC stateless reset", secret);
@@ -232,8 +231,8 @@ impl HmacKey for ResetKey {
     }
 }
 
-/// Random connection ids. The library's default ids carry a per-process mark and a restarted node would drop
-/// packets with an older mark in silence instead of resetting their connection.
+/// Generates random connection ids. quinn's default ids carry a per-process signature, so a restarted node would
+/// silently drop the packets of old connections instead of resetting them.
 struct RandomIds;
 
 impl ConnectionIdGenerator for RandomIds {
@@ -250,7 +249,7 @@ impl ConnectionIdGenerator for RandomIds {
     }
 }
 
-/// A bound socket with large buffers: the default ones lose bursts while the process is busy.
+/// Binds a socket with large buffers, because the default ones drop bursts while the process is busy.
 pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(
         Domain::for_address(address),
@@ -260,7 +259,7 @@ pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
     socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
     if address.is_ipv6() && address.ip().is_unspecified() {
-        // All addresses are those of IPv4 too, whatever this system's default is.
+        // Make `[::]` dual-stack regardless of the system default.
         socket.set_only_v6(false)?;
     }
     socket.bind(&address.into())?;

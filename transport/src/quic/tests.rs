@@ -1,4 +1,4 @@
-//! What only the QUIC endpoint has: bounds on peers, unusual frames and the ways around a small packet size.
+//! Tests specific to the QUIC endpoint: limits, invalid frames and small MTUs.
 
 mod addresses;
 mod bulk;
@@ -23,9 +23,9 @@ use crate::relayed;
 
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Answers calls only while it has permits, and passes datagrams on.
+/// A handler that blocks calls until it is given permits, and sends datagrams to a channel.
 struct Gate {
-    /// One for each call that has come in.
+    /// Gains a permit for each call received.
     entered: Semaphore,
     permits: Semaphore,
     datagrams: mpsc::Sender<Bytes>,
@@ -98,7 +98,7 @@ impl Pair {
         }
     }
 
-    /// Another node of the cluster, which answers with `handler`.
+    /// Starts another node of the cluster with `handler`.
     fn link(&self, node: u64, handler: Arc<dyn Handler>) -> Arc<QuicLink> {
         self.link_at((Ipv4Addr::LOCALHOST, 0).into(), node, handler)
     }
@@ -126,7 +126,7 @@ impl Pair {
     }
 }
 
-/// A lane that is full refuses after its patience, names the lane, and leaves the other lanes alone.
+/// A full lane refuses calls after the timeout, with an error that names it. Other lanes are unaffected.
 #[tokio::test]
 async fn full_lanes_refuse() {
     let pair = Pair::new(&QuicSettings {
@@ -153,7 +153,7 @@ async fn full_lanes_refuse() {
     assert!(first.is_ok() && second.is_ok());
 }
 
-/// Streams with junk on them end without an answer and without harm to the connection.
+/// Invalid frames never get a successful response, and the connection stays usable.
 #[tokio::test]
 async fn junk_frames_are_dropped() {
     let pair = Pair::new(&QuicSettings::default());
@@ -164,7 +164,7 @@ async fn junk_frames_are_dropped() {
         b"\x02\xff\xff\xff\xff",
         b"\x04\0\0\0\x01x",
         b"\x02\0\0",
-        // Streams of calls: half a piece, one that is too long, one on no lane, one that says that more of it follows.
+        // Multiplexed streams with a truncated chunk, an oversized chunk, an invalid lane, and a multi-chunk request.
         b"\x07\0\0\0\0\x02\0\0",
         b"\x07\0\0\0\0\x02\0\0\0\x01\0\x01\0\0",
         b"\x07\0\0\0\0\x04\0\0\0\x01\0\0\0\0",
@@ -185,8 +185,8 @@ async fn junk_frames_are_dropped() {
     assert_eq!(reply.await.unwrap(), "x");
 }
 
-/// Calls share a stream, long replies among short ones, and each gets its own answer. One that is given up leaves nothing
-/// behind, and a stream that is lost is replaced.
+/// Multiplexed calls each get their own response, long or short. A cancelled call leaks no state, and a lost stream is
+/// replaced.
 #[tokio::test]
 async fn calls_share_a_stream() {
     let pair = Pair::new(&QuicSettings::default());
@@ -196,7 +196,7 @@ async fn calls_share_a_stream() {
         pair.alice
             .call(target, Lane::Client, body(number), DEADLINE)
     };
-    // Before the first call, which would else have to dial within its short deadline.
+    // Connect first, so that the next call need not dial within its short deadline.
     let first = pair.dialled().await.calls().await.unwrap();
     let given_up = pair.alice.call(
         pair.target(),
@@ -207,7 +207,7 @@ async fn calls_share_a_stream() {
     assert!(matches!(given_up.await, Err(CallError::Unknown(_))));
     assert_eq!(first.waiting(), 0);
     pair.gate.permits.add_permits(100);
-    // The last ones are too long for a piece, and have streams of their own.
+    // The last requests exceed the chunk size and use dedicated streams.
     let replies = futures::future::join_all((0..200).map(call)).await;
     for (number, reply) in replies.into_iter().enumerate() {
         assert_eq!(reply.unwrap(), body(number));
@@ -231,8 +231,7 @@ async fn calls_share_a_stream() {
     assert!(first.is_lost());
 }
 
-/// A datagram too large for the path's packets takes a stream; an empty one is only an acknowledgement asked for; one that is
-/// too large altogether is counted and dropped.
+/// A datagram sent as a stream is delivered, an empty one is ignored, and an oversized one is counted and dropped.
 #[tokio::test]
 async fn large_datagrams_take_a_stream() {
     let mut pair = Pair::new(&QuicSettings::default());
@@ -255,8 +254,8 @@ async fn large_datagrams_take_a_stream() {
     assert!(pair.datagrams.try_recv().is_err(), "it was passed on");
 }
 
-/// A router that translates the address of `client`: `server` sees the first one of `outside`, and once it was started anew the
-/// second. Answers to the first are lost then.
+/// Simulates a NAT for `client`. It uses the first socket of `outside`, and the second after a restart. Responses to
+/// the first are then lost.
 async fn translate(
     client: SocketAddr,
     inside: &UdpSocket,
@@ -270,7 +269,7 @@ async fn translate(
         tokio::select! {
             came = inside.recv_from(&mut question) => {
                 let (length, from) = came.unwrap();
-                // Who dials also asks whether the port is open, from a socket of its own.
+                // Ignore closed-port probes, which come from a separate socket.
                 if from != client {
                     continue;
                 }
@@ -285,8 +284,7 @@ async fn translate(
     }
 }
 
-/// A connection goes on when its dialler's address becomes another, as behind a router that starts anew. It is still the node's whose
-/// certificate it was made with, and nothing is dialled again.
+/// A connection survives NAT rebinding without a redial, and is still attributed to the same node.
 #[tokio::test]
 async fn connections_survive_another_address() {
     let pair = Pair::new(&QuicSettings::default());
@@ -319,8 +317,7 @@ async fn connections_survive_another_address() {
     assert_eq!(answered, 2, "both are the same node's");
 }
 
-/// Concurrent first calls share one connection, lanes of consensus and the rest do not, and the bound on
-/// connections closes the one used longest ago.
+/// Concurrent first calls share a connection, Raft gets its own, and a full pool evicts the least recently used one.
 #[tokio::test]
 async fn connections_are_shared_and_bounded() {
     let pair = Pair::new(&QuicSettings {
@@ -353,7 +350,7 @@ async fn connections_are_shared_and_bounded() {
     timeout(DEADLINE, settled).await.unwrap();
 }
 
-/// While a connection for calls is kept alive, one for gossip is left in peace.
+/// Gossip connections do not use the short keep-alive interval of other connections.
 #[tokio::test]
 async fn gossip_is_not_kept_alive_as_calls_are() {
     let pair = Pair::new(&QuicSettings {
@@ -371,12 +368,11 @@ async fn gossip_is_not_kept_alive_as_calls_are() {
         }
     };
     timeout(DEADLINE, many).await.unwrap();
-    // One or two are to find out what size of packets the path takes.
+    // Allow for a few pings that are not keep-alives.
     assert!(sent(&gossip) < gossip_before + 10);
 }
 
-/// Without a certificate nobody gets further than the door: not on the way of the nodes, not by naming the nodes'
-/// protocol, and not by asking at the door for what nodes ask for.
+/// A client without a certificate cannot make a call with any combination of ALPN protocol and connection id prefix.
 #[tokio::test]
 async fn strangers_get_no_further_than_the_door() {
     let pair = Pair::new(&QuicSettings::default());
@@ -404,7 +400,7 @@ async fn strangers_get_no_further_than_the_door() {
             .connect_with(config, address, &name)
             .unwrap()
             .await?;
-        // The handshake is over for the stranger before its certificate is missed.
+        // The client's handshake completes before the server notices the missing certificate.
         let (mut send, mut recv) = connection.open_bi().await?;
         frame::write_request(&mut send, Kind::Call(Lane::Client), "x".into())
             .await
@@ -427,7 +423,7 @@ async fn strangers_get_no_further_than_the_door() {
     assert_eq!(refusals["other-protocol"], 2, "also at the door");
 }
 
-/// Passes on what somebody and `server` say to each other until it is told to stop; gives what the former said.
+/// Proxies packets between a client and `server` until `stop` fires. Returns the client's packets.
 async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>) -> Vec<Vec<u8>> {
     let (mut client, mut said) = (None, Vec::new());
     let passing = async {
@@ -451,8 +447,7 @@ async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>
     said
 }
 
-/// Who records a node's packets on their way gets nothing by sending them again, as that node or as somebody else: no
-/// second handshake, no second call.
+/// Replaying recorded packets, from the same or another address, does not repeat the call.
 #[tokio::test]
 async fn recorded_packets_do_nothing() {
     let pair = Pair::new(&QuicSettings::default());
@@ -479,7 +474,7 @@ async fn recorded_packets_do_nothing() {
             socket.send_to(packet, server).await.unwrap();
         }
     }
-    // These come in behind the replayed ones, on a connection of their own.
+    // These calls use a separate connection and arrive after the replayed packets.
     for _ in 0..2 {
         let honest = pair
             .alice
@@ -489,8 +484,7 @@ async fn recorded_packets_do_nothing() {
     assert_eq!(pair.gate.entered.available_permits(), 3);
 }
 
-/// A node that sends more through a relay than it may loses the rest, and nobody else does; junk on a line is counted and
-/// harms nobody.
+/// A relay drops packets over a sender's rate limit and counts malformed ones, without affecting other nodes.
 #[tokio::test]
 async fn relays_keep_to_their_budget() {
     let settings = QuicSettings {
@@ -522,7 +516,7 @@ async fn relays_keep_to_their_budget() {
     flood.resize(1_000, 0);
     let limited = async {
         let is_seen = |counts: RelayCounts| counts.over_budget >= 1_000 && counts.malformed > 0;
-        // Any one datagram may be lost.
+        // Keep sending, because any datagram may be lost.
         while !is_seen(pair.bob.relay_counts()) {
             for packet in [flood.clone(), b"junk".to_vec()] {
                 let sent = line.connection.send_datagram_wait(packet.into());
@@ -538,7 +532,7 @@ async fn relays_keep_to_their_budget() {
     assert_eq!(call.await.unwrap(), "x");
 }
 
-/// What relays refuse: more lines than they have, and those that have no address to be one.
+/// Attaching fails if the relay is full, has no IPv4 address, or is the node itself.
 #[tokio::test]
 async fn relays_have_an_end() {
     let pair = Pair::new(&QuicSettings {

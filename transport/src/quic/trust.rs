@@ -1,4 +1,4 @@
-//! Why a connection did not come to stand, by blame: the network, or somebody's certificate.
+//! Classifies connection errors as network failures or certificate rejections.
 
 use quinn::ConnectionError;
 
@@ -8,7 +8,7 @@ use super::pool::DialFailure;
 /// QUIC reports a TLS alert as this number plus the alert's code.
 const TLS_ALERT_BASE: u64 = 0x100;
 
-/// Sorts a connection error into "not there" and "not to be trusted".
+/// Classifies a connection error as unreachable or untrusted.
 pub(super) fn blame(error: &ConnectionError) -> DialFailure {
     match error {
         ConnectionError::TransportError(ours) => match alert(ours.code.into()) {
@@ -43,7 +43,7 @@ fn alert(code: u64) -> Option<u64> {
         .filter(|alert| *alert < 0x100)
 }
 
-/// In a word for the count, why the other side's certificate was refused here, if that ended the connection.
+/// Returns the metric label of the reason if this node rejected the peer's certificate.
 pub(super) fn refused_here(error: &ConnectionError) -> Option<&'static str> {
     match error {
         ConnectionError::TransportError(ours) => alert(ours.code.into()).map(word),
@@ -51,7 +51,7 @@ pub(super) fn refused_here(error: &ConnectionError) -> Option<&'static str> {
     }
 }
 
-/// In the same words, why the other side refused what was shown here, if that ended the connection.
+/// Returns the metric label of the reason if the peer rejected this node's certificate.
 pub(super) fn refused_there(error: &ConnectionError) -> Option<&'static str> {
     match error {
         ConnectionError::ConnectionClosed(theirs) => alert(theirs.error_code.into()).map(word),
@@ -71,7 +71,7 @@ fn word(alert: u64) -> &'static str {
     }
 }
 
-/// What the alerts of RFC 8446 section 6 that concern certificates mean here.
+/// Describes a certificate-related TLS alert (RFC 8446 section 6).
 fn meaning(alert: u64) -> String {
     match alert {
         42 | 43 | 46 => "it is not a valid node certificate".to_owned(),

@@ -1,8 +1,10 @@
-//! The endpoint's own UDP socket. Unlike the library's it hears what hosts say of packets that nobody takes: a host says so only a few
-//! times in a row, and when a busy process dies, packets that were on their way to it use all of them up.
+//! The endpoint's UDP socket. Unlike quinn's, it receives ICMP errors (`IP_RECVERR`).
 //!
-//! What was said is a pending error of the socket until it is read. It ends neither the endpoint nor the sending of a packet that happens
-//! to meet it, and it is read by a task of its own.
+//! Probing from a separate socket is not enough, because ICMP errors are rate-limited and the packets in flight to a
+//! busy process that dies use up the allowance.
+//!
+//! An ICMP error is pending on the socket until it is read, so it can fail an unrelated send or receive. Those
+//! operations are retried, and a separate task drains the error queue.
 
 use std::fmt;
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -24,27 +26,27 @@ use tokio::time::{Sleep, sleep};
 use super::refusal::ClosedPorts;
 use super::relay::canonical;
 
-/// Refusals of earlier packets that are read away before a packet is given up. There is one at a time; whoever reads what was said
-/// raises the next.
+/// Maximum send retries after `ECONNREFUSED` errors caused by earlier packets. One error is pending at a time, and
+/// reading the error queue makes the next one pending.
 const SAID_BEFORE_MAX: usize = 1_000;
-/// The same for what is said of machines and networks that cannot be reached.
+/// Maximum send retries after "host unreachable" and "network unreachable" errors.
 const UNREACHABLE_BEFORE_MAX: usize = 8;
-/// When the system takes no more packets it is tried again after this time, in which the megabytes that it holds do not run out. Once
-/// the system has told of an error it says for ever that there is room, so it cannot be asked.
+/// The retry delay when the send buffer is full; short enough that its megabytes do not drain. Polling for writability
+/// does not work, because the socket always reports writable after an error.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
-/// A bound socket, and what hosts say about it.
+/// A UDP socket that records "port unreachable" errors.
 pub(super) struct Udp {
     socket: Arc<UdpSocket>,
     state: UdpSocketState,
     ports: Arc<ClosedPorts>,
-    /// The system took no more packets when it was given the last one.
+    /// True if the last send found the buffer full.
     is_full: AtomicBool,
     listening: AbortHandle,
 }
 
 impl Udp {
-    /// Takes over `socket` and notes in `ports` what it hears.
+    /// Wraps `socket` and records closed ports in `ports`.
     pub(super) fn new(socket: std::net::UdpSocket, ports: Arc<ClosedPorts>) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         errors::want(&socket)?;
@@ -59,21 +61,22 @@ impl Udp {
         })
     }
 
-    /// Sends a packet, after reading away what was said of others.
+    /// Sends a packet, retrying after errors that belong to earlier packets.
     fn send(&self, transmit: &Transmit) -> io::Result<()> {
         let socket = || (&*self.socket).into();
         let mut unreachable = 0;
         for _ in 0..SAID_BEFORE_MAX {
             match self.state.try_send(socket(), transmit) {
-                // This is never said of a packet that has not left.
+                // This error always belongs to an earlier packet.
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
-                // This may be said of an earlier packet, or of this one, which is lost then.
+                // This error may belong to an earlier packet. If it belongs to this one, the packet is eventually
+                // dropped.
                 Err(error) if is_unreachable(&error) && unreachable < UNREACHABLE_BEFORE_MAX => {
                     unreachable += 1;
                 }
-                // The queue of the device is full: lost, as on the way.
+                // The device queue is full, which counts as packet loss.
                 Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => return Ok(()),
-                // It may be about this packet or another one. If it comes again the library knows what to do.
+                // The error may belong to any packet. Retry once, and let quinn handle it if it recurs.
                 Err(error) if error.kind() != ErrorKind::WouldBlock => break,
                 sent => return sent,
             }
@@ -93,13 +96,13 @@ fn is_unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), HostUnreachable | NetworkUnreachable)
 }
 
-/// Notes the ports that hosts say are closed, for as long as there is the socket.
+/// Drains the socket's error queue into `ports` until the task is aborted.
 async fn listen(socket: Arc<UdpSocket>, ports: Arc<ClosedPorts>) {
     while socket.ready(Interest::ERROR).await.is_ok() {
         let read = socket.try_io(Interest::ERROR, || {
             let refused = errors::refused(&socket);
             refused.into_iter().for_each(|at| ports.note(canonical(at)));
-            // All is read, which is how the next wait knows that it has to wait.
+            // The queue is empty, so clear tokio's readiness flag.
             Err::<(), _>(ErrorKind::WouldBlock.into())
         });
         drop(read);
@@ -137,7 +140,7 @@ impl AsyncUdpSocket for Udp {
         loop {
             ready!(self.socket.poll_recv_ready(cx))?;
             let receive = || self.state.recv((&*self.socket).into(), bufs, meta);
-            // An error was said of a packet that was sent, and the next try reads on.
+            // An error here belongs to a packet sent earlier, so retry.
             if let Ok(received) = self.socket.try_io(Interest::READABLE, receive) {
                 let from = meta.iter().take(received).map(|meta| meta.addr);
                 self.ports.heard_from(from.map(canonical));
@@ -163,7 +166,7 @@ impl AsyncUdpSocket for Udp {
     }
 }
 
-/// Waits for room in the socket.
+/// Waits for space in the socket's send buffer.
 struct Room {
     socket: Arc<Udp>,
     waiting: Option<Pin<Box<Sleep>>>,
@@ -190,7 +193,7 @@ impl UdpPoller for Room {
     }
 }
 
-/// What hosts say of packets, as the system keeps it beside a socket's data.
+/// Access to the kernel's socket error queue (`MSG_ERRQUEUE`).
 mod errors {
     use std::io::IoSliceMut;
     use std::net::{SocketAddr, UdpSocket};
@@ -201,10 +204,10 @@ mod errors {
     use nix::sys::socket::sockopt::{Ipv4RecvErr, Ipv6RecvErr};
     use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt};
 
-    /// More than the system says of a packet.
+    /// Large enough for all control messages of a packet.
     const CONTROL_BYTES: usize = 512;
 
-    /// Has the system keep it. A socket for IPv6 may carry IPv4, too.
+    /// Enables the error queue. An IPv6 socket needs both options, because it may also carry IPv4.
     pub(super) fn want(socket: &UdpSocket) -> std::io::Result<()> {
         if socket.local_addr()?.is_ipv6() {
             setsockopt(socket, Ipv6RecvErr, &true)?;
@@ -212,13 +215,13 @@ mod errors {
         Ok(setsockopt(socket, Ipv4RecvErr, &true)?)
     }
 
-    /// Reads all of it, and gives the addresses where a host said that the port is closed.
+    /// Drains the error queue and returns the addresses that reported "port unreachable".
     pub(super) fn refused(socket: &impl AsRawFd) -> Vec<SocketAddr> {
         let mut refused = Vec::new();
-        // Beside the error it holds what is told of every packet.
+        // The buffer receives the usual per-packet control messages as well as the error.
         let mut control = cmsg_space!([u8; CONTROL_BYTES]);
         loop {
-            // What the packet held does not matter.
+            // The original payload is not needed.
             let mut packet = [0; 1];
             let mut packet = [IoSliceMut::new(&mut packet)];
             let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
@@ -240,7 +243,7 @@ mod errors {
                     _ => false,
                 })
             });
-            // Where the packet went.
+            // The address is the destination of the original packet.
             refused.extend(
                 said.address
                     .as_ref()
@@ -302,8 +305,8 @@ mod tests {
         meta[0].len
     }
 
-    /// The socket hears that a port is closed without being connected to it and without asking, whatever kind of address it has; and
-    /// neither its own packets nor those of others are lost over it.
+    /// Unconnected IPv4 and dual-stack sockets detect a closed port, and lose no outgoing or incoming packets to the
+    /// error.
     #[tokio::test]
     async fn refusals_are_heard_and_harm_nothing() {
         for own in ["127.0.0.1:0", "[::]:0"] {
@@ -329,7 +332,6 @@ mod tests {
         }
     }
 
-    /// Whoever finds the socket full tries again soon.
     #[tokio::test]
     async fn a_full_socket_is_tried_again() {
         let (one, _) = open("127.0.0.1:0");
@@ -341,8 +343,8 @@ mod tests {
         assert!(!one.is_full.load(Ordering::Acquire));
     }
 
-    /// A busy peer has died, and what is still sent to it is refused all the time: no packet to another one is lost over that, whoever
-    /// reads the refusals meanwhile.
+    /// A constant stream of errors from a dead peer causes no loss of packets to another peer, even while another
+    /// thread drains the error queue.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn refusals_cost_nobody_else_a_packet() {
         let (one, _) = open("127.0.0.1:0");

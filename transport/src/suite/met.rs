@@ -1,9 +1,9 @@
-//! Where a node was met: its addresses, and whose word about its end counts.
+//! Conformance cases for multiple addresses and closed-port detection.
 
 use super::*;
 
-/// A closed port is evidence of death where the node was met, whoever dialled whom, and nowhere else: an address that is private to
-/// another network may be that of somebody here who lives.
+/// A closed port counts only at an address where the node was authenticated, whichever side dialled. A private address
+/// from another network may belong to a different machine here.
 pub(super) async fn hosts_testify_where_a_node_was_met(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let carol = rig.start(CAROL, None, Script::default());
@@ -25,15 +25,15 @@ pub(super) async fn hosts_testify_where_a_node_was_met(rig: &impl Rig) {
     drop(carol);
     rig.kill(BOB).await;
     rig.kill(CAROL).await;
-    // Whether it is sent does not matter: something goes there, and the host answers.
+    // The result does not matter, because any packet triggers the ICMP error.
     alice.datagram(bob, hello()).await.ok();
     assert!(alice.refusal_heard(bob, DEADLINE).await);
     assert!(alice.port_refused(bob, DEADLINE).await);
     assert!(alice.port_refused(to_carol, DEADLINE).await);
 }
 
-/// A node is reached at whichever of its addresses it answers, for all that a node is reached for, and its end is believed of the
-/// host where it did. Another node at one of them is not taken for it, and a host where it never was says nothing about it.
+/// All operations find the node's working address, and only a closed port at that address counts. Another node at one
+/// of the addresses is not mistaken for it.
 pub(super) async fn the_address_that_answers_is_found(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
     let (bytes, hash, script, mut datagrams) = generous(folder.path());

@@ -1,23 +1,23 @@
-//! What a relay grants each node, and what it counts.
+//! A relay's per-node rate limit and its counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::Instant;
 
-/// What a relay did with the packets it was given.
+/// A node's statistics as a relay.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RelayCounts {
-    /// Nodes that have a line to it now.
+    /// The number of nodes that currently have a tunnel to this relay.
     pub lines: u64,
-    /// Packets passed on.
+    /// The number of packets relayed.
     pub passed: u64,
-    /// Bytes of those.
+    /// The total size of the relayed packets.
     pub bytes: u64,
-    /// Packets dropped because their sender was over its budget.
+    /// Packets dropped because their sender exceeded its rate limit.
     pub over_budget: u64,
-    /// Packets for a node that has no line here, or too long for the line that it has.
+    /// Packets dropped because the recipient has no tunnel or they do not fit its tunnel.
     pub undeliverable: u64,
-    /// Messages that were no packets.
+    /// Messages dropped because they could not be parsed.
     pub malformed: u64,
 }
 
@@ -61,7 +61,7 @@ impl Counters {
     }
 }
 
-/// Bytes that a node may still send through the relay: so many a second, and one second's worth in advance.
+/// A token bucket that limits a node's bytes per second, with a burst of one second's worth.
 #[derive(Debug)]
 pub(super) struct Budget {
     per_second: u32,
@@ -78,7 +78,7 @@ impl Budget {
         }
     }
 
-    /// Whether so many bytes may pass now; if so, they are spent.
+    /// Takes `bytes` from the bucket. Returns false, taking nothing, if there are too few.
     pub(super) fn spend(&mut self, bytes: usize, now: Instant) -> bool {
         let rate = f64::from(self.per_second);
         self.left = (self.left + (now - self.at).as_secs_f64() * rate).min(rate);
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// A second's worth at once, then as much as time brings, and never more than a second's worth saved up.
+    /// The bucket starts full, refills at its rate, and holds at most one second's worth.
     #[test]
     fn a_budget_is_a_rate_with_a_burst() {
         let mut now = Instant::now();

@@ -1,5 +1,7 @@
-//! The other side: this node's lines to relays. A line is laid when a packet first wants to go over it, or when this node
-//! itself wants to be reached over it, and taken down when neither has been so for a while.
+//! The client side of relaying: this node's tunnels to relays.
+//!
+//! A tunnel is opened when a packet must go through the relay, or when this node attaches to the relay. It is closed
+//! once it is idle and has no attachment.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -21,21 +23,21 @@ use super::{Arrival, FRAME_BYTES_MAX, STREAM_PATIENCE, frame, open, pass};
 use crate::link::{Attachment, CallError, Target};
 use crate::relayed::{self, Route};
 
-/// Lines at a time; a packet that would need one more is lost.
+/// Maximum open tunnels. A packet that would need another one is dropped.
 const LINES_MAX: usize = 256;
-/// Packets that wait for a line: a handshake's worth and more.
+/// The capacity of a tunnel's send queue, which is more than enough for a handshake.
 const WAITING_MAX: usize = 256;
-/// A line that nobody wants to be reached over is taken down after so long without a packet.
+/// The idle timeout of a tunnel without an attachment.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
-/// A line over which this node wants to be reached is tried this often.
+/// The heartbeat interval of a tunnel with an attachment.
 const BEAT: Duration = Duration::from_millis(500);
-/// It is given up when nothing came over it for so long. A relay that is merely paused is no use meanwhile either, and
-/// another one costs little; suspicion of this node takes many times longer.
+/// An attached tunnel is closed after receiving nothing for this long, which is far below the suspicion timeout.
+/// Switching relays is cheap, and a paused relay is as useless as a dead one.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 
-/// This node's lines.
+/// This node's tunnels, by relay address.
 pub(in crate::quic) struct Lines {
-    /// Set once the endpoint stands; weak, because the endpoint's socket holds this.
+    /// Set once the endpoint exists. Weak to avoid a cycle, because the endpoint's socket owns this struct.
     pool: OnceLock<Weak<Pool>>,
     board: Arc<super::Switchboard>,
     arrivals: mpsc::Sender<Arrival>,
@@ -43,17 +45,17 @@ pub(in crate::quic) struct Lines {
     runtime: Handle,
 }
 
-/// What others hold of a line; the rest is its task's.
+/// A handle to a tunnel's task.
 #[derive(Clone)]
 struct Line {
     packets: mpsc::Sender<(NodeId, Bytes)>,
     names: Names,
     state: watch::Receiver<LineState>,
-    /// As long as somebody besides line and task has one, this node wants to be reached over it.
+    /// Each attachment holds a clone, so the reference count shows whether this node is attached.
     held: Arc<()>,
 }
 
-/// By which of the relay's addresses this node sends to those behind it: what they answer has to come from there.
+/// The relay address used for each relayed node. Its responses must appear to come from that same address.
 type Names = Arc<Mutex<HashMap<NodeId, SocketAddr>>>;
 
 #[derive(Debug, Clone)]
@@ -82,7 +84,7 @@ impl Lines {
         self.pool.get_or_init(|| Arc::downgrade(pool));
     }
 
-    /// Sends a packet, or loses it.
+    /// Sends a packet through a relay, best effort.
     pub(super) fn send(self: &Arc<Self>, route: Route, packet: Bytes) {
         let Some(relay) = route.relay else {
             return;
@@ -92,12 +94,12 @@ impl Lines {
         }
         if let Some(line) = self.line(relay) {
             lock(&line.names).insert(route.node, relay);
-            // A full queue loses it.
+            // The packet is dropped if the queue is full.
             line.packets.try_send((route.node, packet)).ok();
         }
     }
 
-    /// Has this node reached over a line to `relay` for as long as the result lives.
+    /// Keeps this node reachable through `relay` until the result is dropped.
     pub(in crate::quic) async fn attach(
         self: &Arc<Self>,
         relay: SocketAddr,
@@ -135,7 +137,7 @@ impl Lines {
                 async move {
                     let _held = held;
                     let closed = |state: &LineState| matches!(state, LineState::Closed(_));
-                    // An error says that the task is gone, and the line with it.
+                    // An error means that the task has ended, so the tunnel is closed too.
                     state.wait_for(closed).await.ok();
                 },
             )),
@@ -144,7 +146,8 @@ impl Lines {
         }
     }
 
-    /// The line to the relay at this address, or at another one that the same node has: a relay takes one line of each.
+    /// Returns the tunnel to `relay`, opening it if needed. Reuses a tunnel to another address of the same node,
+    /// because a relay accepts only one tunnel per node.
     fn line(self: &Arc<Self>, relay: SocketAddr) -> Option<Line> {
         let mut lines = lock(&self.lines);
         if let Some(line) = lines.get(&relay) {
@@ -184,10 +187,10 @@ impl Lines {
     }
 }
 
-/// What lays a line, works it and takes it down.
+/// The task that opens, runs and closes a tunnel.
 struct Task {
     lines: Arc<Lines>,
-    /// The relay.
+    /// The relay's address.
     to: Target,
     inlet: Inlet,
     held: Arc<()>,
@@ -209,12 +212,12 @@ impl Task {
             Err(error) => error,
         };
         tracing::debug!(relay = %self.to, %ended, "a line to a relay ended");
-        // First off the list, so that who asks again gets another line.
+        // Remove the entry before reporting, so that a retry opens a new tunnel.
         lock(&self.lines.lines).remove(&self.to.address);
         self.report.send_replace(LineState::Closed(ended));
     }
 
-    /// Dials the relay and asks it to be one.
+    /// Dials the relay and requests a tunnel.
     async fn lay(&self) -> Result<(Connection, NodeId), CallError> {
         let to = self.to;
         let pool = self.lines.pool.get().and_then(Weak::upgrade);
@@ -237,7 +240,7 @@ impl Task {
         Ok((dialled.connection.clone(), dialled.node()))
     }
 
-    /// A connection to the relay at whichever of its addresses it answers.
+    /// Connects to the relay at any of its addresses.
     async fn dial(&self, pool: &Pool) -> Result<Dialled, CallError> {
         let address = self.to.address;
         for node in self.lines.board.ways.owners(address) {
@@ -249,7 +252,7 @@ impl Task {
         pool.get(self.to, Class::Relay).await
     }
 
-    /// Carries packets both ways until the line is lost or nobody needs it; gives the reason.
+    /// Moves packets in both directions until the tunnel is lost or unused. Returns the reason.
     async fn work(
         &self,
         connection: &Connection,
@@ -276,7 +279,7 @@ impl Task {
                     tokio::spawn(self.inlet.clone().read(stream));
                 }
                 _ = beat.tick() => {
-                    // The line's own copy and the task's.
+                    // The map entry and this task each hold one reference.
                     let is_held = Arc::strong_count(&self.held) > 2;
                     if received() != packets || !is_held {
                         (packets, heard) = (received(), Instant::now());
@@ -288,7 +291,8 @@ impl Task {
                         return "unused";
                     }
                     if is_held {
-                        // An empty datagram has to be acknowledged; a lost line shows on reading.
+                        // The heartbeat is an empty datagram, which the relay acks. A failure is noticed by the next
+                        // read.
                         connection.send_datagram(Bytes::new()).ok();
                     }
                 }
@@ -304,7 +308,7 @@ impl Task {
     }
 }
 
-/// Where what comes over a line goes.
+/// Delivers the packets from a tunnel to the endpoint's socket.
 #[derive(Clone)]
 struct Inlet {
     arrivals: mpsc::Sender<Arrival>,
@@ -319,12 +323,12 @@ impl Inlet {
         };
         let relay = lock(&self.names).get(&from).copied();
         if let Some(from) = relayed::through(relay.unwrap_or(self.relay), from) {
-            // A full queue loses it.
+            // The packet is dropped if the queue is full.
             self.arrivals.try_send(Arrival { from, packet }).ok();
         }
     }
 
-    /// Takes a packet that did not fit a datagram of the line.
+    /// Receives a packet that was sent as a stream because it did not fit a datagram.
     async fn read(self, mut stream: RecvStream) {
         if let Ok(Ok(message)) = timeout(STREAM_PATIENCE, stream.read_to_end(FRAME_BYTES_MAX)).await
         {

@@ -1,9 +1,11 @@
-//! Ways to nodes that nobody can dial. Such a node keeps a connection, its *line*, to a relay; whoever wants to reach it has
-//! a line to that relay too. On lines travel the packets of ordinary QUIC connections between the two ends, each with the
-//! node it is for in front, which the relay replaces by the node it is from.
+//! Relaying for nodes that cannot accept incoming connections.
 //!
-//! So a relay sees who talks to whom and how much, and nothing else: certificates are checked end to end, inside. To the
-//! rest of the endpoint a relayed node is one more address ([`crate::relayed`]), which the socket knows how to send to.
+//! Such a node keeps a connection, called a *tunnel*, to a relay. Its peers open tunnels to the same relay. Tunnels
+//! carry the packets of ordinary end-to-end QUIC connections, each prefixed with the recipient's id, which the relay
+//! replaces with the sender's id.
+//!
+//! The relay sees only sender, recipient and size, because TLS is end to end. The rest of the endpoint treats a relayed
+//! node as an ordinary address ([`crate::relayed`]), which the socket routes through the tunnel.
 
 mod budget;
 mod line;
@@ -23,29 +25,29 @@ pub(super) use self::line::Lines;
 pub(super) use self::socket::{RelaySocket, canonical};
 pub(super) use self::switchboard::{Port, Switchboard};
 
-/// Longest packet of a relayed connection: what the endpoint's path discovery goes up to, with room.
+/// The largest packet that can be relayed.
 const PACKET_BYTES_MAX: usize = 1_500;
-/// A packet that every path must take (RFC 9000 section 14), on a stream if it does not fit a datagram of the line. Longer
-/// ones only look for more room.
+/// The packet size that every QUIC path must support (RFC 9000 section 14). Such packets fall back to a stream if they
+/// do not fit a tunnel datagram. Larger ones are MTU probes and may be dropped.
 const PACKET_BYTES_SURE: usize = 1_200;
-/// What stands before each packet on a line: the other node's id.
+/// The size of the node id that precedes each packet in a tunnel.
 const HEAD_BYTES: usize = 8;
-/// Longest message on a line.
+/// The largest message in a tunnel.
 pub(super) const FRAME_BYTES_MAX: usize = HEAD_BYTES + PACKET_BYTES_MAX;
-/// Packets that have come and were not read yet; beyond that they are lost, as on any network.
+/// The capacity of the queue of received packets. Further packets are dropped.
 const ARRIVALS_MAX: usize = 1_024;
-/// A packet that took a stream must have left within this time.
+/// The timeout for operations on a tunnel's streams.
 const STREAM_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A packet that came over a line.
+/// A packet received through a tunnel.
 #[derive(Debug)]
 pub(super) struct Arrival {
-    /// The relayed address of the node it is from.
+    /// The sender's relayed address.
     from: SocketAddr,
     packet: Bytes,
 }
 
-/// A packet with the other node's id in front.
+/// Prefixes a packet with the other node's id.
 fn frame(other: NodeId, packet: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEAD_BYTES + packet.len());
     frame.put_u64(other.0);
@@ -53,7 +55,7 @@ fn frame(other: NodeId, packet: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// The other node, and the packet; none if this is no such message.
+/// Splits a tunnel message into node id and packet. Returns `None` if it is invalid.
 fn open(mut frame: Bytes) -> Option<(NodeId, Bytes)> {
     if frame.len() <= HEAD_BYTES || frame.len() > FRAME_BYTES_MAX {
         return None;
@@ -63,7 +65,7 @@ fn open(mut frame: Bytes) -> Option<(NodeId, Bytes)> {
     Some((NodeId(u64::from_be_bytes(node)), packet))
 }
 
-/// Sends a message down a line without waiting; whether it left.
+/// Sends a message through a tunnel without blocking. Returns false if it was dropped.
 fn pass(line: &Connection, frame: Bytes) -> bool {
     if line
         .max_datagram_size()
@@ -74,13 +76,13 @@ fn pass(line: &Connection, frame: Bytes) -> bool {
     if frame.len() > HEAD_BYTES + PACKET_BYTES_SURE {
         return false;
     }
-    // Until the path to the other end of the line is known to take more, even the shortest first packet of a connection
-    // is too long for a datagram. The other end bounds the number of these streams.
+    // Until MTU discovery has run on the tunnel, even a minimal Initial packet does not fit a datagram. The peer limits
+    // the number of these streams.
     let Some(Ok(mut stream)) = line.open_uni().now_or_never() else {
         return false;
     };
     tokio::spawn(timeout(STREAM_PATIENCE, async move {
-        // Lost with the line, like any packet.
+        // A failure counts as packet loss.
         stream.write_all(&frame).await.ok();
         stream.finish().ok();
     }));
@@ -91,7 +93,7 @@ fn pass(line: &Connection, frame: Bytes) -> bool {
 mod tests {
     use super::*;
 
-    /// What a line carries is read as it was written; anything else is no packet.
+    /// Tunnel messages round-trip, and empty or oversized ones are rejected.
     #[test]
     fn frames_are_bounded() {
         let (node, packet) = open(frame(NodeId(7), b"packet")).unwrap();

@@ -1,7 +1,7 @@
-//! The endpoint's socket: UDP, and relayed addresses beside it.
+//! The endpoint's socket, which sends to relayed addresses through tunnels and to all others over UDP.
 //!
-//! To the endpoint it is an IPv6 socket whatever the real one is, since relayed addresses are IPv6; the real one sees IPv4
-//! addresses where it always did.
+//! It always appears to quinn as an IPv6 socket, because relayed addresses are IPv6. IPv4-mapped addresses are
+//! converted back if the real socket is IPv4.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -29,7 +29,7 @@ pub(in crate::quic) struct RelaySocket {
 }
 
 impl RelaySocket {
-    /// The two ends of the queue of packets that came over lines.
+    /// Creates the queue for packets received through tunnels.
     pub(in crate::quic) fn queue() -> (mpsc::Sender<Arrival>, mpsc::Receiver<Arrival>) {
         mpsc::channel(ARRIVALS_MAX)
     }
@@ -48,12 +48,13 @@ impl RelaySocket {
         }
     }
 
-    /// Counts the bytes of UDP datagrams sent.
+    /// Returns the counter of bytes sent over UDP.
     pub(in crate::quic) fn sent(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.sent)
     }
 
-    /// Hands out packets that came over lines; how many, and whether a queue that is empty will wake the caller.
+    /// Fills `bufs` with packets received through tunnels and returns their number. Registers the waker if the queue
+    /// runs empty.
     fn take(&self, cx: &mut Context, bufs: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
         let mut arrivals = self.arrivals.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = 0;
@@ -121,7 +122,7 @@ impl AsyncUdpSocket for RelaySocket {
         bufs: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        // First what came over lines: it came through the socket before, so it cannot keep the socket from being read.
+        // Tunnelled packets go first. They cannot starve the UDP socket, because they arrive through it.
         let taken = self.take(cx, bufs, meta);
         if taken > 0 {
             return Poll::Ready(Ok(taken));
@@ -150,16 +151,16 @@ impl AsyncUdpSocket for RelaySocket {
     }
 }
 
-/// An address as people and sockets know it.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 pub(in crate::quic) fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         IpAddr::V4(ip) => (ip, address.port()).into(),
-        // Whole: link-local addresses have a scope.
+        // Return it unchanged to keep the scope id of a link-local address.
         IpAddr::V6(_) => address,
     }
 }
 
-/// An address as the endpoint knows it.
+/// Converts an IPv4 address to the IPv4-mapped IPv6 form that the endpoint uses.
 fn mapped(address: SocketAddr) -> SocketAddr {
     match address {
         SocketAddr::V4(v4) => (v4.ip().to_ipv6_mapped(), v4.port()).into(),

@@ -1,4 +1,4 @@
-//! The relay's side: who has a line to this node, and passing packets from one line to another.
+//! The server side of relaying: accepts tunnels and moves packets between them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,12 +14,13 @@ use super::{ARRIVALS_MAX, Arrival, canonical, frame, open, pass};
 use crate::relayed;
 use crate::ways::Ways;
 
-/// Lines of nodes that merely talk to those behind this relay, for each that may be behind it: they are kept for a minute after their use.
+/// The number of caller tunnels allowed per attachment slot. Callers only talk to attached nodes, and keep their
+/// tunnels for a minute after use.
 const CALLERS_PER_PLACE: usize = 4;
-/// Whoever wants to be reached over its line tries it several times in this long.
+/// A tunnel counts as attached if it had a heartbeat within this time.
 const TRIED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Every node is a relay for those that ask it to be one, within bounds.
+/// The relay service that every node offers, within its configured limits.
 pub(in crate::quic) struct Switchboard {
     node: NodeId,
     pub(super) ways: Arc<Ways>,
@@ -27,26 +28,26 @@ pub(in crate::quic) struct Switchboard {
     bytes_per_second: u32,
     lines: Mutex<HashMap<NodeId, Line>>,
     arrivals: mpsc::Sender<Arrival>,
-    /// Messages of this node's own, which a task passes on: who sends them holds the lock of a connection, and the line may be that very
-    /// connection.
+    /// Queues this node's own packets for a separate task. Sending them directly could deadlock, because the sender
+    /// holds a connection's lock and the tunnel may be that same connection.
     own: mpsc::Sender<(NodeId, Bytes)>,
     counters: Counters,
 }
 
 struct Line {
     connection: Connection,
-    /// When its node tried it last.
+    /// The time of the last heartbeat.
     tried: Option<Instant>,
 }
 
 impl Line {
-    /// Whether its node wants to be reached over it, and is not just a caller of others.
+    /// Returns true if the node is attached to this relay, and not just calling others through it.
     fn is_held(&self) -> bool {
         self.tried.is_some_and(|at| at.elapsed() < TRIED_WITHIN)
     }
 }
 
-/// A line's end here; it is taken off the board when this is dropped.
+/// The relay's end of a tunnel. Dropping it unregisters the tunnel.
 pub(in crate::quic) struct Port {
     board: Arc<Switchboard>,
     from: NodeId,
@@ -55,7 +56,7 @@ pub(in crate::quic) struct Port {
 }
 
 impl Switchboard {
-    /// A board without lines, and a task that passes on what this node itself sends over them.
+    /// Creates the relay and spawns the task that sends this node's own packets.
     pub(in crate::quic) fn start(
         node: NodeId,
         ways: Arc<Ways>,
@@ -78,11 +79,11 @@ impl Switchboard {
         board
     }
 
-    /// Takes `connection` as the line of `from`, which replaces one it had. Its budget begins anew, which gains it no more
-    /// than a handshake costs.
+    /// Registers `connection` as the tunnel of `from`, replacing any earlier one. This resets the node's rate limit,
+    /// which gains it no more than the handshake costs.
     ///
     /// # Errors
-    /// Why not, for the other side.
+    /// Returns a message for the peer if this relay is full or has no IPv4 address.
     pub(in crate::quic) fn connect(
         self: &Arc<Self>,
         from: NodeId,
@@ -94,7 +95,7 @@ impl Switchboard {
         let mut lines = self.lines();
         let held = lines.values().filter(|line| line.is_held()).count();
         let callers = lines.len() - held;
-        // A new line does not say which it will be, so who is full of the one kind takes none of the other either.
+        // It is not yet known whether the new tunnel will be attached, so reject it if either limit is reached.
         let is_full = held >= self.lines_max || callers >= CALLERS_PER_PLACE * self.lines_max;
         if is_full && !lines.contains_key(&from) {
             return Err("this node relays for as many as it can; choose another");
@@ -113,7 +114,7 @@ impl Switchboard {
         })
     }
 
-    /// Sends a packet of this node's own to one that has a line here.
+    /// Sends one of this node's own packets to a node that has a tunnel here.
     pub(super) fn send(&self, to: NodeId, packet: &[u8]) {
         if self.own.try_send((to, frame(self.node, packet))).is_err() {
             self.counters.undeliverable();
@@ -127,7 +128,7 @@ impl Switchboard {
     fn deliver(&self, to: NodeId, frame: Bytes) {
         let bytes = frame.len();
         let line = self.lines().get(&to).map(|line| line.connection.clone());
-        // A line that leads over another one would make a packet of each packet.
+        // Never use a tunnel that is itself relayed, because each packet would generate another.
         let direct = |line: &Connection| relayed::route(canonical(line.remote_address())).is_none();
         if line.filter(direct).is_some_and(|line| pass(&line, frame)) {
             self.counters.passed(bytes);
@@ -141,7 +142,7 @@ impl Switchboard {
     }
 }
 
-/// Ends with the board, which has the sender.
+/// Sends this node's own packets until the relay is dropped.
 async fn pass_on(board: Weak<Switchboard>, mut waiting: mpsc::Receiver<(NodeId, Bytes)>) {
     while let Some((to, message)) = waiting.recv().await
         && let Some(board) = board.upgrade()
@@ -151,14 +152,14 @@ async fn pass_on(board: Weak<Switchboard>, mut waiting: mpsc::Receiver<(NodeId, 
 }
 
 impl Port {
-    /// The line's node tries it, to see whether it still stands.
+    /// Records a heartbeat from the tunnel's node.
     pub(in crate::quic) fn tried(&self) {
         if let Some(line) = self.board.lines().get_mut(&self.from) {
             line.tried = Some(Instant::now());
         }
     }
 
-    /// Takes a message from the line and passes its packet on. Whom it is from is what the line's certificate says.
+    /// Relays a message from this tunnel. The sender's id is taken from the tunnel's certificate.
     pub(in crate::quic) fn take(&self, message: Bytes) {
         let bytes = message.len();
         let Some((to, packet)) = open(message) else {

@@ -1,12 +1,12 @@
-//! Nodes with several addresses: what the conformance suite cannot do, since its rigs give each node one.
+//! Tests of nodes with several working addresses. The conformance suite gives each node only one.
 
 use super::*;
 
-/// When the way that gossip has taken ends without a word, it takes another one.
+/// Gossip switches to another address when the current one silently stops working.
 #[tokio::test]
 async fn gossip_leaves_a_way_that_has_ended() {
     let mut pair = Pair::new(&QuicSettings {
-        // Every silence counts as long.
+        // Treat every connection as having been idle for a long time.
         idle: Duration::from_millis(1),
         ..QuicSettings::default()
     });
@@ -31,7 +31,7 @@ async fn gossip_leaves_a_way_that_has_ended() {
         () = translate(client, &inside, [&outside, &outside], server, &stays) => {}
         said = timeout(DEADLINE, saying) => assert_eq!(said.unwrap(), "first"),
     }
-    // Its router passes nothing on any more, and its address is not closed.
+    // The NAT now drops all packets, but its port is still open.
     let saying = async {
         while pair.datagrams.try_recv().is_err() {
             pair.alice.datagram(announced, "second".into()).await.ok();
@@ -41,8 +41,7 @@ async fn gossip_leaves_a_way_that_has_ended() {
     timeout(2 * DEADLINE, saying).await.unwrap();
 }
 
-/// A relay that listens on all its machine's addresses is the same one under each: those behind it, who came by different ones, are
-/// reached by others over one line, and by the relay itself.
+/// Nodes attached to different addresses of one relay are reachable through a single tunnel, and from the relay itself.
 #[tokio::test]
 async fn a_relay_is_one_under_all_its_addresses() {
     let pair = Pair::new(&QuicSettings::default());

@@ -1,21 +1,21 @@
-//! What is long leaves room for what is small and urgent, on a path that it fills.
+//! Tests that bulk transfers on a saturated path do not block small messages.
 
 use std::sync::atomic::AtomicUsize;
 
 use super::*;
 
-/// What the path takes in a second, each way, and how much of it waits in the router at most.
+/// The path's bandwidth in each direction. `ROUTER_BYTES` is the size of its queue.
 const PATH_BYTES_PER_SECOND: usize = 600_000;
 const ROUTER_BYTES: usize = 40_000;
-/// Takes some seconds to come over such a path.
+/// Large enough to take a few seconds on the slow path.
 const BLOB_BYTES: usize = 2 << 20;
-/// What a member knows of a large mesh.
+/// The size of a large mesh's view.
 const VIEW_BYTES: usize = 4 << 20;
-/// Calls that have to be answered meanwhile, one after the other. Whoever holds them up lets one or two through.
+/// The number of sequential calls that must complete during the transfer. If they were blocked, only one or two would.
 const CALLS: usize = 12;
 
-/// One direction of a slow path: what comes from `from` at `inlet` goes to `to` from `outlet`, and what does not fit the router is
-/// lost.
+/// Simulates one direction of a slow path. Packets from `from` enter at `inlet` and leave from `outlet` for `to`. They
+/// are dropped if the queue is full.
 async fn one_way(from: SocketAddr, inlet: &UdpSocket, outlet: &UdpSocket, to: SocketAddr) {
     let (sender, mut queue) = mpsc::channel::<Vec<u8>>(1_024);
     let waiting = AtomicUsize::new(0);
@@ -78,7 +78,7 @@ impl Handler for Library {
     }
 }
 
-/// While `reader` fetches the blob, calls on all lanes are answered and gossip arrives.
+/// Asserts that calls on all lanes and gossip get through while `reader` fetches the blob.
 async fn small_things_pass(reader: &QuicLink, to: Target, library: &Library, folder: &Path) {
     let into = folder.join("blob");
     let fetching = reader.fetch(to, library.hash, &into, 12 * DEADLINE);
@@ -104,7 +104,7 @@ async fn small_things_pass(reader: &QuicLink, to: Target, library: &Library, fol
     assert!(heard >= CALLS, "{heard} datagrams arrived");
 }
 
-/// Both directions of a slow path from `client` to `server`; the client finds the latter at `inside`.
+/// Simulates both directions of a slow path. `client` reaches `server` at the address of `inside`.
 async fn slow_path(
     client: SocketAddr,
     inside: &UdpSocket,
@@ -117,7 +117,6 @@ async fn slow_path(
     );
 }
 
-/// From node to node.
 #[tokio::test]
 async fn a_blob_leaves_room_for_calls_and_gossip() {
     let folder = tempfile::tempdir().unwrap();
@@ -137,7 +136,7 @@ async fn a_blob_leaves_room_for_calls_and_gossip() {
     }
 }
 
-/// From a node that nobody can dial, whose line to its relay is slow and carries everything.
+/// The blob comes from a dial-out node, all of whose traffic shares one slow tunnel.
 #[tokio::test]
 async fn a_blob_leaves_room_on_the_line_to_a_relay() {
     let folder = tempfile::tempdir().unwrap();
@@ -162,7 +161,7 @@ async fn a_blob_leaves_room_on_the_line_to_a_relay() {
     }
 }
 
-/// Whoever asks a member whether it lives while that sends a long view need not wait for all of it.
+/// The response to a ping does not wait until a large view has been sent completely.
 #[tokio::test]
 async fn a_view_leaves_room_for_a_sign_of_life() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,11 +1,11 @@
-//! Connections for gossip go to everybody, so they have to be cheap.
+//! Tests that gossip connections are cheap, since a node has one to every member.
 
 use super::*;
 
-/// A handshake and some greetings take less. A search for larger packets takes more.
+/// More than a handshake and a few hellos need, but less than MTU discovery sends.
 const BYTES: u64 = 20_000;
 
-/// What came on a connection for `class` after so many greetings, and the searching packets that went out on it.
+/// Sends `times` hellos. Returns the connection's bytes received and MTU probes sent.
 async fn greeted(pair: &Pair, class: Class, times: usize) -> (u64, u64) {
     let dialled = pair.alice.pool.get(pair.target(), class).await.unwrap();
     for _ in 0..times {
@@ -16,7 +16,7 @@ async fn greeted(pair: &Pair, class: Class, times: usize) -> (u64, u64) {
     (stats.udp_rx.bytes, stats.path.sent_plpmtud_probes)
 }
 
-/// Neither side looks whether the path takes larger packets, as both do where these are of use.
+/// Neither side runs MTU discovery on a gossip connection, unlike on other connections.
 #[tokio::test]
 async fn no_larger_packets_are_looked_for() {
     let pair = Pair::new(&QuicSettings::default());

@@ -1,10 +1,10 @@
-//! Peers that were killed and have started anew, without a word to anybody.
+//! Tests with peers that are killed and restarted without closing their connections.
 
 use tokio::runtime::Runtime;
 
 use super::*;
 
-/// A node that can be killed: it has a runtime to itself, on which all that it does stops at once and without a word.
+/// A node with its own runtime. Shutting the runtime down simulates a kill.
 struct Mortal {
     credential: NodeCredential,
     settings: QuicSettings,
@@ -39,7 +39,7 @@ impl Mortal {
         }
     }
 
-    /// Kills it and starts it again at the same address.
+    /// Kills the node and restarts it at the same address.
     async fn reborn(self) -> Self {
         self.life.shutdown_background();
         // The port is free once the runtime has gone.
@@ -62,7 +62,7 @@ impl Mortal {
     }
 }
 
-/// Has Alice do something with Bob, who can be killed.
+/// Runs a test with an ordinary node and a killable node.
 fn with_a_mortal(settings: &QuicSettings, scene: impl AsyncFnOnce(Arc<QuicLink>, Mortal)) {
     let authority = ClusterAuthority::create(ClusterId([9; 16]), wall_clock()).unwrap();
     let issue = |node| {
@@ -79,11 +79,11 @@ fn with_a_mortal(settings: &QuicSettings, scene: impl AsyncFnOnce(Arc<QuicLink>,
     });
 }
 
-/// A peer that started anew gets the first datagram that is sent to it, although nothing told of that before.
+/// A restarted peer receives the first datagram, even though the sender does not know about the restart.
 #[test]
 fn datagrams_reach_who_started_anew() {
     let settings = QuicSettings {
-        // Every silence counts as long.
+        // Treat every connection as having been idle for a long time.
         idle: Duration::from_millis(1),
         ..QuicSettings::default()
     };
@@ -99,7 +99,7 @@ fn datagrams_reach_who_started_anew() {
     });
 }
 
-/// Whoever makes sure that a peer is within reach, or asks who it is, gets over a connection to its former life.
+/// `prepare` and `identify` recover from a stale connection to a restarted peer.
 #[test]
 fn who_started_anew_is_within_reach() {
     with_a_mortal(&QuicSettings::default(), async |alice, bob| {

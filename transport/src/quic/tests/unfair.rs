@@ -1,8 +1,8 @@
-//! Peers that take more than their part, or ask for what makes no sense: nobody else may suffer from it.
+//! Tests that a greedy or misbehaving peer does not affect other peers.
 
 use super::*;
 
-/// Asks for a connection to be a line; gives the answer.
+/// Requests a tunnel on the connection and returns the outcome.
 async fn ask_for_line(dialled: &Dialled) -> Outcome {
     let (mut send, mut recv) = dialled.connection.open_bi().await.unwrap();
     frame::write_request(&mut send, Kind::Relay, Bytes::new())
@@ -12,7 +12,7 @@ async fn ask_for_line(dialled: &Dialled) -> Outcome {
     answer.expect("the relay says nothing").unwrap().0
 }
 
-/// Whoever did not hear the answer asks for its line again, and has the one.
+/// A retried tunnel request succeeds and creates no second tunnel.
 #[tokio::test]
 async fn a_line_asked_for_twice_is_one() {
     let pair = Pair::new(&QuicSettings::default());
@@ -24,10 +24,10 @@ async fn a_line_asked_for_twice_is_one() {
     assert_eq!(pair.bob.relay_counts().lines, 1);
 }
 
-/// A line to a relay that leads over that relay is none. It made the relay wait for itself, for ever.
+/// A relay refuses a tunnel that runs through itself, which would deadlock it.
 #[test]
 fn a_relay_does_not_wait_for_itself() {
-    // Of its own, so that its end would be seen from outside.
+    // Give the relay its own runtime, so that a deadlock cannot block the test's timeouts.
     let life = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -53,7 +53,7 @@ fn a_relay_does_not_wait_for_itself() {
     life.shutdown_background();
 }
 
-/// Calls that were announced and never come hold no more than their sender's part of a lane.
+/// Calls whose body never arrives occupy only their sender's share of a lane.
 #[tokio::test]
 async fn one_peer_does_not_take_a_lane() {
     let pair = Pair::new(&QuicSettings {
@@ -82,7 +82,7 @@ async fn one_peer_does_not_take_a_lane() {
     assert_eq!(call.await.unwrap(), "x");
 }
 
-/// Where it is crowded only those get in who can be reached at the address they write from.
+/// Under load, only clients with a validated source address get a connection slot.
 #[tokio::test]
 async fn senders_that_do_not_answer_take_no_place() {
     let pair = Pair::new(&QuicSettings {
@@ -95,7 +95,7 @@ async fn senders_that_do_not_answer_take_no_place() {
     for node in [3, 4, 5] {
         let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = tap.local_addr().unwrap();
-        // What the server answers gets no further than here.
+        // Drop the server's responses.
         let passing = tokio::spawn(async move {
             let mut packet = vec![0; 1 << 16];
             loop {
@@ -129,8 +129,8 @@ async fn senders_that_do_not_answer_take_no_place() {
     }
 }
 
-/// Whoever asks without reading the answers has no more calls carried out, and does again once it has given those up, even if it might go
-/// on asking.
+/// A peer that does not read responses has further calls refused. Its permits are released when it drops the receive
+/// side, even if the send side stays open.
 #[tokio::test]
 async fn answers_that_nobody_reads_keep_their_places() {
     let pair = Pair::new(&QuicSettings {
@@ -142,7 +142,7 @@ async fn answers_that_nobody_reads_keep_their_places() {
     let connection = pair.dialled().await.connection;
     let (mut send, unread) = connection.open_bi().await.unwrap();
     frame::write_opening(&mut send, Kind::Calls).await.unwrap();
-    // The answers are three times what a stream takes before somebody reads.
+    // The responses add up to three times the stream's receive window.
     let (queue, requests) = mpsc::channel(300);
     for number in 0..300 {
         let request = pieces::Message {
@@ -174,7 +174,7 @@ async fn answers_that_nobody_reads_keep_their_places() {
     asking.abort();
 }
 
-/// A node that dials without end takes no places from others: its oldest connections end.
+/// A node that opens too many connections loses its oldest ones, which leaves slots for other nodes.
 #[tokio::test]
 async fn one_peer_does_not_take_all_connections() {
     let pair = Pair::new(&QuicSettings {
@@ -203,7 +203,7 @@ async fn one_peer_does_not_take_all_connections() {
     assert_eq!(call.await.unwrap(), "x");
 }
 
-/// First packets that carry somebody else's address do not keep the door shut, however few places it has.
+/// Initial packets with spoofed source addresses cannot fill the join endpoint's slots.
 #[tokio::test]
 async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
     let pair = Pair::new(&QuicSettings::default());
@@ -219,7 +219,7 @@ async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
             let mut packet = vec![0; 1 << 16];
             let (length, _) = tap.recv_from(&mut packet).await.unwrap();
             tap.send_to(&packet[..length], server).await.unwrap();
-            // The answer goes to somebody who has not asked.
+            // The response goes to the spoofed address.
             while tap.recv_from(&mut packet).await.unwrap().1 != server {}
         };
         tokio::select! {
@@ -230,7 +230,7 @@ async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
     assert_eq!(knock_at(server).await.unwrap(), "let me in");
 }
 
-/// Those who merely talk to a node behind a relay leave room for others who want to be behind it.
+/// Tunnels of callers do not count towards the limit on attached nodes.
 #[tokio::test]
 async fn callers_leave_room_behind_a_relay() {
     let pair = Pair::new(&QuicSettings {
