@@ -11,9 +11,9 @@ mod durable;
 pub mod effect;
 mod health;
 pub mod identity;
+mod member_changes;
 pub mod message;
 pub mod metadata;
-mod notes;
 pub mod peers;
 #[cfg(test)]
 mod tests;

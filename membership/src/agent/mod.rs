@@ -7,17 +7,17 @@
 //! leaving, closed-port detection, and protection against false positives after a local stall.
 
 mod admission;
+mod closed_ports;
 mod exchange;
 mod fetch;
-mod hearing;
-mod look;
+mod local_health;
 mod neighbour;
+#[cfg(test)]
+mod recompute;
 mod refute;
 mod relay;
-#[cfg(test)]
-mod scratch;
-mod verdict;
-mod witness;
+mod suspicion;
+mod view_update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -28,19 +28,19 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
 
-pub use self::look::Acquaintances;
-use self::look::LastDigest;
+use self::closed_ports::Sightings;
 use self::neighbour::WATCH_EVERY;
 pub(crate) use self::refute::latest_life;
-use self::witness::Sightings;
+pub use self::view_update::Acquaintances;
+use self::view_update::LastDigest;
 use crate::bodies::Bodies;
 use crate::config::MembershipSettings;
 use crate::effect::{Input, MeshEffect, MeshEvent, TimerId};
 use crate::health::LocalHealth;
 use crate::identity::NodeIdentity;
+use crate::member_changes::{MemberNotes, NotingCodec};
 use crate::message::MeshReply;
 use crate::metadata::{Announcement, Announcements, MetadataError, NodeMetadata};
-use crate::notes::{MemberNotes, NotingCodec};
 use crate::peers::Seeds;
 use crate::track::Tracker;
 use crate::view::NodeState;
