@@ -6,6 +6,7 @@
 //! Nodes without a certificate use the join endpoint, where the voter authenticates first and the joining node then
 //! presents its join token.
 
+mod address_book;
 pub mod authority;
 mod blob;
 pub mod identity;
@@ -14,14 +15,13 @@ pub mod link;
 pub mod memory;
 mod pinned;
 pub mod quic;
-mod refusals;
+mod rejected_peers;
 pub mod relayed;
 mod secret;
 #[cfg(test)]
 mod suite;
 mod tls;
 mod token;
-mod ways;
 
 pub use authority::ClusterAuthority;
 pub use identity::{CertificateFacts, CredentialError, NodeCredential, NodeName};
@@ -32,7 +32,7 @@ pub use link::{
 };
 pub use memory::{MemoryLink, MemoryNetwork};
 pub use quic::{BindError, OversizeCounts, QuicLink, QuicSettings, RelayCounts, knock};
-pub use refusals::Refusals;
+pub use rejected_peers::Refusals;
 pub use riftmesh_base::traffic::PeerTraffic;
 pub use tls::PROTOCOL_VERSION;
 pub use token::{JoinToken, TokenError, TokenSecret};

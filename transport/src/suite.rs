@@ -1,6 +1,6 @@
 //! The conformance suite for [`Link`], run on the in-memory network and on QUIC over loopback.
 
-mod met;
+mod addresses;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use self::met::{hosts_testify_where_a_node_was_met, the_address_that_answers_is_found};
+use self::addresses::{hosts_testify_where_a_node_was_met, the_address_that_answers_is_found};
 use crate::{
     BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, MemoryNetwork, NodeCredential,
     Peer, QuicLink, QuicSettings, Refused, SharedLink, Target, relayed,

@@ -21,10 +21,10 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::address_book::{Ways, first};
 use crate::blob::{BlobSink, blame};
 use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, Refused, Target};
 use crate::relayed;
-use crate::ways::{Ways, first};
 
 /// The retransmission delay after the first loss of a packet. It doubles with each further loss.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(50);

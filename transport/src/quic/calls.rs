@@ -10,8 +10,8 @@ use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
+use super::chunks::{self, Message, Piece, Pieces};
 use super::frame::{self, FrameError, Kind, Outcome};
-use super::pieces::{self, Message, Piece, Pieces};
 use crate::link::Lane;
 
 /// The capacity of the write queue. Callers wait when it is full.
@@ -56,7 +56,7 @@ impl Calls {
         runtime.spawn(async move {
             let written = async {
                 frame::write_opening(&mut send, Kind::Calls).await?;
-                pieces::write_all(send, messages).await
+                chunks::write_all(send, messages).await
             };
             if let Err(error) = written.await {
                 tracing::debug!(%error, "a stream of calls cannot be written");

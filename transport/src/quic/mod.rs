@@ -3,23 +3,23 @@
 //! A node dials up to four connections to a peer, on demand: for Raft, gossip, other calls, and blobs. It makes calls
 //! only on outgoing connections and serves only incoming ones, so simultaneous dials do not conflict.
 
-mod accounts;
 mod calls;
-mod dials;
-mod door;
+mod certificate_checks;
+mod chunks;
+mod closed_ports;
+mod dial_errors;
+mod dial_limiter;
 mod exchange;
 mod frame;
-mod gate;
-mod marks;
-mod pieces;
+mod id_prefix;
+mod join_endpoint;
+mod peer_stats;
 mod pool;
-mod refusal;
 mod relay;
 mod serve;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod trust;
 mod udp;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,24 +38,24 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-pub use self::accounts::OversizeCounts;
 use self::calls::NotSent;
-use self::door::Door;
-pub use self::door::knock;
+use self::certificate_checks::Gate;
+use self::chunks::PIECE_BYTES_MAX;
+use self::closed_ports::{ClosedPorts, SAID_MAX};
 use self::exchange::{Stream, may_answer, too_large, understand};
 use self::frame::Kind;
-use self::gate::Gate;
-use self::pieces::PIECE_BYTES_MAX;
+use self::join_endpoint::Door;
+pub use self::join_endpoint::knock;
+pub use self::peer_stats::OversizeCounts;
 use self::pool::{Class, Dialled, Pool, lost};
-use self::refusal::{ClosedPorts, SAID_MAX};
 pub use self::relay::RelayCounts;
 use self::relay::{Lines, RelaySocket, Switchboard};
 use self::serve::Server;
 pub use self::settings::QuicSettings;
 use self::udp::Udp;
+use crate::address_book::Ways;
 use crate::identity::{CredentialError, NodeCredential};
 use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, again_if_lost};
-use crate::ways::Ways;
 
 /// A pending call checks that its peer is alive after receiving no packets for this long.
 const DOUBT_AFTER: Duration = Duration::from_millis(300);

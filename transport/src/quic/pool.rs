@@ -13,19 +13,19 @@ use riftmesh_base::{ClusterId, NodeId};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-use super::accounts::Wire;
 use super::calls::Calls;
-use super::dials::{Dials, Turn};
+use super::certificate_checks::Gate;
+use super::closed_ports::ClosedPorts;
+use super::dial_limiter::{Dials, Turn};
 use super::frame::{self, Kind, Outcome};
-use super::gate::Gate;
-use super::refusal::ClosedPorts;
+use super::peer_stats::Wire;
 use super::relay::canonical;
 use super::settings::{DialConfigs, QuicSettings};
-use super::{STRANGER, trust};
+use super::{STRANGER, dial_errors};
+use crate::address_book::{Ways, first};
 use crate::identity::{CertificateFacts, NodeName};
 use crate::link::{BoxFuture, CallError, Lane, Target};
 use crate::relayed;
-use crate::ways::{Ways, first};
 
 /// A connection is dropped from the pool after being unused for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
@@ -400,13 +400,13 @@ async fn establish(
     }
     let connection = connecting.await.map_err(|error| {
         gate.note_failed(address, &error);
-        trust::blame(&error)
+        dial_errors::blame(&error)
     })?;
     let peer = gate
         .check(&connection)
         .map_err(|reason| DialFailure::Untrusted(reason.text))?;
     let lost = |connection: &Connection, reason: String| match connection.close_reason() {
-        Some(error) => trust::blame(&error),
+        Some(error) => dial_errors::blame(&error),
         None => DialFailure::Unreachable(reason),
     };
     match greet(&connection).await {

@@ -13,18 +13,18 @@ use tokio::sync::mpsc::{self, OwnedPermit};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout;
 
-use super::accounts::{PeerPlaces, Wire};
-use super::door::Door;
+use super::certificate_checks::Gate;
+use super::chunks::{self, Message, Pieces};
 use super::frame::{self, FrameError, Kind, Outcome};
-use super::gate::Gate;
-use super::pieces::{self, Message, Pieces};
+use super::join_endpoint::Door;
+use super::peer_stats::{PeerPlaces, Wire};
 use super::relay::{FRAME_BYTES_MAX, Port, Switchboard, canonical};
 use super::settings::QuicSettings;
-use super::{STRANGER, marks};
+use super::{STRANGER, id_prefix};
+use crate::address_book::Ways;
 use crate::identity::CertificateFacts;
 use crate::link::{Handler, Lane, Peer, Refused};
 use crate::relayed;
-use crate::ways::Ways;
 
 /// The handshake timeout. It is longer than the client's dial timeout.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(5);
@@ -135,7 +135,7 @@ impl Server {
             // Under load, validate the source address with a Retry, so that spoofed packets cannot occupy slots. Always
             // do so for the join endpoint, which has few slots.
             let is_crowded = self.connections.available_permits() <= self.connections_max / 2
-                || marks::JOINING.is_on(&incoming);
+                || id_prefix::JOINING.is_on(&incoming);
             if is_crowded && !incoming.remote_address_validated() && incoming.may_retry() {
                 // Cannot fail, because `may_retry` is true.
                 incoming.retry().ok();
@@ -155,7 +155,7 @@ impl Server {
     }
 
     async fn welcome(self: &Arc<Self>, incoming: Incoming) {
-        if marks::JOINING.is_on(&incoming) {
+        if id_prefix::JOINING.is_on(&incoming) {
             match self.handler.door() {
                 Some(keeper) => self.door.open(incoming, keeper, &self.gate).await,
                 None => incoming.refuse(),
@@ -164,7 +164,7 @@ impl Server {
         }
         let address = canonical(incoming.remote_address());
         let handshake = async {
-            if marks::GOSSIP.is_on(&incoming) {
+            if id_prefix::GOSSIP.is_on(&incoming) {
                 let config = self.gossip.borrow().clone();
                 return incoming.accept_with(config)?.await;
             }
@@ -285,7 +285,7 @@ impl Server {
     ) -> Result<(), FrameError> {
         let (replies, queue) = mpsc::channel(self.calls_per_peer_max);
         tokio::spawn(async move {
-            if let Err(error) = pieces::write_all(send, queue).await {
+            if let Err(error) = chunks::write_all(send, queue).await {
                 tracing::debug!(%error, "replies dropped");
             }
         });

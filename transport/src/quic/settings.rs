@@ -15,7 +15,7 @@ use rand::RngExt;
 use riftmesh_base::limits::CALLS_PER_LANE_MAX;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::marks;
+use super::id_prefix;
 use crate::identity::{CredentialError, NodeCredential};
 use crate::tls;
 
@@ -194,7 +194,7 @@ pub(super) fn client(
         keep_alive: Some(settings.gossip_keep_alive),
         idle: settings.gossip_idle,
     })));
-    gossip.initial_dst_cid_provider(Arc::new(|| marks::GOSSIP.id()));
+    gossip.initial_dst_cid_provider(Arc::new(|| id_prefix::GOSSIP.id()));
     Ok(DialConfigs { usual, gossip })
 }
 

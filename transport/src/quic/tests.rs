@@ -2,9 +2,9 @@
 
 mod addresses;
 mod bulk;
+mod fairness;
 mod gossip;
-mod reborn;
-mod unfair;
+mod restart;
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -393,7 +393,7 @@ async fn strangers_get_no_further_than_the_door() {
         let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
         if marked {
-            config.initial_dst_cid_provider(Arc::new(|| marks::JOINING.id()));
+            config.initial_dst_cid_provider(Arc::new(|| id_prefix::JOINING.id()));
         }
         let address = pair.bob.local_address();
         let connection = stranger

@@ -23,7 +23,7 @@ use tokio::net::UdpSocket;
 use tokio::task::AbortHandle;
 use tokio::time::{Sleep, sleep};
 
-use super::refusal::ClosedPorts;
+use super::closed_ports::ClosedPorts;
 use super::relay::canonical;
 
 /// Maximum send retries after `ECONNREFUSED` errors caused by earlier packets. One error is pending at a time, and

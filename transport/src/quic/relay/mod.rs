@@ -7,10 +7,10 @@
 //! The relay sees only sender, recipient and size, because TLS is end to end. The rest of the endpoint treats a relayed
 //! node as an ordinary address ([`crate::relayed`]), which the socket routes through the tunnel.
 
-mod budget;
-mod line;
+mod rate_limit;
+mod server;
 mod socket;
-mod switchboard;
+mod tunnel;
 
 use std::net::SocketAddr;
 
@@ -20,10 +20,10 @@ use quinn::Connection;
 use riftmesh_base::NodeId;
 use tokio::time::{Duration, timeout};
 
-pub use self::budget::RelayCounts;
-pub(super) use self::line::Lines;
+pub use self::rate_limit::RelayCounts;
+pub(super) use self::server::{Port, Switchboard};
 pub(super) use self::socket::{RelaySocket, canonical};
-pub(super) use self::switchboard::{Port, Switchboard};
+pub(super) use self::tunnel::Lines;
 
 /// The largest packet that can be relayed.
 const PACKET_BYTES_MAX: usize = 1_500;

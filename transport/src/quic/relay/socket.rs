@@ -16,7 +16,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::sync::mpsc;
 
-use super::line::Lines;
+use super::tunnel::Lines;
 use super::{ARRIVALS_MAX, Arrival};
 use crate::relayed;
 

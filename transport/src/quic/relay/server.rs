@@ -9,10 +9,10 @@ use riftmesh_base::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
 
-use super::budget::{Budget, Counters, RelayCounts};
+use super::rate_limit::{Budget, Counters, RelayCounts};
 use super::{ARRIVALS_MAX, Arrival, canonical, frame, open, pass};
+use crate::address_book::Ways;
 use crate::relayed;
-use crate::ways::Ways;
 
 /// The number of caller tunnels allowed per attachment slot. Callers only talk to attached nodes, and keep their
 /// tunnels for a minute after use.

@@ -12,11 +12,11 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::STRANGER;
-use super::accounts::Accounts;
+use super::dial_errors;
+use super::peer_stats::Accounts;
 use super::pool::DialFailure;
-use super::trust;
 use crate::identity::{CertificateFacts, CredentialError};
-use crate::refusals::Refusals;
+use crate::rejected_peers::Refusals;
 
 /// The nodes whose certificates were revoked.
 pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
@@ -111,18 +111,18 @@ impl Gate {
 
     /// Counts and logs a failed handshake if this node rejected the peer's certificate.
     pub(super) fn note_failed(&self, address: SocketAddr, error: &ConnectionError) {
-        let Some(word) = trust::refused_here(error) else {
+        let Some(word) = dial_errors::refused_here(error) else {
             return;
         };
         self.refusals.note(word);
-        if let DialFailure::Untrusted(reason) = trust::blame(error) {
+        if let DialFailure::Untrusted(reason) = dial_errors::blame(error) {
             tracing::warn!(%address, reason, "refused");
         }
     }
 
     /// Counts and logs a join handshake that either side rejected. The usual cause is a join token for another cluster.
     pub(super) fn note_stranger(&self, address: SocketAddr, error: &ConnectionError) {
-        let word = trust::refused_there(error).or_else(|| trust::refused_here(error));
+        let word = dial_errors::refused_there(error).or_else(|| dial_errors::refused_here(error));
         let Some(word) = word else {
             return tracing::debug!(%address, %error, "a stranger's handshake failed");
         };

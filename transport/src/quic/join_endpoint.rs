@@ -18,12 +18,12 @@ use riftmesh_base::{BlobHash, ClusterId};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::certificate_checks::Gate;
 use super::exchange::judge;
 use super::frame::{self, FrameError, Kind, Outcome};
-use super::gate::Gate;
 use super::pool::DialFailure;
 use super::relay::canonical;
-use super::{CLOSED, marks, settings, trust};
+use super::{CLOSED, dial_errors, id_prefix, settings};
 use crate::identity::{CredentialError, NodeCredential, NodeName};
 use crate::link::{CallError, Doorkeeper, Refused, Target};
 use crate::tls;
@@ -179,7 +179,7 @@ fn blame_door(error: &quinn::ConnectionError) -> DialFailure {
             let reason = "it lets nobody in: no voter with the cluster's credential, or too busy";
             DialFailure::Unreachable(reason.to_owned())
         }
-        other => trust::blame(other),
+        other => dial_errors::blame(other),
     }
 }
 
@@ -198,7 +198,7 @@ fn client(authority: BlobHash, cluster: ClusterId) -> Result<ClientConfig, Crede
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
     config.transport_config(transport());
-    config.initial_dst_cid_provider(Arc::new(|| marks::JOINING.id()));
+    config.initial_dst_cid_provider(Arc::new(|| id_prefix::JOINING.id()));
     Ok(config)
 }
 

@@ -145,7 +145,7 @@ async fn answers_that_nobody_reads_keep_their_places() {
     // The responses add up to three times the stream's receive window.
     let (queue, requests) = mpsc::channel(300);
     for number in 0..300 {
-        let request = pieces::Message {
+        let request = chunks::Message {
             tag: Kind::Call(Lane::Client).byte(),
             number,
             body: [b"five times ".as_slice(), &[7; 16_000]].concat().into(),
@@ -153,7 +153,7 @@ async fn answers_that_nobody_reads_keep_their_places() {
         };
         queue.try_send(request).unwrap();
     }
-    let asking = tokio::spawn(pieces::write_all(send, requests));
+    let asking = tokio::spawn(chunks::write_all(send, requests));
     let call = async || {
         let call = pair
             .alice
@@ -213,7 +213,7 @@ async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
         let request = "let me in".into();
         knock(address, pair.bob.cluster, authority, request, DEADLINE)
     };
-    for _ in 0..door::STRANGERS_MAX {
+    for _ in 0..join_endpoint::STRANGERS_MAX {
         let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let forging = async {
             let mut packet = vec![0; 1 << 16];
