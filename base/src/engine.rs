@@ -114,20 +114,20 @@ impl FromStr for EngineMix {
 
     fn from_str(text: &str) -> Result<Self, UnknownEngine> {
         let unknown = || UnknownEngine(text.chars().take(80).collect());
-        let place = |name: &str| Engine::ALL.iter().position(|e| e.as_str() == name);
+        let index = |name: &str| Engine::ALL.iter().position(|e| e.as_str() == name);
         if text == "mixed" {
             let search = |engine: Engine| engine >= Engine::Mcts;
             return Self::new(Engine::ALL.map(|e| u16::from(search(e)))).ok_or_else(unknown);
         }
-        if let Some(place) = place(text) {
-            return Ok(Self::only(Engine::ALL[place]));
+        if let Some(index) = index(text) {
+            return Ok(Self::only(Engine::ALL[index]));
         }
         let mut shares = [0; Engine::ALL.len()];
         for part in text.split(',') {
             let (name, share) = part.split_once('=').ok_or_else(unknown)?;
             let share = share.parse().ok().filter(|s| (1..=SHARE_MAX).contains(s));
-            let place = place(name).filter(|place| shares[*place] == 0);
-            shares[place.ok_or_else(unknown)?] = share.ok_or_else(unknown)?;
+            let index = index(name).filter(|index| shares[*index] == 0);
+            shares[index.ok_or_else(unknown)?] = share.ok_or_else(unknown)?;
         }
         Self::new(shares).ok_or_else(unknown)
     }

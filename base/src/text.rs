@@ -5,11 +5,11 @@ use std::borrow::Cow;
 /// Returns true if a terminal displays `c` without side effects. False for line breaks, control codes and invisible
 /// characters such as bidirectional overrides.
 pub fn is_printable(c: char) -> bool {
-    let turns_or_hides = matches!(
+    let is_invisible = matches!(
         c,
         '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
     );
-    !c.is_control() && !turns_or_hides
+    !c.is_control() && !is_invisible
 }
 
 /// Escapes the unprintable characters of untrusted text, such as a node name, so that it displays safely on one line.

@@ -194,9 +194,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn the_clock_counts_the_time_asleep() {
-        let told = std::fs::read_to_string("/proc/uptime").unwrap();
-        let told: f64 = told.split(' ').next().unwrap().parse().unwrap();
-        let difference = since_boot().as_secs_f64() - told;
+        let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
+        let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
+        let difference = since_boot().as_secs_f64() - uptime;
         assert!((0.0..5.0).contains(&difference), "{difference}");
     }
 
