@@ -27,7 +27,7 @@ use crate::view::MembershipView;
 /// The capacity of the input queue. When it is full, datagrams are dropped and callers wait.
 const INPUTS_MAX: usize = 1_024;
 /// Maximum sends and calls in flight. Further ones are dropped, as on a congested network.
-const UNDER_WAY_MAX: usize = 512;
+const IN_FLIGHT_MAX: usize = 512;
 /// The timeout of a call on the mesh lane.
 const EXCHANGE_WITHIN: Duration = Duration::from_secs(5);
 /// The time to wait for a "port unreachable" error after sending a datagram. If it takes longer, the closed port is
@@ -41,11 +41,11 @@ const INVESTIGATE_WITHIN: Duration = Duration::from_secs(1);
 const ATTACH_WITHIN: Duration = Duration::from_millis(1_500);
 /// After publishing a view, the driver waits this many times as long as building it took. This caps the CPU cost, which
 /// grows with the mesh size, when changes are frequent.
-const TELL_PAUSE: u32 = 20;
+const PUBLISH_PAUSE_FACTOR: u32 = 20;
 /// The longest delay between publishing two views.
-const TELL_PAUSE_MAX: Duration = Duration::from_millis(200);
+const PUBLISH_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The time that a leaving node waits for its goodbye messages to be sent.
-const FAREWELL_WITHIN: Duration = Duration::from_secs(1);
+const GOODBYE_WITHIN: Duration = Duration::from_secs(1);
 
 /// An error from [`Membership::start`].
 #[derive(Debug, thiserror::Error)]
@@ -129,7 +129,7 @@ impl Membership {
         let twins = Arc::new(Twins::new(identity));
         let clock = MeshClock::start();
         let (inputs, commands) = mpsc::channel(INPUTS_MAX);
-        let (results_in, results) = mpsc::channel(UNDER_WAY_MAX);
+        let (results_in, results) = mpsc::channel(IN_FLIGHT_MAX);
         let (publish, view) = watch::channel(Arc::new(agent.view(Millis(0))));
         let driver = Driver {
             agent,
@@ -139,13 +139,13 @@ impl Membership {
             timers: BinaryHeap::new(),
             calls: BTreeMap::new(),
             tickets: 0,
-            under_way: JoinSet::new(),
+            in_flight: JoinSet::new(),
             listening: JoinSet::new(),
             relay: JoinSet::new(),
             results: results_in,
             publish,
-            untold: false,
-            tell_from: Instant::now(),
+            view_changed: false,
+            next_publish: Instant::now(),
             twins: Arc::clone(&twins),
         };
         tokio::spawn(driver.run(commands, results));
@@ -272,7 +272,7 @@ struct Driver {
     timers: BinaryHeap<Reverse<(Instant, TimerId)>>,
     calls: BTreeMap<u64, oneshot::Sender<Result<Bytes, Refused>>>,
     tickets: u64,
-    under_way: JoinSet<()>,
+    in_flight: JoinSet<()>,
     /// Tasks that wait for a "port unreachable" error after a datagram.
     listening: JoinSet<()>,
     /// The task that finds a relay and then waits for its loss.
@@ -280,9 +280,9 @@ struct Driver {
     results: mpsc::Sender<Input>,
     publish: watch::Sender<Arc<MembershipView>>,
     /// True if the view has changed since it was last published.
-    untold: bool,
+    view_changed: bool,
     /// The earliest time at which the next view may be published.
-    tell_from: Instant,
+    next_publish: Instant,
     twins: Arc<Twins>,
 }
 
@@ -300,20 +300,20 @@ impl Driver {
                 in_a_row = 0;
                 self.catch_up(&mut results);
             }
-            if self.untold && Instant::now() >= self.tell_from {
-                self.tell();
+            if self.view_changed && Instant::now() >= self.next_publish {
+                self.publish_view();
             }
-            let tell = self.untold.then_some(self.tell_from);
+            let publish_view = self.view_changed.then_some(self.next_publish);
             let due = self.timers.peek().map(|Reverse((due, _))| *due);
             // Prefer messages to timers, so that acks queued during a stall are handled before their timeouts.
             tokio::select! {
                 biased;
-                Some(_) = self.under_way.join_next() => {}
+                Some(_) = self.in_flight.join_next() => {}
                 command = commands.recv() => match command {
                     Some(Command::Leave(done)) => {
                         self.step(Input::Leave);
-                        self.tell();
-                        self.farewell().await;
+                        self.publish_view();
+                        self.flush_goodbyes().await;
                         // The caller may have stopped waiting.
                         done.send(()).ok();
                         return;
@@ -328,7 +328,7 @@ impl Driver {
                     in_a_row = 0;
                     self.step(result);
                 }
-                () = wait_until(tell) => {}
+                () = wait_until(publish_view) => {}
                 () = wait_until(due) => {
                     in_a_row = 0;
                     self.timer();
@@ -339,7 +339,7 @@ impl Driver {
 
     /// Handles pending call results and due timers, so that a constantly full input queue cannot starve them.
     fn catch_up(&mut self, results: &mut mpsc::Receiver<Input>) {
-        for _ in 0..UNDER_WAY_MAX {
+        for _ in 0..IN_FLIGHT_MAX {
             let Ok(result) = results.try_recv() else {
                 break;
             };
@@ -426,20 +426,20 @@ impl Driver {
             let addresses = self.agent.addresses_of(*node);
             self.link.note_addresses(*node, addresses);
         }
-        self.untold = true;
+        self.view_changed = true;
     }
 
-    fn tell(&mut self) {
+    fn publish_view(&mut self) {
         let begin = Instant::now();
         let view = Arc::new(self.agent.view(self.now()));
         self.publish.send_replace(view);
-        let pause = (TELL_PAUSE * begin.elapsed()).min(TELL_PAUSE_MAX);
-        (self.untold, self.tell_from) = (false, Instant::now() + pause);
+        let pause = (PUBLISH_PAUSE_FACTOR * begin.elapsed()).min(PUBLISH_PAUSE_MAX);
+        (self.view_changed, self.next_publish) = (false, Instant::now() + pause);
     }
 
     fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
-        if self.under_way.len() < UNDER_WAY_MAX {
-            self.under_way.spawn(work);
+        if self.in_flight.len() < IN_FLIGHT_MAX {
+            self.in_flight.spawn(work);
         } else {
             tracing::warn!("the network is too slow: a message was dropped");
         }
@@ -531,7 +531,7 @@ impl Driver {
     /// Persists a new generation. Blocking on the small file is acceptable because this is rare, and nothing may be
     /// announced until the write is durable.
     fn renew(&mut self, floor: u64) {
-        if let Some(address) = self.agent.take_rival() {
+        if let Some(address) = self.agent.take_twin_address() {
             self.ask_twin(address);
         }
         match self.generations.advance(floor.saturating_add(1)) {
@@ -547,9 +547,9 @@ impl Driver {
         self.spawn(async move { twins.ask(&link, address).await });
     }
 
-    async fn farewell(&mut self) {
-        let sent = async { while self.under_way.join_next().await.is_some() {} };
-        if timeout(FAREWELL_WITHIN, sent).await.is_err() {
+    async fn flush_goodbyes(&mut self) {
+        let sent = async { while self.in_flight.join_next().await.is_some() {} };
+        if timeout(GOODBYE_WITHIN, sent).await.is_err() {
             tracing::warn!("not everybody could be told goodbye");
         }
     }

@@ -6,11 +6,11 @@ use std::path::Path;
 
 /// Writes `text` to a temporary file, fsyncs it and renames it to `path`.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let aside = path.with_extension("part");
-    let mut file = File::create(&aside)?;
+    let temporary = path.with_extension("part");
+    let mut file = File::create(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&aside, path)?;
+    fs::rename(&temporary, path)?;
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
         _ => File::open(".")?.sync_all(),

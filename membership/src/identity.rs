@@ -140,13 +140,13 @@ mod tests {
     /// A higher generation wins regardless of the address. Equal generations do not replace each other.
     #[test]
     fn newer_lives_win() {
-        let life = |generation, port| NodeIdentity {
+        let identity = |generation, port| NodeIdentity {
             node: NodeId(1),
             generation,
             address: ([127, 0, 0, 1], port).into(),
         };
-        assert!(life(2, 9).win_addr_conflict(&life(1, 8)));
-        assert!(!life(1, 9).win_addr_conflict(&life(2, 8)));
-        assert!(!life(1, 9).win_addr_conflict(&life(1, 8)));
+        assert!(identity(2, 9).win_addr_conflict(&identity(1, 8)));
+        assert!(!identity(1, 9).win_addr_conflict(&identity(2, 8)));
+        assert!(!identity(1, 9).win_addr_conflict(&identity(1, 8)));
     }
 }

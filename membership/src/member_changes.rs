@@ -15,24 +15,24 @@ use crate::identity::NodeIdentity;
 
 /// The members that foca encoded since the last `take`: all that changed, and possibly others.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct MemberNotes(Arc<Mutex<Notes>>);
+pub(crate) struct MemberChanges(Arc<Mutex<Recorded>>);
 
 #[derive(Debug, Default)]
-struct Notes {
+struct Recorded {
     members: BTreeMap<NodeId, Member<NodeIdentity>>,
     /// The total number of members recorded so far.
     written: u64,
 }
 
-impl MemberNotes {
+impl MemberChanges {
     pub(crate) fn note(&self, member: Member<NodeIdentity>) {
-        let mut notes = self.lock();
-        notes.members.insert(member.id().node, member);
-        notes.written += 1;
+        let mut member_changes = self.lock();
+        member_changes.members.insert(member.id().node, member);
+        member_changes.written += 1;
     }
 
     /// Returns the last identity recorded for `node` since the last `take`.
-    pub(crate) fn life_of(&self, node: NodeId) -> Option<NodeIdentity> {
+    pub(crate) fn identity_of(&self, node: NodeId) -> Option<NodeIdentity> {
         self.lock().members.get(&node).map(|member| *member.id())
     }
 
@@ -46,27 +46,27 @@ impl MemberNotes {
         self.lock().written
     }
 
-    fn lock(&self) -> MutexGuard<'_, Notes> {
+    fn lock(&self) -> MutexGuard<'_, Recorded> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A foca codec that records the members it encodes.
-pub(crate) struct NotingCodec {
+pub(crate) struct RecordingCodec {
     codec: PostcardCodec,
-    notes: MemberNotes,
+    member_changes: MemberChanges,
 }
 
-impl NotingCodec {
-    pub(crate) fn new(notes: MemberNotes) -> Self {
+impl RecordingCodec {
+    pub(crate) fn new(member_changes: MemberChanges) -> Self {
         Self {
             codec: PostcardCodec,
-            notes,
+            member_changes,
         }
     }
 }
 
-impl Codec<NodeIdentity> for NotingCodec {
+impl Codec<NodeIdentity> for RecordingCodec {
     type Error = postcard::Error;
 
     fn encode_header(
@@ -87,7 +87,7 @@ impl Codec<NodeIdentity> for NotingCodec {
         buf: impl BufMut,
     ) -> Result<(), postcard::Error> {
         // Record first, because the member has changed even if encoding fails.
-        self.notes.note(member.clone());
+        self.member_changes.note(member.clone());
         self.codec.encode_member(member, buf)
     }
 

@@ -84,10 +84,16 @@ pub(crate) fn digest(
     announced: &BTreeMap<NodeId, Arc<Announcement>>,
 ) -> BlobHash {
     let mut lines: Vec<_> = members
-        .map(|(life, state)| {
-            let announcement = announced.get(&life.node);
+        .map(|(identity, state)| {
+            let announcement = announced.get(&identity.node);
             let age = announcement.map(|a| (a.generation, a.version));
-            (life.node, life.generation, life.address, state, age)
+            (
+                identity.node,
+                identity.generation,
+                identity.address,
+                state,
+                age,
+            )
         })
         .collect();
     lines.sort_unstable();

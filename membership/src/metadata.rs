@@ -14,7 +14,7 @@ use riftmesh_base::{BlobHash, DecodeError, NodeId, decode, encode};
 use riftmesh_transport::relayed;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::latest_life;
+use crate::agent::max_plausible_generation;
 use crate::identity::NodeIdentity;
 
 /// The maximum number of known nodes, including those that are down or have left.
@@ -167,14 +167,14 @@ pub(crate) enum AnnouncementError {
 
 /// The newest announcement of each node.
 #[derive(Debug, Default)]
-pub(crate) struct Book {
+pub(crate) struct AnnouncementStore {
     pub(crate) nodes: BTreeMap<NodeId, Arc<Announcement>>,
     /// The number of announcements stored so far, used to detect changes.
     pub(crate) changes: u64,
-    /// The nodes whose announcement changed since the last `take_news`, with their previous announcement.
+    /// The nodes whose announcement changed since the last `take_changes`, with their previous announcement.
     news: BTreeMap<NodeId, Option<Arc<Announcement>>>,
-    /// The nodes that had an announcement but were not members at the last `clear_strangers`.
-    strangers: BTreeSet<NodeId>,
+    /// The nodes that had an announcement but were not members at the last `prune_non_members`.
+    non_members: BTreeSet<NodeId>,
     /// This node's own announcement. No other announcement with this node's id is stored.
     own: Option<Announcement>,
     /// The generation and version of the newest conflicting announcement with this node's id.
@@ -183,17 +183,17 @@ pub(crate) struct Book {
     foreign_relay: Option<SocketAddr>,
 }
 
-impl Book {
-    pub(crate) fn said_by(&self, node: NodeId) -> Option<&Announcement> {
+impl AnnouncementStore {
+    pub(crate) fn announcement_of(&self, node: NodeId) -> Option<&Announcement> {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
     /// Returns the nodes whose announcement changed since the last call, with their previous announcement.
-    pub(crate) fn take_news(&mut self) -> BTreeMap<NodeId, Option<Arc<Announcement>>> {
+    pub(crate) fn take_changes(&mut self) -> BTreeMap<NodeId, Option<Arc<Announcement>>> {
         std::mem::take(&mut self.news)
     }
 
-    pub(crate) fn own_up_to(&mut self, own: Announcement) {
+    pub(crate) fn set_own(&mut self, own: Announcement) {
         self.own = Some(own);
     }
 
@@ -221,9 +221,9 @@ impl Book {
     }
 
     /// Returns true if the generation is so high that the node's real announcements could never supersede it.
-    fn is_absurd(&self, announcement: &Announcement) -> bool {
+    fn is_implausible(&self, announcement: &Announcement) -> bool {
         let own = self.own.as_ref();
-        own.is_some_and(|own| announcement.generation > latest_life(own.generation))
+        own.is_some_and(|own| announcement.generation > max_plausible_generation(own.generation))
     }
 
     fn keep(&mut self, announcement: Arc<Announcement>) {
@@ -234,8 +234,8 @@ impl Book {
     }
 
     /// Adds the announcements of nodes that have none yet.
-    pub(crate) fn extend(&mut self, said: &[Arc<Announcement>]) {
-        for announcement in said {
+    pub(crate) fn extend(&mut self, announced: &[Arc<Announcement>]) {
+        for announcement in announced {
             if !self.nodes.contains_key(&announcement.node) && self.nodes.len() < NODES_MAX {
                 self.keep(Arc::clone(announcement));
             }
@@ -246,52 +246,52 @@ impl Book {
 
     /// Drops the announcements of nodes that were not members at this call and the previous one. The delay is needed
     /// because an announcement can arrive before the update that adds its node.
-    pub(crate) fn clear_strangers(&mut self, is_member: impl Fn(NodeId) -> bool) {
-        let strangers: BTreeSet<_> = self
+    pub(crate) fn prune_non_members(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        let non_members: BTreeSet<_> = self
             .nodes
             .keys()
             .copied()
             .filter(|node| !is_member(*node))
             .collect();
         self.nodes
-            .retain(|node, _| !(strangers.contains(node) && self.strangers.contains(node)));
-        self.strangers = strangers;
+            .retain(|node, _| !(non_members.contains(node) && self.non_members.contains(node)));
+        self.non_members = non_members;
     }
 }
 
 /// The announcement store, shared between the agent and foca's broadcast handler.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Announcements(Arc<Mutex<Book>>);
+pub(crate) struct Announcements(Arc<Mutex<AnnouncementStore>>);
 
 impl Announcements {
-    pub(crate) fn book(&self) -> MutexGuard<'_, Book> {
+    pub(crate) fn store(&self) -> MutexGuard<'_, AnnouncementStore> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores `announcement` and returns true if it is newer than the known one.
     fn learn(&self, announcement: Announcement) -> Result<bool, MetadataError> {
         announcement.metadata.check()?;
-        let mut book = self.book();
-        if book.is_foreign(&announcement) || book.is_absurd(&announcement) {
+        let mut store = self.store();
+        if store.is_foreign(&announcement) || store.is_implausible(&announcement) {
             return Ok(false);
         }
-        let known = book.nodes.get(&announcement.node);
+        let known = store.nodes.get(&announcement.node);
         let is_news = match known {
             Some(known) => announcement.age() > known.age(),
-            None => book.nodes.len() < NODES_MAX,
+            None => store.nodes.len() < NODES_MAX,
         };
         if is_news {
-            book.keep(Arc::new(announcement));
+            store.keep(Arc::new(announcement));
         }
         Ok(is_news)
     }
 
     /// Returns the encodings of the announcements that are newer than the known ones, for rebroadcasting.
-    pub(crate) fn select_news(&self, announcements: Vec<Announcement>) -> Vec<Vec<u8>> {
-        let mut book = self.book();
+    pub(crate) fn select_newer(&self, announcements: Vec<Announcement>) -> Vec<Vec<u8>> {
+        let mut store = self.store();
         let mut is_news = |a: &Announcement| {
-            let is_refused = book.is_foreign(a) || book.is_absurd(a);
-            let known = book.nodes.get(&a.node);
+            let is_refused = store.is_foreign(a) || store.is_implausible(a);
+            let known = store.nodes.get(&a.node);
             !is_refused && known.is_none_or(|known| a.age() > known.age())
         };
         announcements
@@ -354,8 +354,8 @@ mod tests {
     /// Only a newer announcement replaces the stored one. Invalid or malformed announcements are rejected.
     #[test]
     fn only_news_is_kept() {
-        let mut book = Announcements::default();
-        let mut receive = |a: &Announcement| book.receive_item(&encode(a), None);
+        let mut store = Announcements::default();
+        let mut receive = |a: &Announcement| store.receive_item(&encode(a), None);
         assert!(receive(&announcement(5, 1, "new")).unwrap().is_some());
         assert!(receive(&announcement(5, 1, "same")).unwrap().is_none());
         assert!(
@@ -382,8 +382,8 @@ mod tests {
             Arc::make_mut(&mut announced.metadata).advertised = addresses;
             assert!(receive(&announced).is_err(), "{announced:?}");
         }
-        assert!(book.receive_item(b"junk", None).is_err());
-        assert_eq!(book.book().nodes[&NodeId(1)].metadata.name, "new");
+        assert!(store.receive_item(b"junk", None).is_err());
+        assert_eq!(store.store().nodes[&NodeId(1)].metadata.name, "new");
     }
 
     /// An announcement is dropped once its node is not a member at two consecutive prunings.
@@ -391,13 +391,13 @@ mod tests {
     fn the_gone_make_room() {
         let announcements = Announcements::default();
         announcements.learn(announcement(1, 0, "gone")).unwrap();
-        announcements.book().clear_strangers(|_| false);
-        assert_eq!(announcements.book().nodes.len(), 1, "it may be joining");
-        announcements.book().clear_strangers(|_| true);
-        announcements.book().clear_strangers(|_| false);
-        assert_eq!(announcements.book().nodes.len(), 1, "it was a member");
-        announcements.book().clear_strangers(|_| false);
-        assert_eq!(announcements.book().nodes.len(), 0);
+        announcements.store().prune_non_members(|_| false);
+        assert_eq!(announcements.store().nodes.len(), 1, "it may be joining");
+        announcements.store().prune_non_members(|_| true);
+        announcements.store().prune_non_members(|_| false);
+        assert_eq!(announcements.store().nodes.len(), 1, "it was a member");
+        announcements.store().prune_non_members(|_| false);
+        assert_eq!(announcements.store().nodes.len(), 0);
     }
 
     /// The largest announcement leaves room for member updates in a datagram.

@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 128 * (PEERS_MAX as u64 + 1);
 /// The first line of the file.
 const HEAD: &str = "riftmesh peers 1";
 /// The minimum interval between writes.
-const KEEP_EVERY: Duration = Duration::from_secs(10);
+const SAVE_EVERY: Duration = Duration::from_secs(10);
 
 /// The addresses that a node contacts while it knows no other member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -60,20 +60,20 @@ enum PeersError {
 #[derive(Debug)]
 pub struct PeerFile {
     path: PathBuf,
-    keep_every: Duration,
+    save_every: Duration,
 }
 
 impl PeerFile {
     /// Uses the file at `path`. The file need not exist yet, but its directory must.
     pub fn new(path: PathBuf) -> Self {
-        let keep_every = KEEP_EVERY;
-        Self { path, keep_every }
+        let save_every = SAVE_EVERY;
+        Self { path, save_every }
     }
 
     #[cfg(test)]
     pub(crate) fn eager(path: PathBuf) -> Self {
-        let keep_every = Duration::from_millis(20);
-        Self { path, keep_every }
+        let save_every = Duration::from_millis(20);
+        Self { path, save_every }
     }
 
     /// Returns the saved peers, best first, or an empty list if there is no file. An invalid file is logged and
@@ -106,7 +106,7 @@ impl PeerFile {
                     Err(_) => return,
                 }
             }
-            sleep(self.keep_every).await;
+            sleep(self.save_every).await;
             if views.changed().await.is_err() {
                 return;
             }
@@ -126,7 +126,10 @@ fn present(view: &MembershipView) -> Vec<Target> {
         (!votes, node.since, node.id)
     });
     let targets = others.into_iter().flat_map(|node| {
-        let further = node.metadata.iter().flat_map(|said| &said.advertised);
+        let further = node
+            .metadata
+            .iter()
+            .flat_map(|announced| &announced.advertised);
         [&node.address]
             .into_iter()
             .chain(further)

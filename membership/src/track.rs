@@ -12,91 +12,92 @@ use riftmesh_transport::{Target, relayed};
 use crate::bodies::Bodies;
 use crate::effect::MeshEvent;
 use crate::identity::NodeIdentity;
-use crate::metadata::{Announcement, Book};
+use crate::metadata::{Announcement, AnnouncementStore};
 use crate::view::{NodeState, NodeView};
 
 /// Returns the relay of a dial-out node, if the announcement is from the same generation.
 pub(crate) fn relay_of(
-    life: &NodeIdentity,
+    identity: &NodeIdentity,
     announcement: Option<&Announcement>,
 ) -> Option<SocketAddr> {
     let announcement = announcement?;
-    let is_meant = life.is_dial_out() && announcement.generation == life.generation;
+    let is_meant = identity.is_dial_out() && announcement.generation == identity.generation;
     announcement.relay.filter(|_| is_meant)
 }
 
 /// Returns the target for a node, using a relayed address if it has a relay.
-pub(crate) fn reach(life: &NodeIdentity, relay: Option<SocketAddr>) -> Target {
-    let relayed = relay.and_then(|relay| relayed::through(relay, life.node));
+pub(crate) fn reach(identity: &NodeIdentity, relay: Option<SocketAddr>) -> Target {
+    let relayed = relay.and_then(|relay| relayed::through(relay, identity.node));
     Target {
-        node: Some(life.node),
-        address: relayed.unwrap_or(life.address),
+        node: Some(identity.node),
+        address: relayed.unwrap_or(identity.address),
     }
 }
 
-/// A member's identity and state according to foca, and the time of the last change. Metadata is in [`Book`].
+/// A member's identity and state according to foca, and the time of the last change. Metadata is in [`AnnouncementStore`].
 #[derive(Debug, Clone)]
 struct Record {
     /// In an `Arc` so that thousands of simulated agents can share it.
-    life: Arc<NodeIdentity>,
+    identity: Arc<NodeIdentity>,
     state: NodeState,
     since: Millis,
 }
 
 /// The properties of a member that trigger [`MeshEvent::Changed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Look {
+struct MemberSummary {
     generation: u64,
     state: NodeState,
     address: SocketAddr,
 }
 
 impl Record {
-    fn new((life, state): (NodeIdentity, NodeState), since: Millis) -> Self {
+    fn new((identity, state): (NodeIdentity, NodeState), since: Millis) -> Self {
         Self {
-            life: Arc::new(life),
+            identity: Arc::new(identity),
             state,
             since,
         }
     }
 
-    fn look(&self, said: Option<&Announcement>) -> Look {
-        let life = &self.life;
-        let said_goodbye = said.is_some_and(|said| said.left && said.generation == life.generation);
-        Look {
-            generation: life.generation,
-            state: match said_goodbye {
+    fn summary(&self, announced: Option<&Announcement>) -> MemberSummary {
+        let identity = &self.identity;
+        let has_left = announced
+            .is_some_and(|announced| announced.left && announced.generation == identity.generation);
+        MemberSummary {
+            generation: identity.generation,
+            state: match has_left {
                 true => NodeState::Left,
                 false => self.state,
             },
-            address: reach(life, relay_of(life, said)).address,
+            address: reach(identity, relay_of(identity, announced)).address,
         }
     }
 }
 
 /// Possible changes since the view was last updated.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct ViewChanges {
     /// Current identities and states. Other nodes that have left appear as down here.
     pub(crate) members: BTreeMap<NodeId, (NodeIdentity, NodeState)>,
-    /// The previous announcement of each node whose announcement changed. The current one is in [`Book`].
-    pub(crate) said: BTreeMap<NodeId, Option<Arc<Announcement>>>,
+    /// The previous announcement of each node whose announcement changed. The current one is in [`AnnouncementStore`].
+    pub(crate) announced: BTreeMap<NodeId, Option<Arc<Announcement>>>,
     /// Nodes with a new metadata body.
     pub(crate) learned: BTreeSet<NodeId>,
     /// Nodes that foca has removed.
     pub(crate) forgotten: Vec<NodeId>,
 }
 
-impl News {
+impl ViewChanges {
     /// Returns the nodes whose state, announcement or body may have changed.
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
-        let named = self.members.keys().chain(self.said.keys());
+        let named = self.members.keys().chain(self.announced.keys());
         named.chain(&self.learned).copied().collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
-            && self.said.is_empty()
+            && self.announced.is_empty()
             && self.learned.is_empty()
             && self.forgotten.is_empty()
     }
@@ -115,17 +116,17 @@ impl Tracker {
 
     /// Returns the address in the node's identity.
     pub(crate) fn address(&self, node: NodeId) -> Option<SocketAddr> {
-        self.nodes.get(&node).map(|record| record.life.address)
+        self.nodes.get(&node).map(|record| record.identity.address)
     }
 
-    /// Shrinks the map after a bulk insert, and shares the identities in `lives` with other agents of this process.
-    pub(crate) fn pack(&mut self, lives: &[Arc<NodeIdentity>]) {
+    /// Shrinks the map after a bulk insert, and shares the identities in `identities` with other agents of this process.
+    pub(crate) fn pack(&mut self, identities: &[Arc<NodeIdentity>]) {
         self.nodes = std::mem::take(&mut self.nodes).into_iter().collect();
-        for life in lives {
-            if let Some(record) = self.nodes.get_mut(&life.node)
-                && record.life == *life
+        for identity in identities {
+            if let Some(record) = self.nodes.get_mut(&identity.node)
+                && record.identity == *identity
             {
-                record.life = Arc::clone(life);
+                record.identity = Arc::clone(identity);
             }
         }
     }
@@ -147,14 +148,18 @@ impl Tracker {
     }
 
     /// Returns the members that are down without having left gracefully.
-    pub(crate) fn lost<'a>(&'a self, book: &'a Book) -> impl Iterator<Item = NodeIdentity> + 'a {
+    pub(crate) fn lost<'a>(
+        &'a self,
+        store: &'a AnnouncementStore,
+    ) -> impl Iterator<Item = NodeIdentity> + 'a {
         let down = self
             .nodes
             .iter()
             .filter(|(_, r)| r.state == NodeState::Down);
-        let lost = down
-            .filter(|(node, record)| record.look(book.said_by(**node)).state == NodeState::Down);
-        lost.map(|(_, record)| *record.life)
+        let lost = down.filter(|(node, record)| {
+            record.summary(store.announcement_of(**node)).state == NodeState::Down
+        });
+        lost.map(|(_, record)| *record.identity)
     }
 
     /// Returns the member that has been down longest, including those that left gracefully.
@@ -162,22 +167,26 @@ impl Tracker {
         let records = self.nodes.values();
         let gone = records.filter(|record| record.state == NodeState::Down);
         let longest = gone.min_by_key(|record| record.since)?;
-        Some(*longest.life)
+        Some(*longest.identity)
     }
 
     /// Builds the view of all known nodes.
-    pub(crate) fn view(&self, book: &Book, bodies: &Bodies) -> BTreeMap<NodeId, NodeView> {
+    pub(crate) fn view(
+        &self,
+        store: &AnnouncementStore,
+        bodies: &Bodies,
+    ) -> BTreeMap<NodeId, NodeView> {
         let nodes = self.nodes.iter().map(|(&id, record)| {
-            let said = book.said_by(id);
-            let look = record.look(said);
+            let announced = store.announcement_of(id);
+            let summary = record.summary(announced);
             let view = NodeView {
                 id,
-                address: look.address,
-                relay: relay_of(&record.life, said),
-                generation: look.generation,
-                state: look.state,
+                address: summary.address,
+                relay: relay_of(&record.identity, announced),
+                generation: summary.generation,
+                state: summary.state,
                 since: record.since,
-                metadata: said.map(|said| Arc::clone(&said.metadata)),
+                metadata: announced.map(|announced| Arc::clone(&announced.metadata)),
                 body: bodies.of(id).cloned(),
             };
             (id, view)
@@ -189,21 +198,21 @@ impl Tracker {
     pub(crate) fn refresh(
         &mut self,
         now: Millis,
-        news: &News,
-        book: &Book,
+        news: &ViewChanges,
+        store: &AnnouncementStore,
         bodies: &Bodies,
     ) -> Vec<MeshEvent> {
         let mut events = Vec::new();
         for node in news.nodes() {
             // A node with an announcement but no member record is skipped until foca reports it.
             if let Some(known) = self.nodes.get(&node).cloned() {
-                self.update(now, node, &known, news, book, &mut events);
+                self.update(now, node, &known, news, store, &mut events);
             } else if let Some(&member) = news.members.get(&node) {
                 let record = Record::new(member, now);
-                let said = book.said_by(node);
-                events.push(changed(node, record.look(said)));
+                let announced = store.announcement_of(node);
+                events.push(changed(node, record.summary(announced)));
                 self.nodes.insert(node, record);
-                events.extend(said.map(|_| MeshEvent::Described { node }));
+                events.extend(announced.map(|_| MeshEvent::Described { node }));
                 events.extend(bodies.of(node).map(|_| MeshEvent::Learned { node }));
             }
         }
@@ -220,24 +229,29 @@ impl Tracker {
         now: Millis,
         node: NodeId,
         known: &Record,
-        news: &News,
-        book: &Book,
+        news: &ViewChanges,
+        store: &AnnouncementStore,
         events: &mut Vec<MeshEvent>,
     ) {
-        let said = book.said_by(node);
-        let said_before = news.said.get(&node).map_or(said, Option::as_deref);
+        let announced = store.announcement_of(node);
+        let previous = news
+            .announced
+            .get(&node)
+            .map_or(announced, Option::as_deref);
         let member = news.members.get(&node);
         let same = || known.clone();
         let mut record = member.map_or_else(same, |member| Record::new(*member, known.since));
-        let (before, look) = (known.look(said_before), record.look(said));
-        if (before.generation, before.state) != (look.generation, look.state) {
+        let (before, summary) = (known.summary(previous), record.summary(announced));
+        if (before.generation, before.state) != (summary.generation, summary.state) {
             record.since = now;
         }
         self.nodes.insert(node, record);
-        if before != look {
-            events.push(changed(node, look));
+        if before != summary {
+            events.push(changed(node, summary));
         }
-        if said.map(|said| &said.metadata) != said_before.map(|said| &said.metadata) {
+        if announced.map(|announced| &announced.metadata)
+            != previous.map(|announced| &announced.metadata)
+        {
             events.push(MeshEvent::Described { node });
         }
         if news.learned.contains(&node) {
@@ -246,10 +260,10 @@ impl Tracker {
     }
 }
 
-fn changed(node: NodeId, look: Look) -> MeshEvent {
+fn changed(node: NodeId, summary: MemberSummary) -> MeshEvent {
     MeshEvent::Changed {
         node,
-        generation: look.generation,
-        state: look.state,
+        generation: summary.generation,
+        state: summary.state,
     }
 }

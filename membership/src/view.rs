@@ -63,7 +63,7 @@ impl NodeView {
     /// Returns the node's name escaped for a terminal, or its id if the name is unknown.
     pub fn name(&self) -> String {
         let name = self.metadata.as_ref();
-        let name = name.map(|said| printable(&said.name).into_owned());
+        let name = name.map(|announced| printable(&announced.name).into_owned());
         name.unwrap_or_else(|| self.id.to_string())
     }
 

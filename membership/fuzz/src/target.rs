@@ -137,7 +137,7 @@ impl Members {
             count: 0,
         };
         for node in 0..count {
-            let life = NodeIdentity {
+            let identity = NodeIdentity {
                 node: NodeId(node),
                 generation: 1,
                 address: address(node),
@@ -149,7 +149,7 @@ impl Members {
             };
             let seeds: Vec<SocketAddr> = (0..count).map(address).collect();
             let settings = MembershipSettings::default();
-            let agent = Agent::new(settings, life, metadata, seeds, Seed(node));
+            let agent = Agent::new(settings, identity, metadata, seeds, Seed(node));
             members.agents.push(agent.expect("a short name"));
         }
         for node in 0..count {

@@ -7,7 +7,7 @@ use foca::{Codec, Header, Member, Message, PostcardCodec};
 use riftmesh_base::{Millis, NodeId};
 
 use super::Agent;
-use super::refute::latest_life;
+use super::refute::max_plausible_generation;
 use crate::identity::NodeIdentity;
 use crate::metadata::NODES_MAX;
 
@@ -19,7 +19,7 @@ enum DatagramError {
     #[error("it claims to be from {0}")]
     Forged(NodeId),
     #[error("it names {0}, and no node has lived that often")]
-    Absurd(NodeIdentity),
+    ImplausibleGeneration(NodeIdentity),
     #[error("the mesh is full with {NODES_MAX} nodes, and none of them is known to be gone")]
     Full,
 }
@@ -48,9 +48,9 @@ impl Agent {
                 named.push(PostcardCodec.decode_member(&mut rest)?);
             }
         }
-        let lives = || named.iter().map(Member::id).chain([&header.src]);
-        if let Some(life) = lives().find(|life| self.is_absurd(life)) {
-            return Err(DatagramError::Absurd(*life));
+        let identities = || named.iter().map(Member::id).chain([&header.src]);
+        if let Some(identity) = identities().find(|identity| self.is_implausible(identity)) {
+            return Err(DatagramError::ImplausibleGeneration(*identity));
         }
         let count = named.len();
         let mut room = self.room();
@@ -69,11 +69,11 @@ impl Agent {
                 is_let_in
             });
         }
-        let leads_astray = self.leads_astray(&header.message);
-        if named.len() == count && !leads_astray {
+        let targets_unknown_address = self.targets_unknown_address(&header.message);
+        if named.len() == count && !targets_unknown_address {
             return Ok(payload.into());
         }
-        if leads_astray {
+        if targets_unknown_address {
             header.message = Message::Gossip;
         }
         let mut admitted = Vec::with_capacity(payload.len());
@@ -91,19 +91,19 @@ impl Agent {
     ///
     /// Generations are not compared, because a restarted node usually keeps its address. `IndirectPing` needs no check,
     /// because its ack goes to the sender.
-    fn leads_astray(&self, message: &Message<NodeIdentity>) -> bool {
+    fn targets_unknown_address(&self, message: &Message<NodeIdentity>) -> bool {
         let (Message::PingReq { target, .. } | Message::IndirectAck { target, .. }) = message
         else {
             return false;
         };
         let mut members = self.core.iter_membership_state().map(Member::id);
-        !members.any(|life| (life.node, life.address) == (target.node, target.address))
+        !members.any(|identity| (identity.node, identity.address) == (target.node, target.address))
     }
 
     /// Returns true if the generation is so high that its node could never supersede it. Accepting it would be
     /// permanent.
-    pub(super) fn is_absurd(&self, life: &NodeIdentity) -> bool {
-        life.generation > latest_life(self.identity().generation)
+    pub(super) fn is_implausible(&self, identity: &NodeIdentity) -> bool {
+        identity.generation > max_plausible_generation(self.identity().generation)
     }
 
     /// Returns true if the member list has reached its size limit.
@@ -127,8 +127,8 @@ impl Agent {
         if !self.is_full() || self.knows(newcomer) {
             return;
         }
-        if let Some(life) = self.tracker.gone_longest() {
-            self.forget(now, life);
+        if let Some(identity) = self.tracker.gone_longest() {
+            self.forget(now, identity);
         }
     }
 }

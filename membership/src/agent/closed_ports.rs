@@ -15,18 +15,18 @@ use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
 /// Closed-port reports expire after this time.
-const SEEN_MAX: Millis = Millis::from_secs(10);
+const REPORT_TTL: Millis = Millis::from_secs(10);
 
 /// The times at which this node and another member last found a member's port closed.
 #[derive(Debug, Default)]
-pub(super) struct Sightings {
+pub(super) struct PortReports {
     here: Option<Millis>,
     elsewhere: Option<Millis>,
     /// True if the reporting member asked for the check to be passed on.
     is_to_spread: bool,
 }
 
-impl Sightings {
+impl PortReports {
     fn forget_before(&mut self, limit: Millis) {
         for seen in [&mut self.here, &mut self.elsewhere] {
             *seen = seen.filter(|at| *at >= limit);
@@ -42,28 +42,29 @@ impl Agent {
     /// Checks the recipient's port as soon as a datagram bounces, without waiting for the probe to time out.
     pub(super) fn undelivered(&mut self, to: Target) {
         let known = to.node.and_then(|node| self.member(node));
-        let Some(life) = known.map(|known| *known.id()) else {
+        let Some(identity) = known.map(|known| *known.id()) else {
             return;
         };
-        let is_seen = |sightings: &Sightings| sightings.here.is_some();
-        if life.address == to.address && !self.sightings.get(&life).is_some_and(is_seen) {
-            self.look_at_port(life);
+        let is_seen = |port_reports: &PortReports| port_reports.here.is_some();
+        if identity.address == to.address && !self.port_reports.get(&identity).is_some_and(is_seen)
+        {
+            self.check_port(identity);
         }
     }
 
     /// Handles this node's own observation that a member's port is closed.
     pub(super) fn port_refused(&mut self, now: Millis, node: NodeId, generation: u64) {
-        let Some(life) = self.living(node, generation) else {
+        let Some(identity) = self.living(node, generation) else {
             return;
         };
-        let sightings = self.sightings(now, life);
-        let is_news = sightings.here.replace(now).is_none();
-        let (is_alone, spreads) = (sightings.elsewhere.is_none(), sightings.is_to_spread);
+        let port_reports = self.port_reports(now, identity);
+        let is_news = port_reports.here.replace(now).is_none();
+        let (is_alone, spreads) = (port_reports.elsewhere.is_none(), port_reports.is_to_spread);
         if is_alone || is_news && spreads {
-            self.have_others_look(life, is_alone);
+            self.request_port_checks(identity, is_alone);
         }
         if !is_alone || !self.has_others(node) {
-            self.condemn(now, life);
+            self.schedule_down(now, identity);
         } else if let Some(known) = self.member(node) {
             self.suspect(now, &known);
         }
@@ -78,30 +79,30 @@ impl Agent {
         generation: u64,
         spread: bool,
     ) {
-        let Some(life) = self.living(node, generation) else {
+        let Some(identity) = self.living(node, generation) else {
             return;
         };
-        let sightings = self.sightings(now, life);
-        sightings.elsewhere = Some(now);
-        sightings.is_to_spread |= spread;
-        match sightings.here {
-            Some(_) => self.condemn(now, life),
-            None => self.look_at_port(life),
+        let port_reports = self.port_reports(now, identity);
+        port_reports.elsewhere = Some(now);
+        port_reports.is_to_spread |= spread;
+        match port_reports.here {
+            Some(_) => self.schedule_down(now, identity),
+            None => self.check_port(identity),
         }
     }
 
     fn living(&self, node: NodeId, generation: u64) -> Option<NodeIdentity> {
         let member = self.member(node)?;
-        Some(*member.id()).filter(|life| life.generation == generation)
+        Some(*member.id()).filter(|identity| identity.generation == generation)
     }
 
-    fn sightings(&mut self, now: Millis, life: NodeIdentity) -> &mut Sightings {
-        let limit = Millis(now.0.saturating_sub(SEEN_MAX.0));
-        self.sightings.retain(|_, sightings| {
-            sightings.forget_before(limit);
-            !sightings.is_empty()
+    fn port_reports(&mut self, now: Millis, identity: NodeIdentity) -> &mut PortReports {
+        let limit = Millis(now.0.saturating_sub(REPORT_TTL.0));
+        self.port_reports.retain(|_, port_reports| {
+            port_reports.forget_before(limit);
+            !port_reports.is_empty()
         });
-        self.sightings.entry(life).or_default()
+        self.port_reports.entry(identity).or_default()
     }
 
     /// Returns true if any member other than `node` could confirm the observation.
@@ -111,13 +112,13 @@ impl Agent {
             .any(|member| member.id().node != node)
     }
 
-    fn have_others_look(&mut self, life: NodeIdentity, spread: bool) {
+    fn request_port_checks(&mut self, identity: NodeIdentity, spread: bool) {
         let others = self.core.iter_members().map(|member| *member.id());
-        let others = others.filter(|other| other.node != life.node);
+        let others = others.filter(|other| other.node != identity.node);
         let asked = others.sample(&mut self.rng, INVESTIGATORS);
         let request = MeshRequest::PortRefused {
-            node: life.node,
-            generation: life.generation,
+            node: identity.node,
+            generation: identity.generation,
             spread,
         };
         let body = Bytes::from(encode(&request));
@@ -128,12 +129,12 @@ impl Agent {
     }
 
     /// Suspects a member and declares it down after a short timeout, which gives a live node time to refute.
-    fn condemn(&mut self, now: Millis, life: NodeIdentity) {
-        let Some(known) = self.member(life.node) else {
+    fn schedule_down(&mut self, now: Millis, identity: NodeIdentity) {
+        let Some(known) = self.member(identity.node) else {
             return;
         };
         let suspect = self.suspect(now, &known);
-        let patience = self.settings.evidence_patience;
-        self.schedule(now, patience, Alarm::Verdict(suspect));
+        let suspicion_timeout = self.settings.evidence_patience;
+        self.schedule(now, suspicion_timeout, Alarm::ClosedPortTimeout(suspect));
     }
 }

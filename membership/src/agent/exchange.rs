@@ -21,13 +21,13 @@ use crate::view::NodeState;
 /// The number of members that a leaving node notifies directly.
 const GOODBYES: usize = 3;
 /// The number of peers from a previous run to contact per join attempt.
-const MET_PER_TRY: usize = 4;
+const SAVED_PEERS_PER_TRY: usize = 4;
 
 impl Agent {
     /// Exchanges views with the seeds and one down member, repeating until a live member is known. Retries also contact
     /// peers from a previous run.
     pub(super) fn seek(&mut self, now: Millis, tries: u64) {
-        if self.left || self.seeking || self.is_deaf() || self.core.num_members() > 0 {
+        if self.left || self.seeking || self.lacks_relay() || self.core.num_members() > 0 {
             return;
         }
         self.seeking = true;
@@ -35,11 +35,14 @@ impl Agent {
             self.exchange(Target::anybody_at(seed));
         }
         if tries > 0 {
-            for peer in self.met_before().sample(&mut self.rng, MET_PER_TRY) {
+            for peer in self
+                .saved_peers()
+                .sample(&mut self.rng, SAVED_PEERS_PER_TRY)
+            {
                 self.exchange(peer);
             }
         }
-        if let Some(gone) = self.random_gone() {
+        if let Some(gone) = self.random_down() {
             self.exchange(gone);
         }
         let slowdown = (tries / 10 + 1).min(SEEK_SLOWDOWN_MAX);
@@ -54,7 +57,7 @@ impl Agent {
             return;
         }
         let is_known = |node| self.tracker.knows(node);
-        self.announcements.book().clear_strangers(is_known);
+        self.announcements.store().prune_non_members(is_known);
         self.bodies.retain(is_known);
         let member = self.random_member();
         let members: Vec<_> = self.core.iter_members().map(|m| m.id().node).collect();
@@ -64,7 +67,7 @@ impl Agent {
         seeds.retain(|seed| !known.contains(seed));
         let seed = seeds.into_iter().choose(&mut self.rng);
         let seed = seed.map(Target::anybody_at);
-        let gone = self.random_gone();
+        let gone = self.random_down();
         if let Some(to) = member {
             self.compare(to);
             let body = encode(&MeshRequest::Tolerance).into();
@@ -87,7 +90,7 @@ impl Agent {
     }
 
     /// Returns the peers saved by a previous run.
-    pub(super) fn met_before(&self) -> impl Iterator<Item = Target> + use<> {
+    pub(super) fn saved_peers(&self) -> impl Iterator<Item = Target> + use<> {
         let own = self.identity().node;
         let met = self.seeds.met.clone().into_iter();
         met.filter(move |peer| peer.node != Some(own))
@@ -96,24 +99,24 @@ impl Agent {
     pub(super) fn random_member(&mut self) -> Option<Target> {
         let member = self.core.iter_members().choose(&mut self.rng);
         let member = member.map(|member| *member.id());
-        member.map(|life| self.target(&life))
+        member.map(|identity| self.target(&identity))
     }
 
-    pub(super) fn random_gone(&mut self) -> Option<Target> {
+    pub(super) fn random_down(&mut self) -> Option<Target> {
         let lost = self
             .tracker
-            .lost(&self.announcements.book())
+            .lost(&self.announcements.store())
             .choose(&mut self.rng);
-        lost.map(|life| self.target(&life))
+        lost.map(|identity| self.target(&identity))
     }
 
     /// Notifies a few members over a reliable stream that this node is leaving. Gossip datagrams can be lost when the
     /// connections close, and the node would then be reported as failed.
-    pub(super) fn tell_goodbye(&mut self) {
+    pub(super) fn send_goodbyes(&mut self) {
         let members = self.core.iter_members().map(|member| *member.id());
         let told = members.sample(&mut self.rng, GOODBYES);
-        for life in told {
-            let target = self.target(&life);
+        for identity in told {
+            let target = self.target(&identity);
             self.exchange(target);
         }
     }
@@ -140,7 +143,7 @@ impl Agent {
     }
 
     /// Returns the identity and state of every known node, including this one.
-    pub(super) fn everybody(&self) -> impl Iterator<Item = (NodeIdentity, NodeState)> {
+    pub(super) fn all_nodes(&self) -> impl Iterator<Item = (NodeIdentity, NodeState)> {
         let own = self.identity();
         let state = self.own_state();
         let others = self.core.iter_membership_state();
@@ -153,14 +156,18 @@ impl Agent {
     pub(super) fn whole_view(&self) -> WholeView {
         let sender = self.identity();
         let members = self.core.iter_membership_state();
-        let book = self.announcements.book();
+        let store = self.announcements.store();
         WholeView {
             sender,
             members: members
                 .filter(|m| m.id().node != sender.node)
                 .cloned()
                 .collect(),
-            announcements: book.nodes.values().map(|said| (**said).clone()).collect(),
+            announcements: store
+                .nodes
+                .values()
+                .map(|announced| (**announced).clone())
+                .collect(),
         }
     }
 
@@ -198,7 +205,7 @@ impl Agent {
                 if let Some(member) = self.member(from)
                     && member.id().generation == generation
                 {
-                    self.give_up(now, &member);
+                    self.declare_down(now, &member);
                 }
                 Ok(Bytes::new())
             }
@@ -216,7 +223,7 @@ impl Agent {
                 generation,
                 incarnation,
                 widely,
-            } => Ok(self.object(now, generation, incarnation, widely)),
+            } => Ok(self.refute_suspicion(now, generation, incarnation, widely)),
             MeshRequest::Twin(_) => Err("another node lives here".to_owned()),
             MeshRequest::Tolerance => {
                 let own = (self.identity().node, self.settings.pause_tolerance);
@@ -227,7 +234,7 @@ impl Agent {
 
     /// Notifies a member that it is suspected. Its response is a refutation, whose size does not depend on the mesh
     /// size.
-    pub(super) fn tell_suspect(&mut self, suspect: &Member<NodeIdentity>) {
+    pub(super) fn notify_suspect(&mut self, suspect: &Member<NodeIdentity>) {
         let all = self.core.iter_members();
         let suspects = all.filter(|member| member.state() == State::Suspect);
         let request = MeshRequest::Suspected {
@@ -241,15 +248,23 @@ impl Agent {
 
     /// Refutes a suspicion of this node. If the suspicion is about another generation, only returns the current
     /// identity.
-    fn object(&mut self, now: Millis, generation: u64, incarnation: u16, widely: bool) -> Bytes {
+    fn refute_suspicion(
+        &mut self,
+        now: Millis,
+        generation: u64,
+        incarnation: u16,
+        widely: bool,
+    ) -> Bytes {
         let sender = self.identity();
         let mut members = Vec::new();
         if generation == sender.generation {
             if !widely {
                 self.note_suspicion(now, Some((generation, incarnation)));
             }
-            let said = [Member::new(sender, incarnation, State::Suspect)].into_iter();
-            self.run(now, |core, runtime| core.apply_many(said, true, runtime));
+            let announced = [Member::new(sender, incarnation, State::Suspect)].into_iter();
+            self.run(now, |core, runtime| {
+                core.apply_many(announced, true, runtime)
+            });
             // foca's incarnation is now at least this number.
             let newer = incarnation.saturating_add(1);
             members.push(Member::new(sender, newer, State::Alive));
@@ -268,7 +283,7 @@ impl Agent {
     fn note_suspicion(&mut self, now: Millis, suspected: Option<(u64, u16)>) {
         if suspected > self.suspected {
             self.suspected = suspected;
-            self.feel(now, LocalHealth::suspected);
+            self.update_health(now, LocalHealth::suspected);
         }
     }
 
@@ -296,7 +311,7 @@ impl Agent {
         }
         self.note_suspicion(now, self.suspected_in(&view));
         for member in [Member::alive(view.sender)].into_iter().chain(view.members) {
-            if self.is_absurd(member.id()) {
+            if self.is_implausible(member.id()) {
                 tracing::warn!(node = %member.id(), "no node has lived that often; it was refused");
                 continue;
             }
@@ -315,7 +330,7 @@ impl Agent {
                 core.apply_many([member].into_iter(), true, runtime)
             });
         }
-        for news in self.announcements.select_news(view.announcements) {
+        for news in self.announcements.select_newer(view.announcements) {
             self.run(now, |core, _| core.add_broadcast(&news).map(drop));
         }
     }

@@ -23,7 +23,7 @@ const OWNER_ASKERS: usize = 32;
 
 impl Agent {
     /// Replaces this node's metadata body and announces its hash.
-    pub(super) fn say(&mut self, now: Millis, bytes: Bytes) {
+    pub(super) fn publish_body(&mut self, now: Millis, bytes: Bytes) {
         if let Err(error) = within("body", bytes.len(), BODY_BYTES_MAX) {
             return tracing::error!(%error, "the body was not changed");
         }
@@ -58,18 +58,18 @@ impl Agent {
         let wanted = missing.iter().choose(&mut self.rng);
         let Some((&owner, &hash)) = wanted.filter(|_| !self.left) else {
             self.fetching = false;
-            self.fruitless = 0;
+            self.failed_fetches = 0;
             return;
         };
         let members = self.core.num_members().max(1);
         // Skip the owner on every second retry, because it may be reachable only by other members.
-        let asks_owner =
-            self.fruitless.is_multiple_of(2) && self.rng.random_range(0..members) < OWNER_ASKERS;
-        let lives = self.core.iter_members().map(|member| *member.id());
-        let life = lives
-            .filter(|life| asks_owner == (life.node == owner))
+        let asks_owner = self.failed_fetches.is_multiple_of(2)
+            && self.rng.random_range(0..members) < OWNER_ASKERS;
+        let identities = self.core.iter_members().map(|member| *member.id());
+        let identity = identities
+            .filter(|identity| asks_owner == (identity.node == owner))
             .choose(&mut self.rng);
-        let partner = life.map(|life| self.target(&life));
+        let partner = identity.map(|identity| self.target(&identity));
         let rest = self.bodies.missing().values().copied();
         let rest = rest
             .filter(|other| *other != hash)
@@ -79,8 +79,8 @@ impl Agent {
             let body = encode(&MeshRequest::Bodies { hashes }).into();
             self.effects.push(MeshEffect::Exchange { to, body });
         }
-        self.fruitless += 1;
-        let slowdown = self.fruitless.min(FETCH_SLOWDOWN_MAX);
+        self.failed_fetches += 1;
+        let slowdown = self.failed_fetches.min(FETCH_SLOWDOWN_MAX);
         self.schedule(now, Millis(FETCH_EVERY.0 * slowdown), Alarm::Fetch);
     }
 
@@ -116,7 +116,7 @@ impl Agent {
                     since: now,
                 };
                 self.bodies.keep(*node, body);
-                self.fruitless = 0;
+                self.failed_fetches = 0;
             }
         }
     }

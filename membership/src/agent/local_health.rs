@@ -21,32 +21,32 @@ const UNREACHED_AGAIN: Millis = Millis::from_secs(5 * 60);
 /// Local health recovers by one step per interval, so that only repeated problems accumulate.
 const RECOVER_EVERY: Millis = Millis::from_secs(5);
 /// The number of members to exchange views with after a stall. Some of them may be down or stalled too.
-const ASKED_ON_WAKING: usize = 3;
+const EXCHANGES_AFTER_STALL: usize = 3;
 
 impl Agent {
     /// Records that a message arrived from another member.
-    pub(super) fn hear(&mut self, now: Millis) {
+    pub(super) fn record_contact(&mut self, now: Millis) {
         if self.is_cut_off(now) {
             tracing::info!(silence = %now.since(self.heard), "this node was cut off; verdicts are put off");
             // Wait to see whether the partition has healed or only one message got through.
-            self.steady_from = self.steady_from.max(now + CUT_OFF_AFTER);
+            self.grace_until = self.grace_until.max(now + CUT_OFF_AFTER);
         }
         self.heard = now;
     }
 
     /// Handles a stall of this process that lasted `late`. Peers probably suspect this node by now, so it exchanges
     /// views with a few of them to refute the suspicion before it times out.
-    pub(super) fn wake(&mut self, now: Millis, late: Millis) {
-        if now >= self.steady_from {
+    pub(super) fn handle_stall(&mut self, now: Millis, late: Millis) {
+        if now >= self.grace_until {
             tracing::warn!(%late, "this process was frozen; verdicts are put off");
-            for _ in 0..ASKED_ON_WAKING {
+            for _ in 0..EXCHANGES_AFTER_STALL {
                 if let Some(member) = self.random_member() {
                     self.exchange(member);
                 }
             }
         }
-        self.steady_from = now + STALL_GRACE;
-        self.feel(now, LocalHealth::stalled);
+        self.grace_until = now + STALL_GRACE;
+        self.update_health(now, LocalHealth::stalled);
     }
 
     /// Returns true if this node seems to be partitioned from all peers. It must not declare them down then, because
@@ -57,8 +57,8 @@ impl Agent {
     }
 
     /// Periodically emits [`MeshEvent::Unreached`] while peers respond to this node but never contact it.
-    pub(super) fn look_for_visitors(&mut self, now: Millis) {
-        let is_answered = now.since(self.heard) < CUT_OFF_AFTER && now >= self.steady_from;
+    pub(super) fn check_reachable(&mut self, now: Millis) {
+        let is_answered = now.since(self.heard) < CUT_OFF_AFTER && now >= self.grace_until;
         let is_lonely = self.settings.dial_out || self.core.num_members() == 0;
         if is_answered && !is_lonely && now.since(self.reached) >= UNREACHED_AFTER {
             self.reached = now + UNREACHED_AGAIN;
@@ -78,7 +78,7 @@ impl Agent {
     }
 
     /// Updates local health, which scales this node's timeouts, and schedules its recovery.
-    pub(super) fn feel(&mut self, now: Millis, sign: impl FnOnce(&mut LocalHealth)) {
+    pub(super) fn update_health(&mut self, now: Millis, sign: impl FnOnce(&mut LocalHealth)) {
         self.change_health(sign);
         if !self.recovering && self.health != LocalHealth::default() {
             self.recovering = true;
@@ -89,7 +89,7 @@ impl Agent {
     /// Improves local health by one step.
     pub(super) fn recover(&mut self, now: Millis) {
         self.recovering = false;
-        self.feel(now, LocalHealth::recover);
+        self.update_health(now, LocalHealth::recover);
     }
 
     fn change_health(&mut self, change: impl FnOnce(&mut LocalHealth)) {
@@ -98,8 +98,11 @@ impl Agent {
         if self.health == before || !self.settings.local_health {
             return;
         }
-        let patience = self.patience();
-        if let Err(error) = self.core.set_config(self.settings.protocol(patience)) {
+        let suspicion_timeout = self.suspicion_timeout();
+        if let Err(error) = self
+            .core
+            .set_config(self.settings.protocol(suspicion_timeout))
+        {
             tracing::error!(%error, "foca refused its settings");
         }
     }
@@ -120,11 +123,11 @@ impl Agent {
     }
 
     /// Returns the suspicion timeout, scaled by local health.
-    pub(super) fn patience(&self) -> Millis {
-        let patience = self.settings.suspicion();
+    pub(super) fn suspicion_timeout(&self) -> Millis {
+        let suspicion_timeout = self.settings.suspicion();
         match self.settings.local_health {
-            true => self.health.stretch(patience),
-            false => patience,
+            true => self.health.stretch(suspicion_timeout),
+            false => suspicion_timeout,
         }
     }
 }

@@ -28,9 +28,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
 
-use self::closed_ports::Sightings;
+use self::closed_ports::PortReports;
 use self::neighbour::WATCH_EVERY;
-pub(crate) use self::refute::latest_life;
+pub(crate) use self::refute::max_plausible_generation;
 pub use self::view_update::Acquaintances;
 use self::view_update::LastDigest;
 use crate::bodies::Bodies;
@@ -38,7 +38,7 @@ use crate::config::MembershipSettings;
 use crate::effect::{Input, MeshEffect, MeshEvent, TimerId};
 use crate::health::LocalHealth;
 use crate::identity::NodeIdentity;
-use crate::member_changes::{MemberNotes, NotingCodec};
+use crate::member_changes::{MemberChanges, RecordingCodec};
 use crate::message::MeshReply;
 use crate::metadata::{Announcement, Announcements, MetadataError, NodeMetadata};
 use crate::peers::Seeds;
@@ -53,11 +53,11 @@ const STALL_GRACE: Millis = Millis::from_secs(3);
 const INVESTIGATORS: usize = 6;
 const INVESTIGATE_EVERY: Millis = Millis::from_secs(4);
 /// Added to the suspicion timeout on nodes that did not probe the suspect themselves.
-const HEARSAY: Millis = Millis(500);
+const GOSSIP_GRACE: Millis = Millis(500);
 /// The maximum backoff between join attempts, as a multiple of `seek_every`.
 const SEEK_SLOWDOWN_MAX: u64 = 5;
 
-type Core = Foca<NodeIdentity, NotingCodec, StdRng, Announcements>;
+type Core = Foca<NodeIdentity, RecordingCodec, StdRng, Announcements>;
 type CoreRuntime = AccumulatingRuntime<NodeIdentity>;
 
 /// The action to take when a timer fires.
@@ -75,8 +75,8 @@ enum Alarm {
     NeighbourLate(Member<NodeIdentity>),
     Investigate,
     /// The timeout of a suspicion that may have been learned only through gossip.
-    Silence(Member<NodeIdentity>),
-    Verdict(Member<NodeIdentity>),
+    SuspicionTimeout(Member<NodeIdentity>),
+    ClosedPortTimeout(Member<NodeIdentity>),
 }
 
 /// The membership protocol of one node.
@@ -88,7 +88,7 @@ pub struct Agent {
     own: Announcement,
     bodies: Bodies,
     tracker: Tracker,
-    notes: MemberNotes,
+    member_changes: MemberChanges,
     /// Down nodes that foca has removed since the view was last updated.
     forgotten: Vec<NodeId>,
     /// True once any node has been forgotten.
@@ -106,7 +106,7 @@ pub struct Agent {
     /// True while [`Alarm::Investigate`] is scheduled.
     investigating: bool,
     /// No member is declared down before this time.
-    steady_from: Millis,
+    grace_until: Millis,
     /// The time of the last message from another member.
     heard: Millis,
     /// The time of the last incoming datagram or request. Moved into the future after [`MeshEvent::Unreached`].
@@ -118,17 +118,17 @@ pub struct Agent {
     /// The neighbour with an unanswered ping.
     asked: Option<Member<NodeIdentity>>,
     /// Recent closed-port reports for each member.
-    sightings: BTreeMap<NodeIdentity, Sightings>,
+    port_reports: BTreeMap<NodeIdentity, PortReports>,
     /// The generation and incarnation in which this node was last suspected, used to ignore repeats of that suspicion.
     suspected: Option<(u64, u16)>,
     seeking: bool,
     /// True while [`Alarm::Fetch`] is scheduled.
     fetching: bool,
     /// The number of body requests since the last successful one.
-    fruitless: u64,
+    failed_fetches: u64,
     left: bool,
     /// The reported address of a process with this node's id and a higher generation.
-    rival: Option<SocketAddr>,
+    twin_address: Option<SocketAddr>,
 }
 
 impl Agent {
@@ -146,12 +146,12 @@ impl Agent {
     ) -> Result<Self, MetadataError> {
         metadata.check()?;
         let announcements = Announcements::default();
-        let notes = MemberNotes::default();
+        let member_changes = MemberChanges::default();
         let core = Foca::with_custom_broadcast(
             identity,
             settings.protocol(settings.suspicion()),
             StdRng::seed_from_u64(seed.derive("foca", 0).0),
-            NotingCodec::new(notes.clone()),
+            RecordingCodec::new(member_changes.clone()),
             announcements.clone(),
         );
         let own = Announcement {
@@ -171,7 +171,7 @@ impl Agent {
             own,
             bodies: Bodies::default(),
             tracker: Tracker::default(),
-            notes,
+            member_changes,
             forgotten: Vec::new(),
             has_forgotten: false,
             shown: None,
@@ -183,19 +183,19 @@ impl Agent {
             health: LocalHealth::default(),
             recovering: false,
             investigating: false,
-            steady_from: Millis(0),
+            grace_until: Millis(0),
             heard: Millis(0),
             reached: Millis(0),
             useless_relays: BTreeSet::new(),
             other_tolerance: None,
             asked: None,
-            sightings: BTreeMap::new(),
+            port_reports: BTreeMap::new(),
             suspected: None,
             seeking: false,
             fetching: false,
-            fruitless: 0,
+            failed_fetches: 0,
             left: false,
-            rival: None,
+            twin_address: None,
         })
     }
 
@@ -212,7 +212,7 @@ impl Agent {
     /// Processes one input and returns the effects to perform. `now` must never decrease.
     pub fn step(&mut self, now: Millis, input: Input) -> Vec<MeshEffect> {
         if input.is_from_another(self.own.node) {
-            self.hear(now);
+            self.record_contact(now);
         }
         if input
             .dialled_by(self.own.node)
@@ -229,10 +229,10 @@ impl Agent {
             }
             Input::Exchanged { body } => match decode(&body) {
                 Ok(MeshReply::View(view)) => self.merge(now, view),
-                Ok(MeshReply::Different(life)) => self.exchange(self.target(&life)),
+                Ok(MeshReply::Different(identity)) => self.exchange(self.target(&identity)),
                 Ok(MeshReply::Same) => {}
                 Ok(MeshReply::Bodies(bodies)) => self.learn_bodies(now, bodies),
-                Ok(MeshReply::Here(life)) => self.heard_of_neighbour(life),
+                Ok(MeshReply::Here(identity)) => self.neighbour_acked(identity),
                 Ok(MeshReply::Tolerance(node, theirs)) => self.compare_tolerance(node, theirs),
                 Err(error) => tracing::warn!(%error, "an answer was refused"),
             },
@@ -250,7 +250,7 @@ impl Agent {
                 }
                 Err(error) => tracing::error!(%error, "the description was not changed"),
             },
-            Input::Publish(body) => self.say(now, body),
+            Input::Publish(body) => self.publish_body(now, body),
             Input::Leave => self.leave(now),
         }
         self.finish(now)
@@ -324,18 +324,18 @@ impl Agent {
             return;
         };
         if now.since(due) > STALL {
-            self.wake(now, now.since(due));
+            self.handle_stall(now, now.since(due));
         }
         let is_timeout = matches!(
             alarm,
-            Alarm::Core(Timer::ChangeSuspectToDown { .. }) | Alarm::Silence(_)
+            Alarm::Core(Timer::ChangeSuspectToDown { .. }) | Alarm::SuspicionTimeout(_)
         );
-        let is_verdict = is_timeout || matches!(alarm, Alarm::Verdict(_));
-        if is_verdict && self.is_deaf() || is_timeout && self.is_cut_off(now) {
+        let is_verdict = is_timeout || matches!(alarm, Alarm::ClosedPortTimeout(_));
+        if is_verdict && self.lacks_relay() || is_timeout && self.is_cut_off(now) {
             return self.schedule(now, STALL_GRACE, alarm);
         }
-        if is_verdict && now < self.steady_from {
-            return self.schedule(now, self.steady_from.since(now), alarm);
+        if is_verdict && now < self.grace_until {
+            return self.schedule(now, self.grace_until.since(now), alarm);
         }
         match alarm {
             // Drop the timer of a refuted suspicion. foca 2.0.0 would keep the member alive but still tell it that it
@@ -350,7 +350,7 @@ impl Agent {
             Alarm::Core(Timer::SendIndirectProbe { probed_id, token }) => {
                 self.probe_late(now, probed_id, token);
             }
-            Alarm::Core(Timer::RemoveDown(life)) => self.forget(now, life),
+            Alarm::Core(Timer::RemoveDown(identity)) => self.forget(now, identity),
             Alarm::Core(timer) => self.run(now, |core, runtime| core.handle_timer(timer, runtime)),
             Alarm::Seek { tries } => {
                 self.seeking = false;
@@ -362,14 +362,16 @@ impl Agent {
             Alarm::Recover => self.recover(now),
             Alarm::Watch => self.watch_neighbour(now),
             Alarm::NeighbourLate(asked) => self.neighbour_late(&asked),
-            Alarm::Investigate => self.look_again(now),
-            Alarm::Verdict(suspect) | Alarm::Silence(suspect) => self.give_up(now, &suspect),
+            Alarm::Investigate => self.recheck_suspects(now),
+            Alarm::ClosedPortTimeout(suspect) | Alarm::SuspicionTimeout(suspect) => {
+                self.declare_down(now, &suspect)
+            }
         }
     }
 
     /// Broadcasts this node's announcement.
     fn publish(&mut self, now: Millis) {
-        self.announcements.book().own_up_to(self.own.clone());
+        self.announcements.store().set_own(self.own.clone());
         let bytes = encode(&self.own);
         self.run(now, |core, _| core.add_broadcast(&bytes).map(drop));
     }
@@ -405,7 +407,7 @@ impl Agent {
         self.own.left = true;
         self.own.version += 1;
         self.publish(now);
-        self.tell_goodbye();
+        self.send_goodbyes();
         self.run(now, |core, runtime| core.leave_cluster(runtime));
     }
 }

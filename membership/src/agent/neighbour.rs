@@ -15,7 +15,7 @@ use crate::message::MeshRequest;
 pub(super) const WATCH_EVERY: Millis = Millis::from_secs(1);
 /// The neighbour's port is checked if a ping is unanswered for this long. This detects a killed process sooner, and
 /// costs only a few packets if the neighbour is just far away.
-const LOOK_AFTER: Millis = Millis(250);
+const CHECK_PORT_AFTER: Millis = Millis(250);
 
 impl Agent {
     /// Suspects the neighbour if the last ping is unanswered, then pings the current neighbour.
@@ -23,15 +23,15 @@ impl Agent {
         if self.left {
             return;
         }
-        self.look_for_visitors(now);
-        self.look_for_relayed(now);
-        let is_to_blame = now >= self.steady_from && !self.is_deaf() && !self.is_cut_off(now);
+        self.check_reachable(now);
+        self.check_relay(now);
+        let may_suspect = now >= self.grace_until && !self.lacks_relay() && !self.is_cut_off(now);
         if let Some(silent) = self.asked.take()
-            && is_to_blame
+            && may_suspect
             && self.member(silent.id().node).as_ref() == Some(&silent)
         {
             self.suspect(now, &silent);
-            self.look_at_port(*silent.id());
+            self.check_port(*silent.id());
         }
         let next = self.tracker.living_after(self.identity().node).next();
         self.asked = next.and_then(|next| self.member(next));
@@ -40,7 +40,7 @@ impl Agent {
             let body = encode(&MeshRequest::Ping).into();
             let late = Alarm::NeighbourLate(asked.clone());
             self.effects.push(MeshEffect::Exchange { to, body });
-            self.schedule(now, LOOK_AFTER, late);
+            self.schedule(now, CHECK_PORT_AFTER, late);
         }
         self.schedule(now, WATCH_EVERY, Alarm::Watch);
     }
@@ -48,12 +48,12 @@ impl Agent {
     /// Checks the neighbour's port if the ping is still unanswered.
     pub(super) fn neighbour_late(&mut self, asked: &Member<NodeIdentity>) {
         if self.asked.as_ref() == Some(asked) {
-            self.look_at_port(*asked.id());
+            self.check_port(*asked.id());
         }
     }
 
     /// Records the ack of a neighbour ping.
-    pub(super) fn heard_of_neighbour(&mut self, life: NodeIdentity) {
-        self.asked.take_if(|asked| *asked.id() == life);
+    pub(super) fn neighbour_acked(&mut self, identity: NodeIdentity) {
+        self.asked.take_if(|asked| *asked.id() == identity);
     }
 }

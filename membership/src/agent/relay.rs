@@ -21,20 +21,23 @@ const SEEK_AGAIN: Millis = Millis::from_secs(1);
 
 impl Agent {
     /// Returns the target for messages to a member, through its relay if it has one.
-    pub(super) fn target(&self, life: &NodeIdentity) -> Target {
-        let book = self.announcements.book();
-        reach(life, relay_of(life, book.said_by(life.node)))
+    pub(super) fn target(&self, identity: &NodeIdentity) -> Target {
+        let store = self.announcements.store();
+        reach(
+            identity,
+            relay_of(identity, store.announcement_of(identity.node)),
+        )
     }
 
     /// Returns true for a dial-out node without a relay. It receives no acks, so it must not declare members down.
-    pub(super) fn is_deaf(&self) -> bool {
+    pub(super) fn lacks_relay(&self) -> bool {
         self.settings.dial_out && self.own.relay.is_none()
     }
 
     /// Starts a relay search among the seeds and members, then among the peers from a previous run if there are too
     /// few.
     pub(super) fn seek_relay(&mut self) {
-        if self.left || !self.is_deaf() {
+        if self.left || !self.lacks_relay() {
             return;
         }
         let own = self.identity().node;
@@ -42,13 +45,13 @@ impl Agent {
             .core
             .iter_members()
             .map(|member| *member.id())
-            .filter(|life| life.node != own && !life.is_dial_out())
-            .map(|life| self.target(&life))
+            .filter(|identity| identity.node != own && !identity.is_dial_out())
+            .map(|identity| self.target(&identity))
             .collect();
         members.shuffle(&mut self.rng);
         let mut candidates: Vec<Target> = Vec::new();
         let seeds = self.foreign_seeds().into_iter().map(Target::anybody_at);
-        let mut met: Vec<_> = self.met_before().collect();
+        let mut met: Vec<_> = self.saved_peers().collect();
         met.shuffle(&mut self.rng);
         let all = seeds.take(CANDIDATES_MAX / 2).chain(members).chain(met);
         for candidate in all {
@@ -69,10 +72,10 @@ impl Agent {
     }
 
     /// Abandons the relay if no member reaches this node through it, for example because it is behind the same NAT.
-    pub(super) fn look_for_relayed(&mut self, now: Millis) {
+    pub(super) fn check_relay(&mut self, now: Millis) {
         if let Some(relay) = self.own.relay
             && self.core.num_members() > 2
-            && now >= self.steady_from
+            && now >= self.grace_until
             && now.since(self.reached) >= USELESS_AFTER
         {
             tracing::warn!(%relay, "nobody reaches this node through its relay; looking for another one");
@@ -84,7 +87,7 @@ impl Agent {
 
     /// Handles the result of a relay search, or the loss of the relay.
     pub(super) fn relayed(&mut self, now: Millis, relay: Option<SocketAddr>) {
-        let had_one = !self.is_deaf();
+        let had_one = !self.lacks_relay();
         self.own.relay = relay;
         match relay {
             Some(_) => {
@@ -92,7 +95,7 @@ impl Agent {
                 self.own.version += 1;
                 self.publish(now);
                 // Allow time to repeat the probes whose acks were lost while there was no relay.
-                self.steady_from = now + STALL_GRACE;
+                self.grace_until = now + STALL_GRACE;
                 self.seek(now, 0);
             }
             None if had_one => self.seek_relay(),

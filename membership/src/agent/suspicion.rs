@@ -4,7 +4,7 @@ use foca::{Member, State, Timer};
 use rand::RngExt;
 use riftmesh_base::{Millis, NodeId};
 
-use super::{Agent, Alarm, HEARSAY, INVESTIGATE_EVERY, INVESTIGATORS};
+use super::{Agent, Alarm, GOSSIP_GRACE, INVESTIGATE_EVERY, INVESTIGATORS};
 use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 
@@ -19,11 +19,11 @@ impl Agent {
         };
         self.run(now, |core, runtime| core.handle_timer(timer, runtime));
         if self.effects.len() > before {
-            self.look_at_port(probed);
+            self.check_port(probed);
         }
     }
 
-    pub(super) fn look_at_port(&mut self, of: NodeIdentity) {
+    pub(super) fn check_port(&mut self, of: NodeIdentity) {
         if of.is_dial_out() {
             return;
         }
@@ -39,35 +39,35 @@ impl Agent {
         members.find(|member| member.id().node == node).cloned()
     }
 
-    pub(super) fn is_suspect(&self, life: NodeIdentity) -> Option<Member<NodeIdentity>> {
-        self.member(life.node)
-            .filter(|member| *member.id() == life && member.state() == State::Suspect)
+    pub(super) fn is_suspect(&self, identity: NodeIdentity) -> Option<Member<NodeIdentity>> {
+        self.member(identity.node)
+            .filter(|member| *member.id() == identity && member.state() == State::Suspect)
     }
 
     /// Checks a new suspect, and schedules periodic checks for as long as there are suspects.
     pub(super) fn investigate(&mut self, now: Millis, suspect: &Member<NodeIdentity>) {
-        self.look_at(suspect);
-        self.look_again_later(now);
+        self.check_suspect(suspect);
+        self.schedule_recheck(now);
     }
 
     /// On a random subset of members, calls the suspect and checks whether its port is closed. The call lets the
     /// suspect refute even if datagrams are being lost.
-    fn look_at(&mut self, suspect: &Member<NodeIdentity>) {
+    fn check_suspect(&mut self, suspect: &Member<NodeIdentity>) {
         let members = self.core.num_members();
         if self.rng.random_range(0..members) < INVESTIGATORS {
-            self.tell_suspect(suspect);
-            self.look_at_port(*suspect.id());
+            self.notify_suspect(suspect);
+            self.check_port(*suspect.id());
         }
     }
 
-    fn look_again_later(&mut self, now: Millis) {
+    fn schedule_recheck(&mut self, now: Millis) {
         if !self.investigating {
             self.investigating = true;
             self.schedule(now, INVESTIGATE_EVERY, Alarm::Investigate);
         }
     }
 
-    pub(super) fn look_again(&mut self, now: Millis) {
+    pub(super) fn recheck_suspects(&mut self, now: Millis) {
         self.investigating = false;
         let members = self.core.iter_members();
         let suspects = members.filter(|member| member.state() == State::Suspect);
@@ -81,15 +81,19 @@ impl Agent {
             self.compare(member);
         }
         for suspect in &suspects {
-            self.look_at(suspect);
+            self.check_suspect(suspect);
         }
-        self.look_again_later(now);
+        self.schedule_recheck(now);
     }
 
     /// Starts a suspicion timer on this node. foca starts one only on the node that probed the suspect, whose timeout
     /// may be stretched by poor local health.
-    pub(super) fn wait_for_objection(&mut self, now: Millis, suspect: Member<NodeIdentity>) {
-        self.schedule(now, self.patience() + HEARSAY, Alarm::Silence(suspect));
+    pub(super) fn start_suspicion_timer(&mut self, now: Millis, suspect: Member<NodeIdentity>) {
+        self.schedule(
+            now,
+            self.suspicion_timeout() + GOSSIP_GRACE,
+            Alarm::SuspicionTimeout(suspect),
+        );
     }
 
     /// Suspects a member in the generation and incarnation of `known`, and returns the suspect record.
@@ -107,7 +111,7 @@ impl Agent {
     }
 
     /// Declares a member down, unless it has refuted or restarted since `known` was read.
-    pub(super) fn give_up(&mut self, now: Millis, known: &Member<NodeIdentity>) {
+    pub(super) fn declare_down(&mut self, now: Millis, known: &Member<NodeIdentity>) {
         if self.member(known.id().node).as_ref() == Some(known) {
             let down = Member::new(*known.id(), known.incarnation(), State::Down);
             self.run(now, |core, runtime| {

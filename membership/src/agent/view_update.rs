@@ -13,41 +13,44 @@ use crate::effect::{MeshEffect, MeshEvent};
 use crate::identity::NodeIdentity;
 use crate::message::digest;
 use crate::metadata::Announcement;
-use crate::track::News;
+use crate::track::ViewChanges;
 use crate::view::{MembershipView, NodeState};
 
 /// The cache key of a digest: the counts of member and announcement changes, this node's identity, and its `left` flag.
-type DigestAge = (u64, u64, NodeIdentity, bool);
+type DigestKey = (u64, u64, NodeIdentity, bool);
 
 /// The cached digest of the agent's view.
 #[derive(Debug, Default)]
-pub(super) struct LastDigest(Option<(DigestAge, BlobHash)>);
+pub(super) struct LastDigest(Option<(DigestKey, BlobHash)>);
 
 /// A list of members and their announcements for preloading agents; see [`Agent::acquaint`].
 #[derive(Debug, Default)]
 pub struct Acquaintances {
-    lives: Vec<Arc<NodeIdentity>>,
-    said: Vec<Arc<Announcement>>,
+    identities: Vec<Arc<NodeIdentity>>,
+    announced: Vec<Arc<Announcement>>,
 }
 
 impl<'a> FromIterator<&'a Agent> for Acquaintances {
     fn from_iter<T: IntoIterator<Item = &'a Agent>>(agents: T) -> Self {
-        let (lives, said) = agents
+        let (identities, announced) = agents
             .into_iter()
             .map(|agent| (Arc::new(agent.identity()), Arc::new(agent.own.clone())))
             .unzip();
-        Self { lives, said }
+        Self {
+            identities,
+            announced,
+        }
     }
 }
 
 impl Agent {
     /// Returns this node's current view of the mesh.
     pub fn view(&self, now: Millis) -> MembershipView {
-        let book = self.announcements.book();
+        let store = self.announcements.store();
         MembershipView {
             local: self.identity().node,
             at: now,
-            nodes: self.tracker.view(&book, &self.bodies),
+            nodes: self.tracker.view(&store, &self.bodies),
         }
     }
 
@@ -57,9 +60,11 @@ impl Agent {
         let Some(first) = first.filter(|address| relayed::route(*address).is_none()) else {
             return Vec::new();
         };
-        let book = self.announcements.book();
-        let said = book.said_by(node);
-        let further = said.iter().flat_map(|said| &said.metadata.advertised);
+        let store = self.announcements.store();
+        let announced = store.announcement_of(node);
+        let further = announced
+            .iter()
+            .flat_map(|announced| &announced.metadata.advertised);
         [first].into_iter().chain(further.copied()).collect()
     }
 
@@ -67,34 +72,38 @@ impl Agent {
     /// that would take too long to form.
     pub fn acquaint(&mut self, now: Millis, with: &Acquaintances) -> Vec<MeshEffect> {
         let own = self.identity().node;
-        let others = with.lives.iter().filter(|life| life.node != own);
-        let others = others.map(|life| Member::alive(**life));
+        let others = with
+            .identities
+            .iter()
+            .filter(|identity| identity.node != own);
+        let others = others.map(|identity| Member::alive(**identity));
         for member in others.clone() {
-            self.notes.note(member);
+            self.member_changes.note(member);
         }
         self.run(now, |core, runtime| core.apply_many(others, false, runtime));
-        self.announcements.book().extend(&with.said);
+        self.announcements.store().extend(&with.announced);
         let effects = self.finish(now);
-        self.tracker.pack(&with.lives);
+        self.tracker.pack(&with.identities);
         effects
     }
 
     /// Applies the changes of the current step to the view and returns the step's effects.
     pub(super) fn finish(&mut self, now: Millis) -> Vec<MeshEffect> {
         self.refute(now);
-        let news = self.take_news();
+        let news = self.take_changes();
         if news.is_empty() {
             return std::mem::take(&mut self.effects);
         }
-        let book = self.announcements.book();
-        let events = self.tracker.refresh(now, &news, &book, &self.bodies);
+        let store = self.announcements.store();
+        let events = self.tracker.refresh(now, &news, &store, &self.bodies);
         let own = self.identity().node;
         for node in news.nodes().into_iter().chain(news.forgotten) {
             let is_there = node != own && self.tracker.is_active(node);
-            let said = book.said_by(node).filter(|_| is_there);
-            self.bodies.want(node, said.and_then(|said| said.body));
+            let announced = store.announcement_of(node).filter(|_| is_there);
+            self.bodies
+                .want(node, announced.and_then(|announced| announced.body));
         }
-        drop(book);
+        drop(store);
         for event in events {
             if let MeshEvent::Changed {
                 node,
@@ -104,7 +113,7 @@ impl Agent {
                 && let Some(member) = self.member(node)
             {
                 self.investigate(now, &member);
-                self.wait_for_objection(now, member);
+                self.start_suspicion_timer(now, member);
             }
             self.effects.push(MeshEffect::Notify(event));
         }
@@ -112,9 +121,9 @@ impl Agent {
         std::mem::take(&mut self.effects)
     }
 
-    fn take_news(&mut self) -> News {
+    fn take_changes(&mut self) -> ViewChanges {
         let own = self.identity();
-        let noted = self.notes.take().into_values();
+        let noted = self.member_changes.take().into_values();
         // foca also records this node's earlier generations, and marks it down when it leaves.
         let others = noted.filter(|member| member.id().node != own.node);
         let mut members: BTreeMap<_, _> = others
@@ -125,9 +134,9 @@ impl Agent {
             self.shown = Some(shown);
             members.insert(own.node, shown);
         }
-        News {
+        ViewChanges {
             members,
-            said: self.announcements.book().take_news(),
+            announced: self.announcements.store().take_changes(),
             learned: self.bodies.take_learned(),
             forgotten: std::mem::take(&mut self.forgotten),
         }
@@ -135,10 +144,10 @@ impl Agent {
 
     /// Removes a member from foca if it is down, and queues its removal from the view unless it is an earlier
     /// generation of this node.
-    pub(super) fn forget(&mut self, now: Millis, life: NodeIdentity) {
-        let timer = Timer::RemoveDown(life);
+    pub(super) fn forget(&mut self, now: Millis, identity: NodeIdentity) {
+        let timer = Timer::RemoveDown(identity);
         self.run(now, |core, runtime| core.handle_timer(timer, runtime));
-        let node = life.node;
+        let node = identity.node;
         if node != self.identity().node && self.tracker.knows(node) && !self.knows(node) {
             self.forgotten.push(node);
             self.has_forgotten = true;
@@ -147,10 +156,10 @@ impl Agent {
 
     /// Returns the digest used to compare views.
     pub(crate) fn digest(&mut self) -> BlobHash {
-        let book = self.announcements.book();
+        let store = self.announcements.store();
         let age = (
-            self.notes.written(),
-            book.changes,
+            self.member_changes.written(),
+            store.changes,
             self.identity(),
             self.left,
         );
@@ -160,9 +169,9 @@ impl Agent {
             return known;
         }
         // Exclude down members, because nodes forget them at different times.
-        let living = self.everybody();
+        let living = self.all_nodes();
         let living = living.filter(|(_, state)| *state != NodeState::Down);
-        let digest = digest(living, &book.nodes);
+        let digest = digest(living, &store.nodes);
         self.last_digest = LastDigest(Some((age, digest)));
         digest
     }

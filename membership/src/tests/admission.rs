@@ -6,14 +6,14 @@ use bytes::BufMut;
 use foca::{Codec, Header, Member, Message, PostcardCodec, State};
 use riftmesh_base::{Millis, NodeId, encode};
 
-use super::{agent, life};
+use super::{agent, identity_of};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::NODES_MAX;
 use crate::{Agent, Input, MeshEffect, NodeIdentity};
 
 fn view(sender: u64, members: Vec<Member<NodeIdentity>>) -> WholeView {
     WholeView {
-        sender: life(sender),
+        sender: identity_of(sender),
         members,
         announcements: Vec::new(),
     }
@@ -25,14 +25,14 @@ fn exchanged(view: WholeView) -> Input {
 }
 
 fn view_of(nodes: std::ops::Range<u64>) -> Input {
-    let members = nodes.clone().map(|node| Member::alive(life(node)));
+    let members = nodes.clone().map(|node| Member::alive(identity_of(node)));
     exchanged(view(nodes.start, members.collect()))
 }
 
 /// Builds a foca datagram for `agent` that reports the nodes in `living` as alive.
 fn datagram(agent: &Agent, from: u64, message: Message<NodeIdentity>, living: &[u64]) -> Input {
     let header = Header {
-        src: life(from),
+        src: identity_of(from),
         src_incarnation: 0,
         dst: agent.identity(),
         message,
@@ -41,7 +41,7 @@ fn datagram(agent: &Agent, from: u64, message: Message<NodeIdentity>, living: &[
     PostcardCodec.encode_header(&header, &mut payload).unwrap();
     payload.put_u16(living.len() as u16);
     for node in living {
-        let member = Member::alive(life(*node));
+        let member = Member::alive(identity_of(*node));
         PostcardCodec.encode_member(&member, &mut payload).unwrap();
     }
     Input::Datagram {
@@ -91,7 +91,7 @@ fn a_full_mesh_lets_nobody_in() {
 fn a_full_mesh_forgets_the_gone() {
     let mut full = agent(1);
     for (now, gone) in [(1, 50), (2, 51)] {
-        let gone = Member::new(life(gone), 0, State::Down);
+        let gone = Member::new(identity_of(gone), 0, State::Down);
         full.step(Millis(now), exchanged(view(100, vec![gone])));
     }
     full.step(Millis(3), view_of(100..12_100));
@@ -100,7 +100,10 @@ fn a_full_mesh_forgets_the_gone() {
 
     let probe = datagram(&full, 100, Message::Ping(1), &[30_000]);
     let effects = full.step(Millis(4), probe);
-    assert!(sends_to(&effects, life(100).address), "it is not answered");
+    assert!(
+        sends_to(&effects, identity_of(100).address),
+        "it is not answered"
+    );
     let request = MeshRequest::Exchange(view(2, Vec::new()));
     let exchange = Input::Request {
         from: NodeId(2),
@@ -125,7 +128,7 @@ fn a_full_mesh_forgets_the_gone() {
 #[test]
 fn members_call_nobody_but_members() {
     let mut agent = agent(1);
-    let (known, stranger) = (life(3), life(4));
+    let (known, stranger) = (identity_of(3), identity_of(4));
     let renewed = NodeIdentity {
         generation: 2,
         ..known

@@ -7,28 +7,30 @@ use foca::{Member, State};
 use riftmesh_base::{BlobHash, Millis, NodeId, decode, encode};
 use riftmesh_transport::Target;
 
-use super::{agent, life};
+use super::{agent, identity_of};
 use crate::bodies::{BODIES_PER_CALL, BODY_BYTES_MAX};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::Announcement;
 use crate::{Agent, Input, MeshEffect, TimerId};
 
-const SPEAKER: u64 = 2;
+const OWNER: u64 = 2;
 
-/// Returns a view from `SPEAKER` that announces a body with `hash` and lists `others` as alive.
+/// Returns a view from `OWNER` that announces a body with `hash` and lists `others` as alive.
 fn view(version: u32, hash: BlobHash, others: std::ops::Range<u64>) -> Input {
     let announcement = Announcement {
-        node: NodeId(SPEAKER),
+        node: NodeId(OWNER),
         generation: 1,
         version,
         left: false,
         relay: None,
-        metadata: Arc::new(super::metadata(SPEAKER)),
+        metadata: Arc::new(super::metadata(OWNER)),
         body: Some(hash),
     };
     let view = WholeView {
-        sender: life(SPEAKER),
-        members: others.map(|node| Member::alive(life(node))).collect(),
+        sender: identity_of(OWNER),
+        members: others
+            .map(|node| Member::alive(identity_of(node)))
+            .collect(),
         announcements: vec![announcement],
     };
     exchanged(&MeshReply::View(view))
@@ -46,12 +48,12 @@ fn bodies(bodies: &[&[u8]]) -> Input {
 
 fn known(agent: &Agent) -> Option<Bytes> {
     let view = agent.view(Millis(0));
-    let body = view.get(NodeId(SPEAKER)).unwrap().body.clone();
+    let body = view.get(NodeId(OWNER)).unwrap().body.clone();
     body.map(|known| known.bytes)
 }
 
 /// Runs an agent's timers and records its body requests. All other effects are dropped.
-struct Alone {
+struct IsolatedAgent {
     agent: Agent,
     now: Millis,
     timers: Vec<(Millis, TimerId)>,
@@ -59,7 +61,7 @@ struct Alone {
     asked: Vec<(Millis, Target, Vec<BlobHash>)>,
 }
 
-impl Alone {
+impl IsolatedAgent {
     fn new(agent: Agent) -> Self {
         Self {
             agent,
@@ -105,13 +107,13 @@ impl Alone {
 /// A body that does not match an announced hash is ignored, and the request is retried.
 #[test]
 fn a_body_is_believed_by_its_hash() {
-    let mut one = Alone::new(agent(1));
+    let mut one = IsolatedAgent::new(agent(1));
     one.step(view(1, BlobHash::of(b"busy"), 0..0));
     one.run(Millis(501));
     let (_, whom, which) = one.asked.remove(0);
     assert_eq!(
         (whom.node, which),
-        (Some(NodeId(SPEAKER)), vec![BlobHash::of(b"busy")])
+        (Some(NodeId(OWNER)), vec![BlobHash::of(b"busy")])
     );
     one.step(bodies(&[b"idle"]));
     assert_eq!(known(&one.agent), None);
@@ -190,7 +192,7 @@ fn bodies_are_passed_on() {
 /// If the owner does not respond, requests back off and also go to other members. They stop once the owner is down.
 #[test]
 fn a_silent_peer_is_not_pressed() {
-    let mut one = Alone::new(agent(1));
+    let mut one = IsolatedAgent::new(agent(1));
     one.step(view(1, BlobHash::of(b"busy"), 3..6));
     one.run(Millis::from_secs(10));
     let calls = one.asked.len();
@@ -198,11 +200,11 @@ fn a_silent_peer_is_not_pressed() {
     let others = one
         .asked
         .iter()
-        .filter(|(_, to, _)| to.node != Some(NodeId(SPEAKER)));
+        .filter(|(_, to, _)| to.node != Some(NodeId(OWNER)));
     assert!(others.count() > 0, "others may have it");
     let gone = WholeView {
-        sender: life(3),
-        members: vec![Member::new(life(SPEAKER), 0, State::Down)],
+        sender: identity_of(3),
+        members: vec![Member::new(identity_of(OWNER), 0, State::Down)],
         announcements: Vec::new(),
     };
     one.step(exchanged(&MeshReply::View(gone)));

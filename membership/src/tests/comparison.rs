@@ -40,7 +40,9 @@ fn a_difference_leads_to_an_exchange_and_no_difference_to_none() {
         body: body.into(),
     };
     let answer = answered(&mut two, &one, &[comparison]);
-    assert!(matches!(decode(&answer), Ok(MeshReply::Different(life)) if life == two.identity()));
+    assert!(
+        matches!(decode(&answer), Ok(MeshReply::Different(identity)) if identity == two.identity())
+    );
     let effects = one.step(Millis(2), Input::Exchanged { body: answer });
     let view = answered(&mut two, &one, &effects);
     assert!(matches!(decode(&view), Ok(MeshReply::View(_))));

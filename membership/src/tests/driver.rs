@@ -22,7 +22,7 @@ use crate::{
     NodeState, PeerFile, Seeds, twin_at,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns settings that are up to ten times faster than the defaults.
 fn settings() -> MembershipSettings {
@@ -39,9 +39,9 @@ fn settings() -> MembershipSettings {
 
 /// Passes incoming messages to the membership.
 #[derive(Default)]
-struct Door(OnceLock<Membership>);
+struct MeshHandler(OnceLock<Membership>);
 
-impl Handler for Door {
+impl Handler for MeshHandler {
     fn call(&self, from: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         let membership = self.0.get().unwrap();
         Box::pin(membership.handle_call(from, request))
@@ -55,7 +55,7 @@ impl Handler for Door {
 }
 
 /// A network implementation to test on.
-trait Wire {
+trait TestNetwork {
     fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink;
     fn stop(&self, node: NodeId);
     /// Blocks incoming connections to a node, if the network supports that.
@@ -64,7 +64,7 @@ trait Wire {
 
 struct Memory(MemoryNetwork);
 
-impl Wire for Memory {
+impl TestNetwork for Memory {
     fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink {
         let address = address.unwrap_or_else(|| ([10, 1, 1, node.0 as u8], 7_000).into());
         self.0.link(node, address)
@@ -87,7 +87,7 @@ impl Quic {
     }
 }
 
-impl Wire for Quic {
+impl TestNetwork for Quic {
     fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink {
         let address = address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         QuicLink::bind(address, &self.credential(node), QuicSettings::default()).unwrap()
@@ -108,31 +108,31 @@ struct Process {
 
 impl Process {
     fn start(
-        wire: &impl Wire,
+        network: &impl TestNetwork,
         folder: &TempDir,
         node: u64,
         address: Option<SocketAddr>,
         seeds: &[SocketAddr],
     ) -> Self {
-        Self::with(settings(), wire, folder, node, address, seeds)
+        Self::with(settings(), network, folder, node, address, seeds)
     }
 
     fn with(
         settings: MembershipSettings,
-        wire: &impl Wire,
+        network: &impl TestNetwork,
         folder: &TempDir,
         node: u64,
         address: Option<SocketAddr>,
         seeds: &[SocketAddr],
     ) -> Self {
-        Self::reached_at(&[], settings, wire, folder, node, address, seeds)
+        Self::reached_at(&[], settings, network, folder, node, address, seeds)
     }
 
     /// Starts a node that advertises the addresses in `before`, followed by its real address.
     fn reached_at(
         before: &[SocketAddr],
         settings: MembershipSettings,
-        wire: &impl Wire,
+        network: &impl TestNetwork,
         folder: &TempDir,
         node: u64,
         address: Option<SocketAddr>,
@@ -144,7 +144,7 @@ impl Process {
             .build()
             .unwrap();
         let _inside = runtime.enter();
-        let link = wire.link(NodeId(node), address);
+        let link = network.link(NodeId(node), address);
         let peers = peers(folder, node);
         let seeds = Seeds {
             named: seeds.to_vec(),
@@ -167,7 +167,7 @@ impl Process {
         )
         .unwrap();
         tokio::spawn(peers.follow(membership.clone()));
-        let door = Door::default();
+        let door = MeshHandler::default();
         door.0.set(membership.clone()).ok();
         let address = link.local_address();
         link.serve(Arc::new(door));
@@ -180,9 +180,9 @@ impl Process {
     }
 
     /// Waits until this node's view satisfies the predicate.
-    async fn sees(&self, what: &str, is_so: impl Fn(&MembershipView) -> bool) {
+    async fn sees(&self, what: &str, predicate: impl Fn(&MembershipView) -> bool) {
         let mut views = self.membership.subscribe();
-        let seen = timeout(PATIENCE, views.wait_for(|view| is_so(view))).await;
+        let seen = timeout(TIMEOUT, views.wait_for(|view| predicate(view))).await;
         let view = self.membership.view();
         assert!(
             seen.is_ok(),
@@ -206,12 +206,12 @@ fn is(view: &MembershipView, node: u64, state: NodeState) -> bool {
 
 /// Three nodes join through one seed. They then observe a metadata change, a crash, a restart at another address and a
 /// graceful leave.
-async fn a_life_in_the_mesh(wire: impl Wire) {
+async fn member_lifecycle(network: impl TestNetwork) {
     let folder = tempfile::tempdir().unwrap();
-    let one = Process::start(&wire, &folder, 1, None, &[]);
+    let one = Process::start(&network, &folder, 1, None, &[]);
     let seeds = [one.address];
-    let two = Process::start(&wire, &folder, 2, None, &seeds);
-    let three = Process::start(&wire, &folder, 3, None, &seeds);
+    let two = Process::start(&network, &folder, 2, None, &seeds);
+    let three = Process::start(&network, &folder, 3, None, &seeds);
     let is_complete =
         |view: &MembershipView| view.active().filter(|node| node.metadata.is_some()).count() == 3;
     for process in [&one, &two, &three] {
@@ -244,9 +244,9 @@ async fn a_life_in_the_mesh(wire: impl Wire) {
     let refused = two.membership.publish(long).await.unwrap_err().to_string();
     assert_eq!(refused, "body has 4097 bytes, over the bound of 4096");
 
-    let first_life = one.membership.view().get(NodeId(3)).unwrap().generation;
+    let first_generation = one.membership.view().get(NodeId(3)).unwrap().generation;
     drop(three);
-    wire.stop(NodeId(3));
+    network.stop(NodeId(3));
     let started = tokio::time::Instant::now();
     one.sees("three down", |view| is(view, 3, NodeState::Down))
         .await;
@@ -263,13 +263,13 @@ async fn a_life_in_the_mesh(wire: impl Wire) {
     } else {
         Some(([10, 1, 1, 3], 8_000).into())
     };
-    let three = Process::start(&wire, &folder, 3, elsewhere, &seeds);
+    let three = Process::start(&network, &folder, 3, elsewhere, &seeds);
     for process in [&one, &two] {
         process
             .sees("three's second life", |view| {
                 let seen = view.get(NodeId(3)).unwrap();
                 seen.state == NodeState::Alive
-                    && seen.generation > first_life
+                    && seen.generation > first_generation
                     && seen.address == three.address
             })
             .await;
@@ -295,12 +295,12 @@ async fn a_life_in_the_mesh(wire: impl Wire) {
 #[tokio::test]
 async fn copies_of_one_directory_meet() {
     let cluster = ClusterId([1; 16]);
-    let wire = Quic(ClusterAuthority::create(cluster, wall_clock()).unwrap());
+    let network = Quic(ClusterAuthority::create(cluster, wall_clock()).unwrap());
     let (folder, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let one = Process::start(&wire, &folder, 1, None, &[]);
+    let one = Process::start(&network, &folder, 1, None, &[]);
     let seeds = [one.address];
-    drop(Process::start(&wire, &folder, 2, None, &seeds));
-    let first = Process::start(&wire, &folder, 2, None, &seeds);
+    drop(Process::start(&network, &folder, 2, None, &seeds));
+    let first = Process::start(&network, &folder, 2, None, &seeds);
     let is_there = |view: &MembershipView| is(view, 2, NodeState::Alive);
     one.sees("two", is_there).await;
     assert_eq!(*first.membership.twin().borrow(), None);
@@ -308,10 +308,10 @@ async fn copies_of_one_directory_meet() {
         // The peer file may not exist yet.
         std::fs::copy(folder.path().join(file), copied.path().join(file)).ok();
     }
-    let second = Process::start(&wire, &copied, 2, None, &seeds);
+    let second = Process::start(&network, &copied, 2, None, &seeds);
     for (process, other) in [(&first, &second), (&second, &first)] {
         let mut met = process.membership.twin();
-        let met = timeout(PATIENCE, met.wait_for(Option::is_some)).await;
+        let met = timeout(TIMEOUT, met.wait_for(Option::is_some)).await;
         let met = met.expect("they meet").unwrap();
         assert_eq!(*met, Some(other.membership.own_process()));
     }
@@ -322,12 +322,12 @@ async fn copies_of_one_directory_meet() {
 }
 
 /// A node whose first address is unreachable is reached at its second address.
-async fn a_life_at_the_second_address(wire: impl Wire, nowhere: SocketAddr) {
+async fn reach_second_address(network: impl TestNetwork, nowhere: SocketAddr) {
     let folder = tempfile::tempdir().unwrap();
-    let one = Process::start(&wire, &folder, 1, None, &[]);
-    let two = Process::start(&wire, &folder, 2, None, &[one.address]);
+    let one = Process::start(&network, &folder, 1, None, &[]);
+    let two = Process::start(&network, &folder, 2, None, &[one.address]);
     let seeds = [one.address];
-    let three = Process::reached_at(&[nowhere], settings(), &wire, &folder, 3, None, &seeds);
+    let three = Process::reached_at(&[nowhere], settings(), &network, &folder, 3, None, &seeds);
     let is_complete =
         |view: &MembershipView| view.active().filter(|node| node.metadata.is_some()).count() == 3;
     for process in [&one, &two, &three] {
@@ -341,14 +341,14 @@ async fn a_life_at_the_second_address(wire: impl Wire, nowhere: SocketAddr) {
             node: Some(NodeId(3)),
             address: nowhere,
         };
-        let found = process.link.identify(target, PATIENCE).await;
+        let found = process.link.identify(target, TIMEOUT).await;
         assert_eq!(found, Ok(NodeId(3)));
     }
 }
 
 /// A dial-out node joins through the seeds and is probed through its relay. It switches relays when the first one dies,
 /// and is declared down when it dies itself.
-async fn a_life_behind_a_relay(wire: impl Wire) {
+async fn relayed_lifecycle(network: impl TestNetwork) {
     let folder = tempfile::tempdir().unwrap();
     // Detecting a lost relay takes a few seconds, during which the node must not be declared down.
     let patient = MembershipSettings {
@@ -360,13 +360,13 @@ async fn a_life_behind_a_relay(wire: impl Wire) {
         ..patient.clone()
     };
     let start =
-        |node, seeds: &[_]| Process::with(patient.clone(), &wire, &folder, node, None, seeds);
+        |node, seeds: &[_]| Process::with(patient.clone(), &network, &folder, node, None, seeds);
     let one = start(1, &[]);
     let two = start(2, &[one.address]);
     let three = start(3, &[one.address]);
     let seeds = [one.address, two.address, three.address];
-    wire.hide(NodeId(4));
-    let four = Process::with(hidden, &wire, &folder, 4, None, &seeds);
+    network.hide(NodeId(4));
+    let four = Process::with(hidden, &network, &folder, 4, None, &seeds);
     let relay_in = |view: &MembershipView| view.get(NodeId(4))?.relay;
     for process in [&one, &two, &three, &four] {
         let is_seen = |view: &MembershipView| {
@@ -382,7 +382,7 @@ async fn a_life_behind_a_relay(wire: impl Wire) {
     for process in dead {
         let node = process.membership.node();
         drop(process);
-        wire.stop(node);
+        network.stop(node);
     }
     for process in &living {
         let is_back = |view: &MembershipView| {
@@ -399,7 +399,7 @@ async fn a_life_behind_a_relay(wire: impl Wire) {
         .generation;
     assert_eq!(still, generation, "it was never given up");
     drop(four);
-    wire.stop(NodeId(4));
+    network.stop(NodeId(4));
     for process in &living {
         process
             .sees("its end", |view| is(view, 4, NodeState::Down))
@@ -408,19 +408,19 @@ async fn a_life_behind_a_relay(wire: impl Wire) {
 }
 
 /// A node whose only seed is gone rejoins through its saved peers. With `hidden`, it is a dial-out node.
-async fn a_return_without_seeds(wire: impl Wire, hidden: bool) {
+async fn rejoin_without_seeds(network: impl TestNetwork, hidden: bool) {
     let folder = tempfile::tempdir().unwrap();
     let settings = MembershipSettings {
         dial_out: hidden,
         ..settings()
     };
-    let seed = Process::start(&wire, &folder, 1, None, &[]);
+    let seed = Process::start(&network, &folder, 1, None, &[]);
     let seeds = [seed.address];
-    let other = Process::start(&wire, &folder, 2, None, &seeds);
+    let other = Process::start(&network, &folder, 2, None, &seeds);
     if hidden {
-        wire.hide(NodeId(3));
+        network.hide(NodeId(3));
     }
-    let start = || Process::with(settings.clone(), &wire, &folder, 3, None, &seeds);
+    let start = || Process::with(settings.clone(), &network, &folder, 3, None, &seeds);
     let is_there = |view: &MembershipView| is(view, 3, NodeState::Alive);
     let before = start();
     other.sees("three", is_there).await;
@@ -430,10 +430,10 @@ async fn a_return_without_seeds(wire: impl Wire, hidden: bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, met).await.expect("two is written down");
+    timeout(TIMEOUT, met).await.expect("two is written down");
     for (process, node) in [(before, NodeId(3)), (seed, NodeId(1))] {
         drop(process);
-        wire.stop(node);
+        network.stop(node);
         other
             .sees("its end", |view| is(view, node.0, NodeState::Down))
             .await;
@@ -447,24 +447,24 @@ async fn a_return_without_seeds(wire: impl Wire, hidden: bool) {
 
 #[tokio::test]
 async fn back_without_seeds_over_the_memory_network() {
-    a_return_without_seeds(Memory(MemoryNetwork::new(Seed(3))), false).await;
+    rejoin_without_seeds(Memory(MemoryNetwork::new(Seed(3))), false).await;
 }
 
 #[tokio::test]
 async fn back_without_seeds_behind_a_relay() {
-    a_return_without_seeds(Memory(MemoryNetwork::new(Seed(4))), true).await;
+    rejoin_without_seeds(Memory(MemoryNetwork::new(Seed(4))), true).await;
 }
 
 #[tokio::test]
 async fn back_without_seeds_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([5; 16]), wall_clock()).unwrap();
-    a_return_without_seeds(Quic(authority), false).await;
+    rejoin_without_seeds(Quic(authority), false).await;
 }
 
 #[tokio::test]
 async fn at_a_second_address_over_the_memory_network() {
     let nowhere = ([10, 99, 0, 1], 7_000).into();
-    a_life_at_the_second_address(Memory(MemoryNetwork::new(Seed(5))), nowhere).await;
+    reach_second_address(Memory(MemoryNetwork::new(Seed(5))), nowhere).await;
 }
 
 #[tokio::test]
@@ -473,27 +473,27 @@ async fn at_a_second_address_over_quic() {
     // This socket neither responds nor causes "port unreachable" errors.
     let silent = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let nowhere = silent.local_addr().unwrap();
-    a_life_at_the_second_address(Quic(authority), nowhere).await;
+    reach_second_address(Quic(authority), nowhere).await;
 }
 
 #[tokio::test]
 async fn behind_a_relay_over_the_memory_network() {
-    a_life_behind_a_relay(Memory(MemoryNetwork::new(Seed(2)))).await;
+    relayed_lifecycle(Memory(MemoryNetwork::new(Seed(2)))).await;
 }
 
 #[tokio::test]
 async fn behind_a_relay_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([4; 16]), wall_clock()).unwrap();
-    a_life_behind_a_relay(Quic(authority)).await;
+    relayed_lifecycle(Quic(authority)).await;
 }
 
 #[tokio::test]
 async fn over_the_memory_network() {
-    a_life_in_the_mesh(Memory(MemoryNetwork::new(Seed(1)))).await;
+    member_lifecycle(Memory(MemoryNetwork::new(Seed(1)))).await;
 }
 
 #[tokio::test]
 async fn over_quic() {
     let authority = ClusterAuthority::create(ClusterId([3; 16]), wall_clock()).unwrap();
-    a_life_in_the_mesh(Quic(authority)).await;
+    member_lifecycle(Quic(authority)).await;
 }

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_base::{Millis, NodeId, Seed, encode};
 use riftmesh_transport::relayed;
 
-use super::{life, metadata};
+use super::{identity_of, metadata};
 use crate::message::MeshRequest;
 use crate::{
     Agent, Input, MembershipSettings, MeshEffect, MeshEvent, NodeIdentity, NodeView, TimerId,
@@ -21,20 +21,20 @@ const AGENTS: u64 = 6;
 const HIDDEN: u64 = 6;
 const STEPS: usize = 8_000;
 /// Messages in flight beyond this number are dropped.
-const UNDER_WAY_MAX: usize = 60;
+const IN_FLIGHT_MAX: usize = 60;
 
 /// An agent with its last checked view and its pending timers.
-struct Witnessed {
+struct CheckedAgent {
     agent: Agent,
-    believed: BTreeMap<NodeId, NodeView>,
+    last_seen: BTreeMap<NodeId, NodeView>,
     timers: Vec<TimerId>,
 }
 
 /// Agents whose timers fire in any order, early or late, and whose messages arrive in any order or not at all.
-struct Disorder {
+struct ChaosMesh {
     now: Millis,
-    agents: BTreeMap<NodeId, Witnessed>,
-    under_way: Vec<(NodeId, Input)>,
+    agents: BTreeMap<NodeId, CheckedAgent>,
+    in_flight: Vec<(NodeId, Input)>,
     callers: BTreeMap<u64, NodeId>,
     generation: u64,
     rng: StdRng,
@@ -70,8 +70,8 @@ fn differences(
     for (node, now) in after {
         let was = before.get(node);
         let (node, generation, state) = (*node, now.generation, now.state);
-        let look = |view: &NodeView| (view.generation, view.state, view.address);
-        if was.map(look) != Some(look(now)) {
+        let summary = |view: &NodeView| (view.generation, view.state, view.address);
+        if was.map(summary) != Some(summary(now)) {
             expect(MeshEvent::Changed {
                 node,
                 generation,
@@ -91,21 +91,21 @@ fn differences(
     events
 }
 
-impl Disorder {
+impl ChaosMesh {
     fn new(seed: u64) -> Self {
-        let mut disorder = Self {
+        let mut mesh = Self {
             now: Millis(0),
             agents: BTreeMap::new(),
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             callers: BTreeMap::new(),
             generation: 0,
             rng: StdRng::seed_from_u64(seed),
             seen: BTreeMap::new(),
         };
         for node in 1..=AGENTS {
-            disorder.start(node);
+            mesh.start(node);
         }
-        disorder
+        mesh
     }
 
     /// Starts or restarts a node, sometimes at another address.
@@ -115,64 +115,64 @@ impl Disorder {
         let address: SocketAddr = match node {
             HIDDEN => relayed::nowhere(NodeId(node)),
             _ if self.rng.random_bool(0.5) => elsewhere,
-            _ => life(node).address,
+            _ => identity_of(node).address,
         };
         let identity = NodeIdentity {
             generation: self.generation,
             address,
-            ..life(node)
+            ..identity_of(node)
         };
         let settings = MembershipSettings {
             dial_out: identity.is_dial_out(),
             ..MembershipSettings::default()
         };
-        let seeds = vec![life(1).address, life(2).address];
+        let seeds = vec![identity_of(1).address, identity_of(2).address];
         let seed = Seed(self.generation);
         let mut agent = Agent::new(settings, identity, metadata(node), seeds, seed).unwrap();
         let effects = agent.start(self.now);
-        let witnessed = Witnessed {
+        let checked = CheckedAgent {
             agent,
-            believed: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
             timers: Vec::new(),
         };
-        self.agents.insert(identity.node, witnessed);
+        self.agents.insert(identity.node, checked);
         self.check(identity.node, &effects);
         self.perform(identity.node, effects);
     }
 
     fn step(&mut self, node: NodeId, input: Input) {
-        let Some(witnessed) = self.agents.get_mut(&node) else {
+        let Some(checked) = self.agents.get_mut(&node) else {
             return;
         };
-        let effects = witnessed.agent.step(self.now, input);
+        let effects = checked.agent.step(self.now, input);
         self.check(node, &effects);
         self.perform(node, effects);
     }
 
     /// Asserts that the view equals the recomputed view, and that the events describe exactly the changes.
     fn check(&mut self, node: NodeId, effects: &[MeshEffect]) {
-        let witnessed = self.agents.get_mut(&node).unwrap();
-        let (mut expected, missing) = witnessed.agent.made_from_everything();
+        let checked = self.agents.get_mut(&node).unwrap();
+        let (mut expected, missing) = checked.agent.recompute_view();
         for (id, view) in &mut expected {
-            let before = witnessed.believed.get(id);
-            let standing = (view.generation, view.state);
-            let same = before.filter(|before| (before.generation, before.state) == standing);
+            let before = checked.last_seen.get(id);
+            let current = (view.generation, view.state);
+            let same = before.filter(|before| (before.generation, before.state) == current);
             view.since = same.map_or(self.now, |before| before.since);
         }
-        assert_eq!(witnessed.agent.view(self.now).nodes, expected);
-        assert_eq!(*witnessed.agent.missing(), missing);
-        let mut told = BTreeSet::new();
+        assert_eq!(checked.agent.view(self.now).nodes, expected);
+        assert_eq!(*checked.agent.missing(), missing);
+        let mut notified = BTreeSet::new();
         for effect in effects {
             let MeshEffect::Notify(event) = effect else {
                 continue;
             };
             *self.seen.entry(kind(event)).or_default() += 1;
             if !matches!(event, MeshEvent::Joined | MeshEvent::Alone) {
-                assert!(told.insert(event.to_string()), "{event} was told twice");
+                assert!(notified.insert(event.to_string()), "{event} was told twice");
             }
         }
-        assert_eq!(told, differences(&witnessed.believed, &expected));
-        witnessed.believed = expected;
+        assert_eq!(notified, differences(&checked.last_seen, &expected));
+        checked.last_seen = expected;
     }
 
     fn at(&self, address: SocketAddr) -> Option<NodeId> {
@@ -190,7 +190,7 @@ impl Disorder {
                 MeshEffect::Send { to, payload } => {
                     if let Some(to) = self.at(to.address) {
                         let from = node;
-                        self.under_way.push((to, Input::Datagram { from, payload }));
+                        self.in_flight.push((to, Input::Datagram { from, payload }));
                     }
                 }
                 MeshEffect::Schedule { timer, .. } => {
@@ -203,24 +203,24 @@ impl Disorder {
                 }
                 MeshEffect::Reply { ticket, body } => {
                     if let (Some(caller), Ok(body)) = (self.callers.remove(&ticket), body) {
-                        self.under_way.push((caller, Input::Exchanged { body }));
+                        self.in_flight.push((caller, Input::Exchanged { body }));
                     }
                 }
                 MeshEffect::Renew { .. } => {
                     self.generation += 1;
                     let generation = self.generation;
-                    self.under_way.push((node, Input::Renewed { generation }));
+                    self.in_flight.push((node, Input::Renewed { generation }));
                 }
                 MeshEffect::SeekRelay { .. } => {
                     let relay = Some(([10, 9, 9, 9], self.rng.random_range(1..9)).into());
-                    self.under_way.push((node, Input::Relayed { relay }));
+                    self.in_flight.push((node, Input::Relayed { relay }));
                 }
                 MeshEffect::Investigate { .. } | MeshEffect::Notify(_) => {}
             }
         }
-        while self.under_way.len() > UNDER_WAY_MAX {
-            let lost = self.rng.random_range(0..self.under_way.len());
-            self.under_way.swap_remove(lost);
+        while self.in_flight.len() > IN_FLIGHT_MAX {
+            let lost = self.rng.random_range(0..self.in_flight.len());
+            self.in_flight.swap_remove(lost);
         }
     }
 
@@ -228,31 +228,31 @@ impl Disorder {
         let ticket = self.rng.random();
         self.callers.insert(ticket, from);
         let call = Input::Request { from, ticket, body };
-        self.under_way.push((to, call));
+        self.in_flight.push((to, call));
     }
 
-    fn anybody(&mut self) -> NodeId {
+    fn random_node(&mut self) -> NodeId {
         NodeId(self.rng.random_range(1..=AGENTS))
     }
 
-    fn anything(&mut self) {
+    fn random_step(&mut self) {
         self.now += Millis(self.rng.random_range(0..400));
         match self.rng.random_range(0..100) {
             0..45 => {
-                let node = self.anybody();
+                let node = self.random_node();
                 let timers = &mut self.agents.get_mut(&node).unwrap().timers;
                 if !timers.is_empty() {
                     let timer = timers.swap_remove(self.rng.random_range(0..timers.len()));
                     self.step(node, Input::Timer(timer));
                 }
             }
-            45..90 if !self.under_way.is_empty() => {
-                let next = self.rng.random_range(0..self.under_way.len());
-                let (node, input) = self.under_way.swap_remove(next);
+            45..90 if !self.in_flight.is_empty() => {
+                let next = self.rng.random_range(0..self.in_flight.len());
+                let (node, input) = self.in_flight.swap_remove(next);
                 let input = self.damaged(input);
                 self.step(node, input);
             }
-            _ => self.happening(),
+            _ => self.random_event(),
         }
     }
 
@@ -270,8 +270,8 @@ impl Disorder {
         }
     }
 
-    fn happening(&mut self) {
-        let (node, other) = (self.anybody(), self.anybody());
+    fn random_event(&mut self) {
+        let (node, other) = (self.random_node(), self.random_node());
         let generation = self.agents[&other].agent.identity().generation;
         let word = *["busy", "idle", "worn"].choose(&mut self.rng).unwrap();
         let input = match self.rng.random_range(0..40) {
@@ -301,11 +301,11 @@ impl Disorder {
 fn the_view_is_that_of_everything_known() {
     let mut seen = BTreeMap::new();
     for seed in 0..4 {
-        let mut disorder = Disorder::new(seed);
+        let mut mesh = ChaosMesh::new(seed);
         for _ in 0..STEPS {
-            disorder.anything();
+            mesh.random_step();
         }
-        for (kind, count) in disorder.seen {
+        for (kind, count) in mesh.seen {
             *seen.entry(kind).or_insert(0) += count;
         }
     }

@@ -22,7 +22,7 @@ fn metadata(node: u64) -> NodeMetadata {
     }
 }
 
-fn life(node: u64) -> NodeIdentity {
+fn identity_of(node: u64) -> NodeIdentity {
     NodeIdentity {
         node: NodeId(node),
         generation: 1,
@@ -33,8 +33,14 @@ fn life(node: u64) -> NodeIdentity {
 /// Returns a newly started agent.
 fn agent(node: u64) -> Agent {
     let settings = MembershipSettings::default();
-    let mut agent =
-        Agent::new(settings, life(node), metadata(node), Vec::new(), Seed(node)).unwrap();
+    let mut agent = Agent::new(
+        settings,
+        identity_of(node),
+        metadata(node),
+        Vec::new(),
+        Seed(node),
+    )
+    .unwrap();
     agent.start(Millis(0));
     agent
 }

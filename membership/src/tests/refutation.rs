@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::{Millis, NodeId, decode, encode};
 
-use super::{agent, life, metadata};
+use super::{agent, identity_of, metadata};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::metadata::{Announcement, Announcements};
 use crate::{Agent, Input, MeshEffect, NodeMetadata};
@@ -15,7 +15,7 @@ use crate::{Agent, Input, MeshEffect, NodeMetadata};
 const NODE: u64 = 1;
 
 /// Returns a forged announcement with the node's id.
-fn lie(generation: u64, version: u32) -> Announcement {
+fn forgery(generation: u64, version: u32) -> Announcement {
     Announcement {
         node: NodeId(NODE),
         generation,
@@ -32,7 +32,7 @@ fn lie(generation: u64, version: u32) -> Announcement {
 
 fn view_with(announcement: Announcement) -> WholeView {
     WholeView {
-        sender: life(2),
+        sender: identity_of(2),
         members: Vec::new(),
         announcements: vec![announcement],
     }
@@ -51,9 +51,9 @@ fn step(agent: &mut Agent, input: Input) {
 }
 
 /// Returns the node's own announcement, obtained through a view exchange.
-fn said_by(agent: &mut Agent) -> Announcement {
+fn announcement_of(agent: &mut Agent) -> Announcement {
     let body = encode(&MeshRequest::Exchange(WholeView {
-        sender: life(3),
+        sender: identity_of(3),
         members: Vec::new(),
         announcements: Vec::new(),
     }));
@@ -71,7 +71,8 @@ fn said_by(agent: &mut Agent) -> Announcement {
         panic!("no view");
     };
     let mut own = view.announcements.into_iter();
-    own.find(|said| said.node == NodeId(NODE)).unwrap()
+    own.find(|announced| announced.node == NodeId(NODE))
+        .unwrap()
 }
 
 /// However forged announcements arrive, the node publishes a correct one that supersedes them.
@@ -84,7 +85,7 @@ fn a_node_has_the_last_word() {
         let mut listener = Announcements::default();
         let mut name = metadata(NODE).name;
         for round in 0..20 {
-            let own = said_by(&mut node);
+            let own = announcement_of(&mut node);
             let generation = match rng.random_range(0..4) {
                 0 => own.generation.saturating_sub(1),
                 1 => own.generation + rng.random_range(1..1_000),
@@ -96,21 +97,21 @@ fn a_node_has_the_last_word() {
                 2 => own.version.saturating_sub(1),
                 _ => own.version.saturating_add(rng.random_range(0..5)),
             };
-            let lie = lie(generation, version);
-            listener.receive_item(&encode(&lie), None).unwrap();
+            let forgery = forgery(generation, version);
+            listener.receive_item(&encode(&forgery), None).unwrap();
             match rng.random_range(0..4) {
                 0 => {
-                    let body = encode(&MeshReply::View(view_with(lie))).into();
+                    let body = encode(&MeshReply::View(view_with(forgery))).into();
                     step(&mut node, Input::Exchanged { body });
                 }
                 1 => {
-                    let body = encode(&MeshRequest::Exchange(view_with(lie))).into();
+                    let body = encode(&MeshRequest::Exchange(view_with(forgery))).into();
                     let (from, ticket) = (NodeId(2), 9);
                     step(&mut node, Input::Request { from, ticket, body });
                 }
                 2 => {
                     // Deliver the forgery by gossip.
-                    let heard = node.overhear(&encode(&lie));
+                    let heard = node.receive_announcement(&encode(&forgery));
                     assert!(!heard, "a lie is passed on");
                     step(
                         &mut node,
@@ -127,16 +128,16 @@ fn a_node_has_the_last_word() {
                         ..metadata(NODE)
                     };
                     step(&mut node, Input::Describe(described));
-                    let body = encode(&MeshReply::View(view_with(lie))).into();
+                    let body = encode(&MeshReply::View(view_with(forgery))).into();
                     step(&mut node, Input::Exchanged { body });
                 }
             }
-            let said = said_by(&mut node);
-            assert_eq!(said.metadata.name, name, "seed {seed}, round {round}");
-            assert_eq!(said.generation, node.identity().generation);
-            listener.receive_item(&encode(&said), None).unwrap();
-            let believed = listener.book().said_by(NodeId(NODE)).cloned();
-            assert_eq!(believed, Some(said), "seed {seed}, round {round}");
+            let announced = announcement_of(&mut node);
+            assert_eq!(announced.metadata.name, name, "seed {seed}, round {round}");
+            assert_eq!(announced.generation, node.identity().generation);
+            listener.receive_item(&encode(&announced), None).unwrap();
+            let last_seen = listener.store().announcement_of(NodeId(NODE)).cloned();
+            assert_eq!(last_seen, Some(announced), "seed {seed}, round {round}");
         }
     }
 }
@@ -145,16 +146,16 @@ fn a_node_has_the_last_word() {
 #[test]
 fn echoes_are_left_alone() {
     let mut node = agent(NODE);
-    let own = said_by(&mut node);
-    let older = lie(own.generation - 1, u32::MAX);
+    let own = announcement_of(&mut node);
+    let older = forgery(own.generation - 1, u32::MAX);
     for echo in [own.clone(), older] {
         let body = encode(&MeshReply::View(view_with(echo))).into();
         step(&mut node, Input::Exchanged { body });
-        assert_eq!(said_by(&mut node), own);
+        assert_eq!(announcement_of(&mut node), own);
     }
     step(&mut node, Input::Leave);
-    let lie = lie(own.generation, own.version + 5);
-    assert!(!node.overhear(&encode(&lie)));
+    let forgery = forgery(own.generation, own.version + 5);
+    assert!(!node.receive_announcement(&encode(&forgery)));
     let effects = node.step(Millis(2), Input::Leave);
     assert_eq!(effects, []);
 }
@@ -163,12 +164,12 @@ fn echoes_are_left_alone() {
 #[test]
 fn absurd_lives_are_not_outdone() {
     let mut node = agent(NODE);
-    let own = said_by(&mut node);
+    let own = announcement_of(&mut node);
     for generation in [u64::MAX, u64::MAX - 1, own.generation + (1 << 40)] {
-        let body = encode(&MeshReply::View(view_with(lie(generation, 0)))).into();
+        let body = encode(&MeshReply::View(view_with(forgery(generation, 0)))).into();
         let effects = node.step(Millis(1), Input::Exchanged { body });
         let is_renewal = |effect: &MeshEffect| matches!(effect, MeshEffect::Renew { .. });
         assert!(!effects.iter().any(is_renewal), "{generation}");
-        assert_eq!(said_by(&mut node), own);
+        assert_eq!(announcement_of(&mut node), own);
     }
 }

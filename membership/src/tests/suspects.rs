@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use foca::{Member, State};
 use riftmesh_base::{Millis, NodeId, decode, encode};
 
-use super::{agent, life};
+use super::{agent, identity_of};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::{Acquaintances, Agent, Input, MeshEffect, NodeState, TimerId};
 
 /// Returns a view that reports the given nodes in this incarnation and state.
-fn hearsay(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
+fn view_reporting(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
     let view = WholeView {
-        sender: life(2),
+        sender: identity_of(2),
         members: of
-            .map(|node| Member::new(life(node), incarnation, state))
+            .map(|node| Member::new(identity_of(node), incarnation, state))
             .collect(),
         announcements: Vec::new(),
     };
@@ -30,7 +30,7 @@ fn requests(effects: &[MeshEffect]) -> impl Iterator<Item = MeshRequest> {
 }
 
 /// Delivers the requests in `effects` to `answerer`, and the responses to `asker`.
-fn converse(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
+fn deliver_requests(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
     for effect in effects {
         let MeshEffect::Exchange { body, .. } = effect else {
             continue;
@@ -58,27 +58,27 @@ fn a_suspect_that_is_told_objects_at_once() {
     one.acquaint(Millis(0), &all);
     two.acquaint(Millis(0), &all);
     // Only a random subset of members notifies a suspect, so repeat until this agent does.
-    let told = (0..500).find_map(|incarnation| {
+    let notified = (0..500).find_map(|incarnation| {
         one.step(
             Millis(1),
-            hearsay([2].into_iter(), incarnation, State::Alive),
+            view_reporting([2].into_iter(), incarnation, State::Alive),
         );
         let effects = one.step(
             Millis(1),
-            hearsay([2].into_iter(), incarnation, State::Suspect),
+            view_reporting([2].into_iter(), incarnation, State::Suspect),
         );
-        let is_told = requests(&effects).any(|r| matches!(r, MeshRequest::Suspected { .. }));
-        is_told.then_some(effects)
+        let is_notified = requests(&effects).any(|r| matches!(r, MeshRequest::Suspected { .. }));
+        is_notified.then_some(effects)
     });
-    let told = told.expect("it is told in six of two hundred cases");
-    let bytes = told.iter().filter_map(|effect| match effect {
+    let notified = notified.expect("it is told in six of two hundred cases");
+    let bytes = notified.iter().filter_map(|effect| match effect {
         MeshEffect::Exchange { body, .. } => Some(body.len()),
         _ => None,
     });
     assert!(bytes.max().unwrap() < 32);
     let state = |agent: &Agent| agent.view(Millis(4)).get(NodeId(2)).unwrap().state;
     assert_eq!(state(&one), NodeState::Suspect);
-    converse(&mut one, &mut two, told);
+    deliver_requests(&mut one, &mut two, notified);
     assert_eq!(state(&one), NodeState::Alive);
 }
 
@@ -95,8 +95,8 @@ fn many_suspects_cost_no_more_comparisons_than_one() {
         // Most members are suspected and refute twice a second.
         if now % 500 == 0 {
             let incarnation = u16::try_from(now / 500).unwrap();
-            inputs.push(hearsay(10..60, incarnation, State::Alive));
-            inputs.push(hearsay(10..60, incarnation, State::Suspect));
+            inputs.push(view_reporting(10..60, incarnation, State::Alive));
+            inputs.push(view_reporting(10..60, incarnation, State::Suspect));
         }
         while let Some(due) = timers.first_entry().filter(|due| due.key().0 <= now) {
             inputs.push(Input::Timer(due.remove()));
