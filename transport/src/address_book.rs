@@ -21,7 +21,7 @@ const NODES_MAX: usize = 16_384;
 
 /// The known addresses of peers and of this node.
 #[derive(Debug)]
-pub(crate) struct Ways {
+pub(crate) struct AddressBook {
     own: NodeId,
     /// This node's canonical address as a relay.
     home: SocketAddr,
@@ -39,7 +39,7 @@ struct Known {
     dialled_from: Option<SocketAddr>,
 }
 
-impl Ways {
+impl AddressBook {
     /// Creates the address book of node `own`, which listens on `address`.
     pub(crate) fn new(own: NodeId, address: SocketAddr) -> Self {
         let home = match address.ip() {
@@ -92,7 +92,7 @@ impl Ways {
 
     /// Returns the addresses to try for `target`, the most likely first.
     pub(crate) fn to(&self, target: Target) -> Vec<SocketAddr> {
-        let mut addresses = vec![self.by_home(target.address)];
+        let mut addresses = vec![self.canonical_route(target.address)];
         let nodes = self.read();
         if let Some(known) = target.node.and_then(|node| nodes.get(&node)) {
             for address in &known.addresses {
@@ -109,7 +109,7 @@ impl Ways {
 
     /// Returns a current address of the target at which it has been authenticated. Only a closed port there is evidence
     /// of its exit, because other addresses, such as private ones, may lead to different machines.
-    pub(crate) fn proven(&self, target: Target) -> Option<SocketAddr> {
+    pub(crate) fn verified_address(&self, target: Target) -> Option<SocketAddr> {
         let addresses = self.to(target);
         let nodes = self.read();
         let known = nodes.get(&target.node?)?;
@@ -128,7 +128,7 @@ impl Ways {
     }
 
     /// Returns true if both addresses belong to the same node.
-    pub(crate) fn are_one(&self, one: SocketAddr, other: SocketAddr) -> bool {
+    pub(crate) fn same_node(&self, one: SocketAddr, other: SocketAddr) -> bool {
         let nodes = self.read();
         let mut all = nodes.values().map(|known| &known.addresses);
         one == other || all.any(|of| of.contains(&one) && of.contains(&other))
@@ -142,7 +142,7 @@ impl Ways {
     }
 
     /// Rewrites an address relayed by this node to use `home`, so that each attached node has one address here.
-    fn by_home(&self, address: SocketAddr) -> SocketAddr {
+    fn canonical_route(&self, address: SocketAddr) -> SocketAddr {
         let home = match relayed::route(address) {
             Some(Route {
                 relay: Some(relay),
@@ -211,51 +211,55 @@ mod tests {
     /// verified.
     #[test]
     fn what_worked_comes_first() {
-        let ways = Ways::new(NodeId(1), at(1));
-        assert_eq!(ways.to(bob(2)), [at(2)]);
-        assert_eq!(ways.proven(bob(2)), None);
-        ways.answered(BOB, at(2));
-        assert_eq!(ways.proven(bob(2)), Some(at(2)));
-        ways.note(BOB, vec![at(7)]);
-        assert_eq!(ways.proven(bob(7)), None, "somebody else may live there");
-        ways.dialled_from(BOB, at(7));
-        assert_eq!(ways.proven(bob(7)), Some(at(7)));
-        ways.note(BOB, Vec::new());
-        assert_eq!(ways.proven(bob(7)), None);
-        ways.note(BOB, vec![at(2), at(3), at(4)]);
-        assert_eq!(ways.to(bob(2)), [at(2), at(3), at(4)]);
-        assert_eq!(ways.proven(bob(2)), None);
-        ways.answered(BOB, at(4));
-        assert_eq!(ways.to(bob(2)), [at(4), at(2), at(3)]);
-        assert_eq!(ways.proven(bob(2)), Some(at(4)));
-        assert_eq!(ways.owners(at(3)), [BOB]);
-        assert!(ways.are_one(at(2), at(4)) && !ways.are_one(at(2), at(5)));
+        let address_book = AddressBook::new(NodeId(1), at(1));
+        assert_eq!(address_book.to(bob(2)), [at(2)]);
+        assert_eq!(address_book.verified_address(bob(2)), None);
+        address_book.answered(BOB, at(2));
+        assert_eq!(address_book.verified_address(bob(2)), Some(at(2)));
+        address_book.note(BOB, vec![at(7)]);
+        assert_eq!(
+            address_book.verified_address(bob(7)),
+            None,
+            "somebody else may live there"
+        );
+        address_book.dialled_from(BOB, at(7));
+        assert_eq!(address_book.verified_address(bob(7)), Some(at(7)));
+        address_book.note(BOB, Vec::new());
+        assert_eq!(address_book.verified_address(bob(7)), None);
+        address_book.note(BOB, vec![at(2), at(3), at(4)]);
+        assert_eq!(address_book.to(bob(2)), [at(2), at(3), at(4)]);
+        assert_eq!(address_book.verified_address(bob(2)), None);
+        address_book.answered(BOB, at(4));
+        assert_eq!(address_book.to(bob(2)), [at(4), at(2), at(3)]);
+        assert_eq!(address_book.verified_address(bob(2)), Some(at(4)));
+        assert_eq!(address_book.owners(at(3)), [BOB]);
+        assert!(address_book.same_node(at(2), at(4)) && !address_book.same_node(at(2), at(5)));
         // The node moves to new addresses.
-        ways.note(BOB, vec![at(5), at(6)]);
-        assert_eq!(ways.to(bob(5)), [at(5), at(6)]);
-        assert_eq!(ways.proven(bob(5)), None);
-        ways.note(BOB, vec![at(5)]);
-        assert_eq!(ways.to(bob(5)), [at(5)]);
+        address_book.note(BOB, vec![at(5), at(6)]);
+        assert_eq!(address_book.to(bob(5)), [at(5), at(6)]);
+        assert_eq!(address_book.verified_address(bob(5)), None);
+        address_book.note(BOB, vec![at(5)]);
+        assert_eq!(address_book.to(bob(5)), [at(5)]);
         let anybody = Target {
             node: None,
             ..bob(5)
         };
-        assert_eq!(ways.to(anybody), [at(5)]);
+        assert_eq!(address_book.to(anybody), [at(5)]);
     }
 
     /// A relay recognises addresses relayed through any of its own addresses.
     #[test]
     fn a_relay_knows_itself_by_all_its_addresses() {
         let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 7_000));
-        let ways = Ways::new(NodeId(1), "[::]:7000".parse().unwrap());
-        ways.note(NodeId(1), vec![at(1)]);
-        assert!(ways.is_own(at(1)) && !ways.is_own(at(2)));
+        let address_book = AddressBook::new(NodeId(1), "[::]:7000".parse().unwrap());
+        address_book.note(NodeId(1), vec![at(1)]);
+        assert!(address_book.is_own(at(1)) && !address_book.is_own(at(2)));
         let behind = |relay| Target {
             node: Some(BOB),
             address: relayed::through(relay, BOB).unwrap(),
         };
-        assert_eq!(ways.to(behind(at(1))), [behind(everywhere).address]);
-        assert_eq!(ways.to(behind(at(2))), [behind(at(2)).address]);
+        assert_eq!(address_book.to(behind(at(1))), [behind(everywhere).address]);
+        assert_eq!(address_book.to(behind(at(2))), [behind(at(2)).address]);
     }
 
     /// The next attempt starts after a failure or a delay. The first success wins even if it is slow; otherwise all

@@ -27,12 +27,12 @@ pub(crate) enum BlobError {
 }
 
 /// Numbers this process's temporary files, so that concurrent fetches of one blob do not collide.
-static ASIDE: AtomicU64 = AtomicU64::new(0);
+static TEMP_FILE_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 /// A blob being received. Dropping it before [`BlobSink::finish`] removes the temporary file.
 pub(crate) struct BlobSink {
     file: File,
-    aside: Aside,
+    temporary: TempFile,
     into: PathBuf,
     hasher: blake3::Hasher,
     length: u64,
@@ -41,14 +41,14 @@ pub(crate) struct BlobSink {
 impl BlobSink {
     /// Creates a temporary file next to `into`.
     pub(crate) async fn create(into: &Path) -> Result<Self, BlobError> {
-        let number = ASIDE.fetch_add(1, Ordering::Relaxed);
+        let number = TEMP_FILE_COUNTER.fetch_add(1, Ordering::Relaxed);
         let mut name = into.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}-{number}.part", std::process::id()));
         let path = into.with_file_name(name);
         let file = File::create_new(&path).await.map_err(disk(&path))?;
         Ok(Self {
             file,
-            aside: Aside(Some(path)),
+            temporary: TempFile(Some(path)),
             into: into.to_owned(),
             hasher: blake3::Hasher::new(),
             length: 0,
@@ -74,19 +74,19 @@ impl BlobSink {
         let into = disk(&self.into);
         self.file.flush().await.map_err(&into)?;
         self.file.sync_all().await.map_err(&into)?;
-        if let Some(path) = &self.aside.0 {
+        if let Some(path) = &self.temporary.0 {
             tokio::fs::rename(path, &self.into).await.map_err(&into)?;
         }
-        self.aside.0 = None;
+        self.temporary.0 = None;
         sync_folder(&self.into).await.map_err(&into)?;
         Ok(self.length)
     }
 }
 
 /// A temporary file that is removed on drop unless it was renamed.
-struct Aside(Option<PathBuf>);
+struct TempFile(Option<PathBuf>);
 
-impl Drop for Aside {
+impl Drop for TempFile {
     fn drop(&mut self) {
         if let Some(path) = &self.0
             && let Err(error) = std::fs::remove_file(path)
@@ -113,7 +113,7 @@ fn disk(path: &Path) -> impl Fn(io::Error) -> BlobError {
 }
 
 /// Converts a [`BlobError`] to a [`CallError`].
-pub(crate) fn blame(target: Target, error: BlobError) -> CallError {
+pub(crate) fn classify(target: Target, error: BlobError) -> CallError {
     match error {
         BlobError::Disk { .. } => CallError::Local(error.to_string()),
         BlobError::Hash { .. } => CallError::Corrupt {

@@ -94,7 +94,7 @@ impl NodeName {
 
     /// Returns the server name (SNI) sent by a joining node that trusts only `authority`. No certificate carries this
     /// name. It selects the certificate on a voter that has one from each of two authorities.
-    pub(crate) fn door(authority: BlobHash, cluster: ClusterId) -> String {
+    pub(crate) fn join_server(authority: BlobHash, cluster: ClusterId) -> String {
         format!("door-{}.{cluster}.{REALM}", authority.short())
     }
 

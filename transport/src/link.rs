@@ -224,7 +224,7 @@ impl fmt::Debug for Attachment {
 }
 
 /// Runs `attempt`, and retries it once with the remaining time if it fails with [`CallError::Lost`].
-pub(crate) async fn again_if_lost<T, F>(
+pub(crate) async fn retry_if_lost<T, F>(
     deadline: Duration,
     attempt: impl Fn(Duration) -> F,
 ) -> Result<T, CallError>
@@ -266,7 +266,7 @@ pub trait Link: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         let call = move |left| self.call(to, lane, request.clone(), left);
-        Box::pin(again_if_lost(deadline, call))
+        Box::pin(retry_if_lost(deadline, call))
     }
 
     /// Sends a best-effort datagram of at most `DATAGRAM_BYTES_MAX`. An error means that it was not sent.

@@ -20,15 +20,15 @@ const SECRET_BYTES_MAX: u64 = 64 << 10;
 
 /// Atomically and durably writes `text` to `path` with mode 0600.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), CredentialError> {
-    let aside = path.with_extension("part");
-    write_aside(&aside, path, text).map_err(|error| CredentialError::Disk {
+    let temporary = path.with_extension("part");
+    write_atomically(&temporary, path, text).map_err(|error| CredentialError::Disk {
         path: path.to_owned(),
         error: error.to_string(),
     })
 }
 
-fn write_aside(aside: &Path, path: &Path, text: &str) -> io::Result<()> {
-    match std::fs::remove_file(aside) {
+fn write_atomically(temporary: &Path, path: &Path, text: &str) -> io::Result<()> {
+    match std::fs::remove_file(temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
@@ -36,10 +36,10 @@ fn write_aside(aside: &Path, path: &Path, text: &str) -> io::Result<()> {
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(aside)?;
+        .open(temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    std::fs::rename(aside, path)?;
+    std::fs::rename(temporary, path)?;
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
         _ => File::open(".")?.sync_all(),

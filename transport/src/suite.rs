@@ -36,7 +36,7 @@ trait Rig {
     /// Blocks incoming connections to a node, if the network supports that.
     fn hide(&self, _node: NodeId) {}
     /// Returns the address of a closed port on a running machine.
-    fn deserted(&self) -> SocketAddr;
+    fn closed_port(&self) -> SocketAddr;
     /// Returns an address that silently drops packets, like a firewall.
     fn silent(&self) -> SocketAddr;
 }
@@ -65,7 +65,7 @@ impl Rig for MemoryRig {
         self.0.hide(node);
     }
 
-    fn deserted(&self) -> SocketAddr {
+    fn closed_port(&self) -> SocketAddr {
         ([10, 0, 0, 99], 7000).into()
     }
 
@@ -142,7 +142,7 @@ impl Rig for QuicRig {
             .expect("the socket closes with the runtime");
     }
 
-    fn deserted(&self) -> SocketAddr {
+    fn closed_port(&self) -> SocketAddr {
         // Bind to find a free port, then close it.
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.local_addr().unwrap()
@@ -290,7 +290,7 @@ async fn refusals_and_panics_are_told_apart(rig: &impl Rig) {
 /// A call to a closed port fails before its deadline. The port is no evidence about a node that was never seen there.
 async fn deserted_ports_fail_fast(rig: &impl Rig) {
     let (alice, _) = pair(rig, Script::default());
-    let address = rig.deserted();
+    let address = rig.closed_port();
     let nobody = Target {
         node: Some(BOB),
         address,
@@ -512,7 +512,7 @@ fn behind(relay: &SharedLink, node: NodeId) -> Target {
 
 /// Creates a blob in `folder`. Returns its bytes and hash, a handler that serves it, and the receiver of that handler's
 /// datagrams.
-fn generous(folder: &Path) -> (Vec<u8>, BlobHash, Script, mpsc::Receiver<(Peer, Bytes)>) {
+fn blob_server(folder: &Path) -> (Vec<u8>, BlobHash, Script, mpsc::Receiver<(Peer, Bytes)>) {
     let bytes = vec![42; 1 << 20];
     let (hash, file) = (BlobHash::of(&bytes), folder.join("source"));
     std::fs::write(&file, &bytes).unwrap();
@@ -527,7 +527,7 @@ fn generous(folder: &Path) -> (Vec<u8>, BlobHash, Script, mpsc::Receiver<(Peer, 
 /// Peers and the relay itself reach a dial-out node with calls, datagrams and blob fetches. Its own calls go directly.
 async fn the_hidden_are_reached_through_a_relay(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
-    let (bytes, hash, script, mut datagrams) = generous(folder.path());
+    let (bytes, hash, script, mut datagrams) = blob_server(folder.path());
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, script);
     let carol = rig.start(CAROL, None, Script::default());

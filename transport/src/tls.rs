@@ -24,7 +24,7 @@ const PROTOCOL: &[u8] = b"riftmesh/4";
 pub const PROTOCOL_VERSION: u16 = 4;
 
 /// The ALPN protocol of the join endpoint.
-const DOOR_PROTOCOL: &[u8] = b"riftmesh-join/1";
+const JOIN_PROTOCOL: &[u8] = b"riftmesh-join/1";
 
 /// Builds the server configuration, which requires a client certificate of this cluster. Session tickets, and therefore
 /// 0-RTT, are disabled.
@@ -44,14 +44,16 @@ pub(crate) fn server(credential: &NodeCredential) -> Result<ServerConfig, Creden
 /// Builds the join endpoint's configuration. It requests no client certificate, and its chain includes the authority's
 /// certificate, which join tokens pin. During a rotation `credentials` has one entry per authority; the first is the
 /// default.
-pub(crate) fn door(credentials: &[&NodeCredential]) -> Result<ServerConfig, CredentialError> {
-    let keys: Result<Vec<_>, _> = credentials.iter().map(|one| door_key(one)).collect();
+pub(crate) fn join_server(
+    credentials: &[&NodeCredential],
+) -> Result<ServerConfig, CredentialError> {
+    let keys: Result<Vec<_>, _> = credentials.iter().map(|one| join_key(one)).collect();
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(crypto)?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(DoorKeys(keys?)));
-    config.alpn_protocols = vec![DOOR_PROTOCOL.to_vec()];
+        .with_cert_resolver(Arc::new(JoinKeys(keys?)));
+    config.alpn_protocols = vec![JOIN_PROTOCOL.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -59,9 +61,9 @@ pub(crate) fn door(credentials: &[&NodeCredential]) -> Result<ServerConfig, Cred
 
 /// The join endpoint's certificates, by the server name (SNI) that selects them.
 #[derive(Debug)]
-struct DoorKeys(Vec<(String, Arc<CertifiedKey>)>);
+struct JoinKeys(Vec<(String, Arc<CertifiedKey>)>);
 
-impl ResolvesServerCert for DoorKeys {
+impl ResolvesServerCert for JoinKeys {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let asked = hello.server_name();
         let mut keys = self.0.iter();
@@ -71,16 +73,16 @@ impl ResolvesServerCert for DoorKeys {
     }
 }
 
-fn door_key(credential: &NodeCredential) -> Result<(String, Arc<CertifiedKey>), CredentialError> {
+fn join_key(credential: &NodeCredential) -> Result<(String, Arc<CertifiedKey>), CredentialError> {
     let chain = vec![credential.certificate.clone(), credential.authority.clone()];
     let key = CertifiedKey::from_der(chain, credential.key(), &provider()).map_err(crypto)?;
-    let name = NodeName::door(credential.authority(), credential.cluster());
+    let name = NodeName::join_server(credential.authority(), credential.cluster());
     Ok((name, Arc::new(key)))
 }
 
 /// Builds the configuration of a joining node, which accepts only a voter of `cluster` certified by the authority with
 /// this fingerprint.
-pub(crate) fn stranger(
+pub(crate) fn join_client(
     authority: BlobHash,
     cluster: ClusterId,
 ) -> Result<ClientConfig, CredentialError> {
@@ -97,7 +99,7 @@ pub(crate) fn stranger(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    config.alpn_protocols = vec![DOOR_PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![JOIN_PROTOCOL.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(config)
 }
@@ -121,12 +123,12 @@ pub(crate) fn check(credential: &NodeCredential, now: Millis) -> Result<(), Cred
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
     client_verifier(credential)?
         .verify_client_cert(&credential.certificate, &[], now)
-        .map_err(|error| blame(&error, &credential.facts.name.to_string()))?;
+        .map_err(|error| classify(&error, &credential.facts.name.to_string()))?;
     server(credential).map(drop)
 }
 
 /// Converts a verification error to a [`CredentialError`].
-fn blame(error: &rustls::Error, name: &str) -> CredentialError {
+fn classify(error: &rustls::Error, name: &str) -> CredentialError {
     let rustls::Error::InvalidCertificate(reason) = error else {
         return CredentialError::Crypto(error.to_string());
     };

@@ -26,7 +26,7 @@ mod cases {
     /// Echoes calls. With an authority, it also signs every certificate request sent to its join endpoint.
     struct Voter {
         authority: Option<Arc<ClusterAuthority>>,
-        knocks: Arc<AtomicUsize>,
+        join_requests: Arc<AtomicUsize>,
     }
 
     impl Handler for Voter {
@@ -44,7 +44,7 @@ mod cases {
 
     impl Doorkeeper for Voter {
         fn knocked(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-            self.knocks.fetch_add(1, Ordering::SeqCst);
+            self.join_requests.fetch_add(1, Ordering::SeqCst);
             Box::pin(async move {
                 let authority = self.authority.as_ref().unwrap();
                 let key = KeyRequest::read(&request).map_err(|e| Refused(e.to_string()))?;
@@ -66,19 +66,22 @@ mod cases {
 
     struct Node {
         link: Arc<QuicLink>,
-        knocks: Arc<AtomicUsize>,
+        join_requests: Arc<AtomicUsize>,
     }
 
     impl Node {
         fn start(credential: &NodeCredential, door: Option<&Arc<ClusterAuthority>>) -> Self {
             let address = (Ipv4Addr::LOCALHOST, 0).into();
             let link = QuicLink::bind(address, credential, QuicSettings::default()).unwrap();
-            let knocks = Arc::default();
+            let join_requests = Arc::default();
             link.serve(Arc::new(Voter {
                 authority: door.cloned(),
-                knocks: Arc::clone(&knocks),
+                join_requests: Arc::clone(&join_requests),
             }));
-            Self { link, knocks }
+            Self {
+                link,
+                join_requests,
+            }
         }
 
         async fn knock(&self, pin: BlobHash, request: Bytes) -> Result<Bytes, CallError> {
@@ -154,7 +157,7 @@ mod cases {
             let error = node.knock(pin, "secret".into()).await.unwrap_err();
             assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
             assert_eq!(
-                node.knocks.load(Ordering::SeqCst),
+                node.join_requests.load(Ordering::SeqCst),
                 0,
                 "the secret was shown"
             );
@@ -199,7 +202,7 @@ mod cases {
         let error = voter.knock(pin, "nonsense".into()).await.unwrap_err();
         assert!(matches!(error, CallError::Refused(_)), "{error}");
         let error = voter.knock(pin, vec![0; JOIN_BYTES_MAX + 1].into()).await;
-        assert!(error.is_err() && voter.knocks.load(Ordering::SeqCst) == 1);
+        assert!(error.is_err() && voter.join_requests.load(Ordering::SeqCst) == 1);
     }
 
     /// A worker cannot call on the Raft lane, and cannot serve the Raft or client lane.

@@ -65,12 +65,12 @@ mod cases {
     }
 
     /// A certificate with arbitrary names and usages, signed by the cluster's authority.
-    struct Odd {
+    struct CustomCertificate {
         certificate: CertificateDer<'static>,
         key: PrivatePkcs8KeyDer<'static>,
     }
 
-    impl Odd {
+    impl CustomCertificate {
         fn new(
             authority: &ClusterAuthority,
             names: &[&str],
@@ -161,7 +161,7 @@ mod cases {
     }
 
     /// Returns the reason given for closing a connection.
-    fn told(error: &ConnectionError) -> String {
+    fn close_reason(error: &ConnectionError) -> String {
         match error {
             ConnectionError::ApplicationClosed(close) => {
                 String::from_utf8_lossy(&close.reason).into_owned()
@@ -193,14 +193,14 @@ mod cases {
             (&[&whose, &any, &voter], &BOTH[..1], "certificate"),
         ];
         for (at, (names, uses, reason)) in (1..).zip(odd) {
-            let odd = Odd::new(&authority, names, uses);
+            let odd = CustomCertificate::new(&authority, names, uses);
             let ended = odd.dial(&authority, link.local_address()).await;
-            assert!(told(&ended).contains(reason), "{names:?}: {ended}");
+            assert!(close_reason(&ended).contains(reason), "{names:?}: {ended}");
             assert_eq!(link.refusals()["not-a-node"], at, "{names:?}");
         }
         assert_eq!(heard.times.load(Ordering::SeqCst), 0, "somebody was heard");
         // Control case: a complete node certificate made in the same way is accepted.
-        let whole = Odd::new(&authority, &[&whose, &any, &voter], &BOTH);
+        let whole = CustomCertificate::new(&authority, &[&whose, &any, &voter], &BOTH);
         tokio::select! {
             ended = whole.dial(&authority, link.local_address()) => panic!("{ended}"),
             () = heard.once.notified() => {}
@@ -226,7 +226,7 @@ mod cases {
             (&[&whose, &any], "exactly one role", "exactly one role"),
         ];
         for (at, (names, here, there)) in (1..).zip(odd) {
-            let endpoint = Odd::new(&authority, names, &BOTH).listen();
+            let endpoint = CustomCertificate::new(&authority, names, &BOTH).listen();
             let address = endpoint.local_addr().unwrap();
             let answering = tokio::spawn(async move {
                 match endpoint.accept().await.unwrap().await {
@@ -241,7 +241,7 @@ mod cases {
             assert!(error.to_string().contains(here), "{names:?}: {error}");
             let ended = tokio::time::timeout(DEADLINE, answering).await;
             let ended = ended.unwrap().unwrap();
-            assert!(told(&ended).contains(there), "{names:?}: {ended}");
+            assert!(close_reason(&ended).contains(there), "{names:?}: {ended}");
             assert_eq!(link.refusals()["not-a-node"], at, "{names:?}");
         }
     }

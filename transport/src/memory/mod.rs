@@ -21,8 +21,8 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::address_book::{Ways, first};
-use crate::blob::{BlobSink, blame};
+use crate::address_book::{AddressBook, first};
+use crate::blob::{BlobSink, classify};
 use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, Refused, Target};
 use crate::relayed;
 
@@ -31,17 +31,17 @@ const RETRANSMIT_AFTER: Duration = Duration::from_millis(50);
 /// A datagram to a node with several addresses waits this long for one of them to answer.
 const DATAGRAM_DIAL: Duration = Duration::from_secs(1);
 /// The heartbeat interval of a relay attachment. The relay is considered lost after `SILENCE_MAX` without a response.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 /// The chunk size for copying blobs.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A simulated network within this process. Clones share the same network.
 #[derive(Clone)]
-pub struct MemoryNetwork(Arc<Mutex<Weather>>);
+pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 
 /// The network's fault settings and endpoints.
-struct Weather {
+struct NetworkState {
     rng: StdRng,
     latency: RangeInclusive<Duration>,
     loss: f64,
@@ -50,37 +50,37 @@ struct Weather {
     hidden: BTreeSet<NodeId>,
     /// The number of attachments for each pair of relay and node.
     attached: BTreeMap<(SocketAddr, NodeId), u64>,
-    stations: BTreeMap<SocketAddr, Arc<Station>>,
+    endpoints: BTreeMap<SocketAddr, Arc<Endpoint>>,
 }
 
 /// The endpoint of one run of a node.
-struct Station {
+struct Endpoint {
     node: NodeId,
     /// The id used for cuts and crashes. Equals `node`, except on a cloned machine.
     machine: NodeId,
     address: SocketAddr,
     handler: watch::Sender<Option<Arc<dyn Handler>>>,
     running: watch::Sender<bool>,
-    ways: Arc<Ways>,
+    address_book: Arc<AddressBook>,
 }
 
 impl MemoryNetwork {
     /// Creates a network with a latency of 0.2 to 2 ms and no loss.
     pub fn new(seed: Seed) -> Self {
-        Self(Arc::new(Mutex::new(Weather {
+        Self(Arc::new(Mutex::new(NetworkState {
             rng: StdRng::seed_from_u64(seed.0),
             latency: Duration::from_micros(200)..=Duration::from_millis(2),
             loss: 0.0,
             cuts: BTreeSet::new(),
             hidden: BTreeSet::new(),
             attached: BTreeMap::new(),
-            stations: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
         })))
     }
 
     /// Sets the range of one-way delays.
     pub fn set_latency(&self, latency: RangeInclusive<Duration>) {
-        self.weather().latency = latency;
+        self.state().latency = latency;
     }
 
     /// Sets the probability of losing a packet.
@@ -89,7 +89,7 @@ impl MemoryNetwork {
     /// Panics unless `loss` is in `0.0..1.0`.
     pub fn set_loss(&self, loss: f64) {
         assert!((0.0..1.0).contains(&loss), "loss is a share below 1");
-        self.weather().loss = loss;
+        self.state().loss = loss;
     }
 
     /// Starts an endpoint for `node` at `address`. Stops the node's previous endpoint and any other at this address.
@@ -101,69 +101,69 @@ impl MemoryNetwork {
     /// `machine`.
     pub fn link_from(&self, machine: NodeId, address: SocketAddr, node: NodeId) -> Arc<MemoryLink> {
         self.stop(machine);
-        let station = Arc::new(Station {
+        let endpoint = Arc::new(Endpoint {
             node,
             machine,
             address,
             handler: watch::Sender::new(None),
             running: watch::Sender::new(true),
-            ways: Arc::new(Ways::new(node, address)),
+            address_book: Arc::new(AddressBook::new(node, address)),
         });
-        let previous = self.weather().stations.insert(address, station.clone());
+        let previous = self.state().endpoints.insert(address, endpoint.clone());
         if let Some(previous) = previous {
             previous.running.send_replace(false);
         }
         Arc::new(MemoryLink {
             network: self.clone(),
-            station,
+            endpoint,
         })
     }
 
     /// Crashes `node`: its running handlers are cancelled, and its machine refuses connections.
     pub fn stop(&self, node: NodeId) {
-        for station in self.weather().stations.values() {
-            if station.machine == node {
-                station.running.send_replace(false);
+        for endpoint in self.state().endpoints.values() {
+            if endpoint.machine == node {
+                endpoint.running.send_replace(false);
             }
         }
     }
 
     /// Silently drops all further packets from `from` to `to`.
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.weather().cuts.insert((from, to));
+        self.state().cuts.insert((from, to));
     }
 
     /// Undoes [`MemoryNetwork::cut`].
     pub fn heal(&self, from: NodeId, to: NodeId) {
-        self.weather().cuts.remove(&(from, to));
+        self.state().cuts.remove(&(from, to));
     }
 
     /// Cuts `node` off from every node known so far, in both directions.
     pub fn isolate(&self, node: NodeId) {
-        let mut weather = self.weather();
-        let others: Vec<NodeId> = weather.stations.values().map(|s| s.machine).collect();
+        let mut state = self.state();
+        let others: Vec<NodeId> = state.endpoints.values().map(|s| s.machine).collect();
         for other in others.into_iter().filter(|other| *other != node) {
-            weather.cuts.insert((node, other));
-            weather.cuts.insert((other, node));
+            state.cuts.insert((node, other));
+            state.cuts.insert((other, node));
         }
     }
 
     /// Simulates NAT: `node` can dial, but packets sent to its address are dropped.
     pub fn hide(&self, node: NodeId) {
-        self.weather().hidden.insert(node);
+        self.state().hidden.insert(node);
     }
 
     /// Removes all cuts.
     pub fn heal_all(&self) {
-        self.weather().cuts.clear();
+        self.state().cuts.clear();
     }
 
-    fn weather(&self) -> MutexGuard<'_, Weather> {
+    fn state(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Weather {
+impl NetworkState {
     /// Returns a packet's delay, or `None` if it is dropped.
     fn trip(&mut self, from: NodeId, to: NodeId, retransmitted: bool) -> Option<Duration> {
         if self.cuts.contains(&(from, to)) {
@@ -182,16 +182,16 @@ impl Weather {
     }
 
     /// Returns the endpoint of `node` if it is attached to `relay`.
-    fn behind(&self, relay: SocketAddr, node: NodeId) -> Option<Arc<Station>> {
+    fn behind(&self, relay: SocketAddr, node: NodeId) -> Option<Arc<Endpoint>> {
         self.attached.get(&(relay, node))?;
-        let mut stations = self.stations.values();
-        stations
-            .find(|station| station.node == node && station.is_running())
+        let mut endpoints = self.endpoints.values();
+        endpoints
+            .find(|endpoint| endpoint.node == node && endpoint.is_running())
             .cloned()
     }
 }
 
-impl Station {
+impl Endpoint {
     fn is_running(&self) -> bool {
         *self.running.borrow()
     }
@@ -217,53 +217,53 @@ impl Station {
 /// One node's endpoint on a [`MemoryNetwork`].
 pub struct MemoryLink {
     network: MemoryNetwork,
-    station: Arc<Station>,
+    endpoint: Arc<Endpoint>,
 }
 
 /// The endpoint that was reached, and the relay used, if any.
 struct Reached {
-    station: Arc<Station>,
+    endpoint: Arc<Endpoint>,
     relay: Option<NodeId>,
 }
 
 impl MemoryLink {
     /// Sleeps for one packet's delay, or forever if the path is cut.
     async fn travel(&self, from: NodeId, to: NodeId) {
-        let trip = self.network.weather().trip(from, to, true);
+        let trip = self.network.state().trip(from, to, true);
         match trip {
             Some(delay) => sleep(delay).await,
             None => std::future::pending().await,
         }
     }
 
-    fn at(&self, address: SocketAddr) -> Option<Arc<Station>> {
-        self.network.weather().stations.get(&address).cloned()
+    fn at(&self, address: SocketAddr) -> Option<Arc<Endpoint>> {
+        self.network.state().endpoints.get(&address).cloned()
     }
 
     /// Sleeps for the delay of the return path.
     async fn back(&self, from: &Reached) {
-        let own = self.station.machine;
+        let own = self.endpoint.machine;
         match from.relay {
             Some(relay) => {
-                self.travel(from.station.machine, relay).await;
+                self.travel(from.endpoint.machine, relay).await;
                 self.travel(relay, own).await;
             }
-            None => self.travel(from.station.machine, own).await,
+            None => self.travel(from.endpoint.machine, own).await,
         }
     }
 
     /// Connects to the first address of `to` that responds.
     async fn reach(&self, to: Target) -> Result<Reached, CallError> {
-        let ways = self.station.ways.to(to).into_iter();
-        let tries = ways.map(|address| self.reach_at(Target { address, ..to }));
+        let address_book = self.endpoint.address_book.to(to).into_iter();
+        let tries = address_book.map(|address| self.reach_at(Target { address, ..to }));
         let reached = first(tries)
             .await
             .map_err(|mut failures| failures.swap_remove(0))?;
-        let (own, station) = (&self.station, &reached.station);
-        own.ways.answered(station.node, station.address);
-        let is_hidden = self.network.weather().hidden.contains(&own.machine);
+        let (own, endpoint) = (&self.endpoint, &reached.endpoint);
+        own.address_book.answered(endpoint.node, endpoint.address);
+        let is_hidden = self.network.state().hidden.contains(&own.machine);
         if !is_hidden && reached.relay.is_none() {
-            station.ways.dialled_from(own.node, own.address);
+            endpoint.address_book.dialled_from(own.node, own.address);
         }
         Ok(reached)
     }
@@ -271,9 +271,9 @@ impl MemoryLink {
     /// Connects to one address, through a relay if needed, and checks that the expected node is there.
     async fn reach_at(&self, to: Target) -> Result<Reached, CallError> {
         let Some(route) = relayed::route(to.address) else {
-            let station = self.dial(to).await?;
+            let endpoint = self.dial(to).await?;
             return Ok(Reached {
-                station,
+                endpoint,
                 relay: None,
             });
         };
@@ -284,10 +284,10 @@ impl MemoryLink {
         let relay = self.dial(Target::anybody_at(address));
         let relay = relay.await?.node;
         self.travel(relay, route.node).await;
-        let station = self.network.weather().behind(address, route.node);
-        match station {
-            Some(station) => Self::expect(to, &station).map(|()| Reached {
-                station,
+        let endpoint = self.network.state().behind(address, route.node);
+        match endpoint {
+            Some(endpoint) => Self::expect(to, &endpoint).map(|()| Reached {
+                endpoint,
                 relay: Some(relay),
             }),
             // A relay silently drops packets for nodes that are not attached.
@@ -295,36 +295,36 @@ impl MemoryLink {
         }
     }
 
-    fn expect(to: Target, station: &Station) -> Result<(), CallError> {
+    fn expect(to: Target, endpoint: &Endpoint) -> Result<(), CallError> {
         match to.node {
-            Some(node) if node != station.node => Err(CallError::Untrusted {
+            Some(node) if node != endpoint.node => Err(CallError::Untrusted {
                 target: to,
-                reason: format!("node {} lives there", station.node),
+                reason: format!("node {} lives there", endpoint.node),
             }),
             _ => Ok(()),
         }
     }
 
     /// Connects directly to an address.
-    async fn dial(&self, to: Target) -> Result<Arc<Station>, CallError> {
+    async fn dial(&self, to: Target) -> Result<Arc<Endpoint>, CallError> {
         let unreachable = |reason: &str| CallError::Unreachable {
             target: to,
             reason: reason.to_owned(),
         };
-        if !self.station.is_running() {
+        if !self.endpoint.is_running() {
             return Err(unreachable("this node's link is closed"));
         }
-        let resident = self.at(to.address).map(|station| station.machine);
+        let resident = self.at(to.address).map(|endpoint| endpoint.machine);
         let resident = resident.or(to.node).unwrap_or_default();
-        self.travel(self.station.machine, resident).await;
-        if self.network.weather().hidden.contains(&resident) {
+        self.travel(self.endpoint.machine, resident).await;
+        if self.network.state().hidden.contains(&resident) {
             std::future::pending::<()>().await;
         }
-        let Some(station) = self.at(to.address).filter(|station| station.is_running()) else {
-            self.travel(resident, self.station.machine).await;
+        let Some(endpoint) = self.at(to.address).filter(|endpoint| endpoint.is_running()) else {
+            self.travel(resident, self.endpoint.machine).await;
             return Err(unreachable("connection refused"));
         };
-        Self::expect(to, &station).map(|()| station)
+        Self::expect(to, &endpoint).map(|()| endpoint)
     }
 
     /// Runs `work` until it ends, the deadline passes or this node stops.
@@ -338,17 +338,17 @@ impl MemoryLink {
             result = timeout(deadline, work) => {
                 result.unwrap_or_else(|_| Err(CallError::Unknown(format!("no answer within {deadline:?}"))))
             }
-            () = self.station.stopped() => Err(CallError::Unknown("this node's link was closed".to_owned())),
+            () = self.endpoint.stopped() => Err(CallError::Unknown("this node's link was closed".to_owned())),
         }
     }
 
     async fn exchange(&self, to: Target, lane: Lane, request: Bytes) -> Result<Bytes, CallError> {
         let reached = self.reach(to).await?;
-        let station = &reached.station;
-        let died = |_| CallError::Unknown(format!("{} broke off the call", station.node));
-        let lost = || CallError::Lost(format!("connection to {}", station.node));
+        let endpoint = &reached.endpoint;
+        let died = |_| CallError::Unknown(format!("{} broke off the call", endpoint.node));
+        let lost = || CallError::Lost(format!("connection to {}", endpoint.node));
         // Spawn a task so that, as on a real network, the handler keeps running if the caller gives up.
-        let work = tokio::spawn(answer(station.clone(), self.peer(), lane, request));
+        let work = tokio::spawn(answer(endpoint.clone(), self.peer(), lane, request));
         let reply = work.await.map_err(died)?.ok_or_else(lost)?;
         self.back(&reached).await;
         match reply {
@@ -359,80 +359,82 @@ impl MemoryLink {
 
     async fn copy(&self, to: Target, hash: BlobHash, into: &Path) -> Result<u64, CallError> {
         let reached = self.reach(to).await?;
-        let station = &reached.station;
-        let lost = || CallError::Lost(format!("connection to {}", station.node));
-        let handler = station.handler().await.ok_or_else(lost)?;
+        let endpoint = &reached.endpoint;
+        let lost = || CallError::Lost(format!("connection to {}", endpoint.node));
+        let handler = endpoint.handler().await.ok_or_else(lost)?;
         let missing = || CallError::Refused(format!("no blob {hash} here"));
         let path = handler.blob(self.peer(), hash).ok_or_else(missing)?;
         let mut file = tokio::fs::File::open(path).await.map_err(|_| missing())?;
-        let mut sink = BlobSink::create(into).await.map_err(|e| blame(to, e))?;
+        let mut sink = BlobSink::create(into).await.map_err(|e| classify(to, e))?;
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             self.back(&reached).await;
-            if !station.is_running() {
+            if !endpoint.is_running() {
                 return Err(lost());
             }
             let read = file.read(&mut chunk).await.map_err(|_| missing())?;
             if read == 0 {
-                return sink.finish(hash).await.map_err(|e| blame(to, e));
+                return sink.finish(hash).await.map_err(|e| classify(to, e));
             }
-            sink.write(&chunk[..read]).await.map_err(|e| blame(to, e))?;
+            sink.write(&chunk[..read])
+                .await
+                .map_err(|e| classify(to, e))?;
         }
     }
 
     /// Returns a datagram's recipient and its delay, which is `None` if the datagram is dropped. Returns `None` if the
     /// port is closed.
-    fn aim(&self, address: SocketAddr) -> Option<(Arc<Station>, Option<Duration>)> {
-        let own = self.station.machine;
-        let mut weather = self.network.weather();
-        let at = |weather: &Weather, address| {
-            let station = weather.stations.get(&address).cloned();
-            station.filter(|station| station.is_running())
+    fn route_datagram(&self, address: SocketAddr) -> Option<(Arc<Endpoint>, Option<Duration>)> {
+        let own = self.endpoint.machine;
+        let mut state = self.network.state();
+        let at = |state: &NetworkState, address| {
+            let endpoint = state.endpoints.get(&address).cloned();
+            endpoint.filter(|endpoint| endpoint.is_running())
         };
         let Some(route) = relayed::route(address) else {
-            let station = at(&weather, address)?;
-            let trip = weather.trip(own, station.machine, false);
-            let hidden = weather.hidden.contains(&station.machine);
-            return Some((station, trip.filter(|_| !hidden)));
+            let endpoint = at(&state, address)?;
+            let trip = state.trip(own, endpoint.machine, false);
+            let hidden = state.hidden.contains(&endpoint.machine);
+            return Some((endpoint, trip.filter(|_| !hidden)));
         };
-        let relay = at(&weather, route.relay?)?;
-        let first = weather.trip(own, relay.node, false);
-        let second = weather.trip(relay.node, route.node, false);
-        let Some(station) = weather.behind(relay.address, route.node) else {
+        let relay = at(&state, route.relay?)?;
+        let first = state.trip(own, relay.node, false);
+        let second = state.trip(relay.node, route.node, false);
+        let Some(endpoint) = state.behind(relay.address, route.node) else {
             return Some((relay, None));
         };
         Some((
-            station,
+            endpoint,
             first.zip(second).map(|(first, second)| first + second),
         ))
     }
 
     /// Makes a round trip to `at` and returns the node's id.
-    async fn look(&self, at: Target) -> Result<NodeId, CallError> {
+    async fn ping(&self, at: Target) -> Result<NodeId, CallError> {
         let reached = self.reach(at).await?;
         self.back(&reached).await;
-        Ok(reached.station.node)
+        Ok(reached.endpoint.node)
     }
 
     fn peer(&self) -> Peer {
         Peer {
-            node: self.station.node,
+            node: self.endpoint.node,
             role: Role::Voter,
-            address: self.station.address,
+            address: self.endpoint.address,
         }
     }
 }
 
 /// Keeps a node attached to a relay until dropped.
-struct Line {
+struct Tunnel {
     network: MemoryNetwork,
     key: (SocketAddr, NodeId),
 }
 
-impl Line {
+impl Tunnel {
     fn new(network: &MemoryNetwork, relay: SocketAddr, node: NodeId) -> Self {
         let key = (relay, node);
-        *network.weather().attached.entry(key).or_insert(0) += 1;
+        *network.state().attached.entry(key).or_insert(0) += 1;
         Self {
             network: network.clone(),
             key,
@@ -440,30 +442,30 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for Tunnel {
     fn drop(&mut self) {
-        let mut weather = self.network.weather();
-        if let Some(count) = weather.attached.get_mut(&self.key) {
+        let mut state = self.network.state();
+        if let Some(count) = state.attached.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
-                weather.attached.remove(&self.key);
+                state.attached.remove(&self.key);
             }
         }
     }
 }
 
-/// Runs the handler of `station`. Returns `None` if the endpoint stops first.
+/// Runs the handler of `endpoint`. Returns `None` if the endpoint stops first.
 async fn answer(
-    station: Arc<Station>,
+    endpoint: Arc<Endpoint>,
     from: Peer,
     lane: Lane,
     request: Bytes,
 ) -> Option<Result<Bytes, Refused>> {
-    let work = async { Some(station.handler().await?.call(from, lane, request).await) };
+    let work = async { Some(endpoint.handler().await?.call(from, lane, request).await) };
     tokio::select! {
             biased;
         reply = work => reply,
-        () = station.stopped() => None,
+        () = endpoint.stopped() => None,
     }
 }
 
@@ -481,7 +483,7 @@ fn within(bytes: Bytes, what: &'static str, max: usize) -> Result<Bytes, CallErr
 
 impl Link for MemoryLink {
     fn serve(&self, handler: Arc<dyn Handler>) {
-        let first = self.station.handler.send_if_modified(|slot| {
+        let first = self.endpoint.handler.send_if_modified(|slot| {
             let free = slot.is_none();
             if free {
                 *slot = Some(handler);
@@ -489,7 +491,7 @@ impl Link for MemoryLink {
             free
         });
         if !first {
-            tracing::error!(node = %self.station.node, "serve was called twice; the first handler stays");
+            tracing::error!(node = %self.endpoint.node, "serve was called twice; the first handler stays");
         }
     }
 
@@ -514,31 +516,31 @@ impl Link for MemoryLink {
                 target: to,
                 reason: reason.to_owned(),
             };
-            if !self.station.is_running() {
+            if !self.endpoint.is_running() {
                 return Err(unreachable("this node's link is closed"));
             }
             let from = self.peer();
-            let known = match self.station.ways.to(to)[..] {
+            let known = match self.endpoint.address_book.to(to)[..] {
                 [only] => Some(only),
-                _ => self.station.ways.proven(to),
+                _ => self.endpoint.address_book.verified_address(to),
             };
             let address = match known {
                 Some(address) => address,
                 None => {
                     self.bounded(DATAGRAM_DIAL, self.reach(to))
                         .await?
-                        .station
+                        .endpoint
                         .address
                 }
             };
-            let Some((station, trip)) = self.aim(address) else {
+            let Some((endpoint, trip)) = self.route_datagram(address) else {
                 return Err(unreachable("connection refused"));
             };
             if let Some(delay) = trip {
                 tokio::spawn(async move {
                     sleep(delay).await;
-                    let handler = station.handler.borrow().clone();
-                    if let Some(handler) = handler.filter(|_| station.is_running()) {
+                    let handler = endpoint.handler.borrow().clone();
+                    if let Some(handler) = handler.filter(|_| endpoint.is_running()) {
                         handler.datagram(from, payload);
                     }
                 });
@@ -560,7 +562,7 @@ impl Link for MemoryLink {
     fn identify(&self, at: Target, deadline: Duration) -> BoxFuture<'_, Result<NodeId, CallError>> {
         Box::pin(self.bounded(
             deadline,
-            async move { Ok(self.reach(at).await?.station.node) },
+            async move { Ok(self.reach(at).await?.endpoint.node) },
         ))
     }
 
@@ -570,16 +572,16 @@ impl Link for MemoryLink {
     }
 
     fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
-        self.station.ways.note(node, addresses);
+        self.endpoint.address_book.note(node, addresses);
     }
 
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Some(address) = self.station.ways.proven(of) else {
+            let Some(address) = self.endpoint.address_book.verified_address(of) else {
                 return false;
             };
             let knock = timeout(within, self.reach_at(Target::anybody_at(address))).await;
-            self.station.is_running() && matches!(knock, Ok(Err(CallError::Unreachable { .. })))
+            self.endpoint.is_running() && matches!(knock, Ok(Err(CallError::Unreachable { .. })))
         })
     }
 
@@ -597,30 +599,30 @@ impl Link for MemoryLink {
         Box::pin(async move {
             let own = MemoryLink {
                 network: self.network.clone(),
-                station: Arc::clone(&self.station),
+                endpoint: Arc::clone(&self.endpoint),
             };
             let asked = tokio::time::Instant::now();
-            let relay = self.bounded(within, own.look(target)).await?;
-            let line = Line::new(&self.network, target.address, self.station.node);
+            let relay = self.bounded(within, own.ping(target)).await?;
+            let tunnel = Tunnel::new(&self.network, target.address, self.endpoint.node);
             let target = Target {
                 node: Some(relay),
                 ..target
             };
             Ok(Attachment::new(target, asked.elapsed(), async move {
-                let _line = line;
-                while let Ok(Ok(_)) = timeout(SILENCE_MAX, own.look(target)).await {
-                    sleep(BEAT).await;
+                let _tunnel = tunnel;
+                while let Ok(Ok(_)) = timeout(SILENCE_MAX, own.ping(target)).await {
+                    sleep(HEARTBEAT_EVERY).await;
                 }
             }))
         })
     }
 
     fn local_address(&self) -> SocketAddr {
-        self.station.address
+        self.endpoint.address
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        self.station.running.send_replace(false);
+        self.endpoint.running.send_replace(false);
         Box::pin(std::future::ready(()))
     }
 }

@@ -10,7 +10,7 @@ use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
-use super::chunks::{self, Message, Piece, Pieces};
+use super::chunks::{self, Chunk, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
 use crate::link::Lane;
 
@@ -22,12 +22,12 @@ type Answer = Result<(Outcome, Bytes), FrameError>;
 /// A stream that multiplexes calls.
 pub(super) struct Calls {
     queue: mpsc::Sender<Message>,
-    table: Arc<Mutex<Table>>,
+    pending: Arc<Mutex<PendingCalls>>,
 }
 
 /// The calls that are waiting for a response, by call number.
 #[derive(Default)]
-struct Table {
+struct PendingCalls {
     last: u32,
     waiting: HashMap<u32, Waiting>,
     /// True once the stream has failed or ended.
@@ -51,8 +51,8 @@ impl Calls {
     ) -> Result<Self, ConnectionError> {
         let (mut send, recv) = connection.open_bi().await?;
         let (queue, messages) = mpsc::channel(QUEUE_MAX);
-        let table = Arc::<Mutex<Table>>::default();
-        let listener = Listener(Arc::clone(&table));
+        let pending = Arc::<Mutex<PendingCalls>>::default();
+        let reader = ResponseReader(Arc::clone(&pending));
         runtime.spawn(async move {
             let written = async {
                 frame::write_opening(&mut send, Kind::Calls).await?;
@@ -62,43 +62,43 @@ impl Calls {
                 tracing::debug!(%error, "a stream of calls cannot be written");
             }
         });
-        runtime.spawn(listener.listen(recv));
-        Ok(Self { queue, table })
+        runtime.spawn(reader.listen(recv));
+        Ok(Self { queue, pending })
     }
 
     /// Returns true if the stream has failed or ended.
     pub(super) fn is_lost(&self) -> bool {
-        self.queue.is_closed() || lock(&self.table).lost
+        self.queue.is_closed() || lock(&self.pending).lost
     }
 
     /// Returns the number of pending calls.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
-        lock(&self.table).waiting.len()
+        lock(&self.pending).waiting.len()
     }
 
     /// Queues a request and returns a handle for awaiting its response.
-    pub(super) async fn ask(&self, lane: Lane, body: Bytes) -> Result<Asked, NotSent> {
-        let place = self.queue.reserve().await.map_err(|_| NotSent)?;
+    pub(super) async fn ask(&self, lane: Lane, body: Bytes) -> Result<PendingCall, NotSent> {
+        let permit = self.queue.reserve().await.map_err(|_| NotSent)?;
         let (caller, answer) = oneshot::channel();
-        let number = lock(&self.table).enter(caller)?;
+        let number = lock(&self.pending).enter(caller)?;
         let tag = Kind::Call(lane).byte();
-        place.send(Message {
+        permit.send(Message {
             tag,
             number,
             body,
-            _place: None,
+            _permit: None,
         });
-        let table = Arc::clone(&self.table);
-        Ok(Asked {
+        let pending = Arc::clone(&self.pending);
+        Ok(PendingCall {
             number,
             answer,
-            table,
+            pending,
         })
     }
 }
 
-impl Table {
+impl PendingCalls {
     fn enter(&mut self, caller: oneshot::Sender<Answer>) -> Result<u32, NotSent> {
         if self.lost {
             return Err(NotSent);
@@ -111,24 +111,24 @@ impl Table {
     }
 
     /// Handles one chunk of a response. Chunks of cancelled calls are dropped.
-    fn take(&mut self, piece: Piece) -> Result<(), FrameError> {
-        let outcome = Outcome::of(piece.tag)?;
-        let Some(waiting) = self.waiting.get_mut(&piece.number) else {
+    fn take(&mut self, chunk: Chunk) -> Result<(), FrameError> {
+        let outcome = Outcome::of(chunk.tag)?;
+        let Some(waiting) = self.waiting.get_mut(&chunk.number) else {
             return Ok(());
         };
-        let bytes = waiting.so_far.len() + piece.body.len();
+        let bytes = waiting.so_far.len() + chunk.body.len();
         let answer = if bytes > MESSAGE_BYTES_MAX {
             Err(FrameError::TooLarge(bytes as u64))
-        } else if piece.is_last && waiting.so_far.is_empty() {
-            Ok((outcome, piece.body))
+        } else if chunk.is_last && waiting.so_far.is_empty() {
+            Ok((outcome, chunk.body))
         } else {
-            waiting.so_far.extend_from_slice(&piece.body);
-            if !piece.is_last {
+            waiting.so_far.extend_from_slice(&chunk.body);
+            if !chunk.is_last {
                 return Ok(());
             }
             Ok((outcome, std::mem::take(&mut waiting.so_far).freeze()))
         };
-        if let Some(waiting) = self.waiting.remove(&piece.number) {
+        if let Some(waiting) = self.waiting.remove(&chunk.number) {
             // The caller may have just given up.
             waiting.caller.send(answer).ok();
         }
@@ -137,13 +137,13 @@ impl Table {
 }
 
 /// A pending call. Dropping it discards the response, but the peer may still execute the request.
-pub(super) struct Asked {
+pub(super) struct PendingCall {
     number: u32,
     answer: oneshot::Receiver<Answer>,
-    table: Arc<Mutex<Table>>,
+    pending: Arc<Mutex<PendingCalls>>,
 }
 
-impl Asked {
+impl PendingCall {
     /// Waits for the response.
     ///
     /// # Errors
@@ -154,22 +154,22 @@ impl Asked {
     }
 }
 
-impl Drop for Asked {
+impl Drop for PendingCall {
     fn drop(&mut self) {
-        lock(&self.table).waiting.remove(&self.number);
+        lock(&self.pending).waiting.remove(&self.number);
     }
 }
 
 /// Reads responses and passes them to their callers. Dropping it fails all pending calls.
-struct Listener(Arc<Mutex<Table>>);
+struct ResponseReader(Arc<Mutex<PendingCalls>>);
 
-impl Listener {
+impl ResponseReader {
     async fn listen(self, recv: RecvStream) {
-        let mut pieces = Pieces::new(recv);
+        let mut chunks = ChunkReader::new(recv);
         let error = loop {
-            match pieces.next().await {
-                Ok(Some(piece)) => {
-                    if let Err(error) = lock(&self.0).take(piece) {
+            match chunks.next().await {
+                Ok(Some(chunk)) => {
+                    if let Err(error) = lock(&self.0).take(chunk) {
                         break error;
                     }
                 }
@@ -178,23 +178,23 @@ impl Listener {
             }
         };
         let reason = error.to_string();
-        let mut table = lock(&self.0);
-        table.lost = true;
-        for (_, waiting) in table.waiting.drain() {
+        let mut pending = lock(&self.0);
+        pending.lost = true;
+        for (_, waiting) in pending.waiting.drain() {
             let answer = Err(FrameError::Lost(reason.clone()));
             waiting.caller.send(answer).ok();
         }
     }
 }
 
-impl Drop for Listener {
+impl Drop for ResponseReader {
     fn drop(&mut self) {
-        let mut table = lock(&self.0);
-        table.lost = true;
-        table.waiting.clear();
+        let mut pending = lock(&self.0);
+        pending.lost = true;
+        pending.waiting.clear();
     }
 }
 
-fn lock(table: &Mutex<Table>) -> MutexGuard<'_, Table> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(pending: &Mutex<PendingCalls>) -> MutexGuard<'_, PendingCalls> {
+    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }

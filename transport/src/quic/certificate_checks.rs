@@ -11,9 +11,9 @@ use riftmesh_base::{BlobHash, ClusterId, NodeId};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
-use super::STRANGER;
+use super::REJECTED;
 use super::dial_errors;
-use super::peer_stats::Accounts;
+use super::peer_stats::EndpointStats;
 use super::pool::DialFailure;
 use crate::identity::{CertificateFacts, CredentialError};
 use crate::rejected_peers::Refusals;
@@ -24,29 +24,29 @@ pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
 /// The reason for rejecting a peer: a metric label, and a message for both sides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reason {
-    pub(super) word: &'static str,
+    pub(super) label: &'static str,
     pub(super) text: String,
 }
 
 /// Checks peers' certificates against the current revocations and trusted authorities.
-pub(super) struct Gate {
+pub(super) struct CertificateChecks {
     cluster: ClusterId,
     revoked: watch::Sender<Revoked>,
     /// The hashed key identifiers of the trusted authorities.
     trusted: watch::Sender<BTreeSet<BlobHash>>,
     pub(super) refusals: Refusals,
     /// Traffic statistics of accepted peers.
-    pub(super) accounts: Accounts,
+    pub(super) peer_stats: EndpointStats,
 }
 
-impl Gate {
+impl CertificateChecks {
     pub(super) fn new(cluster: ClusterId, trusted: BTreeSet<BlobHash>) -> Self {
         Self {
             cluster,
             trusted: watch::Sender::new(trusted),
             revoked: watch::Sender::new(Revoked::default()),
             refusals: Refusals::default(),
-            accounts: Accounts::default(),
+            peer_stats: EndpointStats::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl Gate {
 
     /// Returns true if the certificate's issuer, which was trusted during the handshake, is still trusted.
     pub(super) fn is_trusted(&self, facts: &CertificateFacts) -> bool {
-        is_of(facts, &self.trusted.borrow())
+        has_trusted_issuer(facts, &self.trusted.borrow())
     }
 
     pub(super) fn is_revoked(&self, node: NodeId) -> bool {
@@ -82,18 +82,18 @@ impl Gate {
     /// Checks and returns the peer's certificate. On failure, counts the rejection and closes the connection with the
     /// reason.
     pub(super) fn check(&self, connection: &Connection) -> Result<CertificateFacts, Reason> {
-        let facts = shown(connection).and_then(|facts| self.judge(facts));
+        let facts = peer_certificate(connection).and_then(|facts| self.validate(facts));
         if let Err(reason) = &facts {
-            self.refusals.note(reason.word);
-            connection.close(STRANGER, reason.text.as_bytes());
+            self.refusals.note(reason.label);
+            connection.close(REJECTED, reason.text.as_bytes());
         }
         facts
     }
 
-    fn judge(&self, facts: CertificateFacts) -> Result<CertificateFacts, Reason> {
+    fn validate(&self, facts: CertificateFacts) -> Result<CertificateFacts, Reason> {
         let name = facts.name;
-        let because = |word, what: &str| Reason {
-            word,
+        let because = |label, what: &str| Reason {
+            label,
             text: format!("the certificate of {name} {what}"),
         };
         if name.cluster != self.cluster {
@@ -111,23 +111,23 @@ impl Gate {
 
     /// Counts and logs a failed handshake if this node rejected the peer's certificate.
     pub(super) fn note_failed(&self, address: SocketAddr, error: &ConnectionError) {
-        let Some(word) = dial_errors::refused_here(error) else {
+        let Some(label) = dial_errors::refused_here(error) else {
             return;
         };
-        self.refusals.note(word);
-        if let DialFailure::Untrusted(reason) = dial_errors::blame(error) {
+        self.refusals.note(label);
+        if let DialFailure::Untrusted(reason) = dial_errors::classify(error) {
             tracing::warn!(%address, reason, "refused");
         }
     }
 
     /// Counts and logs a join handshake that either side rejected. The usual cause is a join token for another cluster.
-    pub(super) fn note_stranger(&self, address: SocketAddr, error: &ConnectionError) {
-        let word = dial_errors::refused_there(error).or_else(|| dial_errors::refused_here(error));
-        let Some(word) = word else {
+    pub(super) fn note_failed_join(&self, address: SocketAddr, error: &ConnectionError) {
+        let label = dial_errors::refused_there(error).or_else(|| dial_errors::refused_here(error));
+        let Some(label) = label else {
             return tracing::debug!(%address, %error, "a stranger's handshake failed");
         };
-        self.refusals.note(word);
-        let reason = match word {
+        self.refusals.note(label);
+        let reason = match label {
             "wrong-cluster" => "its join token is of another cluster",
             other => other,
         };
@@ -135,35 +135,35 @@ impl Gate {
     }
 
     /// Waits until the certificate expires or is revoked, or its authority is no longer trusted.
-    pub(super) async fn end_of(&self, facts: &CertificateFacts) -> Reason {
+    pub(super) async fn invalidated(&self, facts: &CertificateFacts) -> Reason {
         let name = facts.name;
         let (mut revoked, mut trusted) = (self.revoked.subscribe(), self.trusted.subscribe());
         let left: Duration = facts.expires.since(wall_clock()).duration();
         tokio::select! {
             // The sender lives in `self`, so waiting cannot fail.
             _ = revoked.wait_for(|nodes| nodes.contains(&name.node)) => Reason {
-                word: "revoked",
+                label: "revoked",
                 text: format!("the certificate of {name} was revoked"),
             },
-            _ = trusted.wait_for(|trusted| !is_of(facts, trusted)) => Reason {
-                word: "authority-retired",
+            _ = trusted.wait_for(|trusted| !has_trusted_issuer(facts, trusted)) => Reason {
+                label: "authority-retired",
                 text: format!("the certificate of {name} is of an authority that was replaced"),
             },
             () = tokio::time::sleep(left) => Reason {
-                word: "expired",
+                label: "expired",
                 text: format!("the certificate of {name} has expired"),
             },
         }
     }
 }
 
-fn is_of(facts: &CertificateFacts, trusted: &BTreeSet<BlobHash>) -> bool {
+fn has_trusted_issuer(facts: &CertificateFacts, trusted: &BTreeSet<BlobHash>) -> bool {
     facts.issuer.is_none_or(|issuer| trusted.contains(&issuer))
 }
 
-fn shown(connection: &Connection) -> Result<CertificateFacts, Reason> {
-    let because = |word, text: &str| Reason {
-        word,
+fn peer_certificate(connection: &Connection) -> Result<CertificateFacts, Reason> {
+    let because = |label, text: &str| Reason {
+        label,
         text: text.to_owned(),
     };
     let identity = connection.peer_identity();
@@ -174,7 +174,7 @@ fn shown(connection: &Connection) -> Result<CertificateFacts, Reason> {
     let leaf = chain.first();
     let leaf = leaf.ok_or_else(|| because("no-certificate", "the certificate shown is empty"))?;
     CertificateFacts::read(leaf).map_err(|error: CredentialError| Reason {
-        word: "not-a-node",
+        label: "not-a-node",
         text: error.to_string(),
     })
 }

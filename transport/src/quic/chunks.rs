@@ -15,14 +15,14 @@ use tokio::time::timeout;
 use super::frame::FrameError;
 
 /// The maximum chunk size. Longer requests use a dedicated stream.
-pub(super) const PIECE_BYTES_MAX: usize = 16 << 10;
+pub(super) const CHUNK_BYTES_MAX: usize = 16 << 10;
 /// Maximum messages interleaved at a time. The rest wait in a bounded queue, because a peer could request many
 /// responses and read none.
-const TURNS_MAX: usize = 512;
+const INTERLEAVED_MAX: usize = 512;
 /// Chunks are batched into writes of about this size.
 const WRITE_BYTES: usize = 64 << 10;
 /// The write timeout.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Set in a tag if more chunks follow.
 const MORE: u8 = 0x80;
 /// The size of the tag (1), call number (4) and length (4).
@@ -37,12 +37,12 @@ pub(super) struct Message {
     pub(super) number: u32,
     pub(super) body: Bytes,
     /// For a response, the call's concurrency permit, which is released with the last chunk.
-    pub(super) _place: Option<OwnedSemaphorePermit>,
+    pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A received chunk.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct Chunk {
     pub(super) tag: u8,
     pub(super) number: u32,
     pub(super) body: Bytes,
@@ -61,7 +61,7 @@ pub(super) async fn write_all(
         // Let other tasks queue their messages first, so that one packet can carry them all.
         yield_now().await;
         while !sending.is_empty() {
-            while sending.len() < TURNS_MAX
+            while sending.len() < INTERLEAVED_MAX
                 && let Ok(message) = queue.try_recv()
             {
                 sending.push_back(message);
@@ -69,9 +69,9 @@ pub(super) async fn write_all(
             while buffer.len() < WRITE_BYTES
                 && let Some(message) = sending.pop_front()
             {
-                sending.extend(put_piece(message, &mut buffer));
+                sending.extend(put_chunk(message, &mut buffer));
             }
-            let written = timeout(PATIENCE, stream.write_chunk(buffer.split().freeze())).await;
+            let written = timeout(WRITE_TIMEOUT, stream.write_chunk(buffer.split().freeze())).await;
             let slow = |_| FrameError::Lost("the peer stopped reading".to_owned());
             written.map_err(slow)??;
         }
@@ -82,10 +82,10 @@ pub(super) async fn write_all(
 }
 
 /// Appends the message's next chunk to `buffer` and returns the remainder, if any.
-fn put_piece(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
+fn put_chunk(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
     let body = message
         .body
-        .split_to(message.body.len().min(PIECE_BYTES_MAX));
+        .split_to(message.body.len().min(CHUNK_BYTES_MAX));
     let more = match message.body.is_empty() {
         true => 0,
         false => MORE,
@@ -99,12 +99,12 @@ fn put_piece(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
 }
 
 /// Reads chunks from a stream.
-pub(super) struct Pieces {
+pub(super) struct ChunkReader {
     stream: RecvStream,
     unread: BytesMut,
 }
 
-impl Pieces {
+impl ChunkReader {
     pub(super) fn new(stream: RecvStream) -> Self {
         let unread = BytesMut::new();
         Self { stream, unread }
@@ -114,10 +114,10 @@ impl Pieces {
     ///
     /// # Errors
     /// Fails if the stream fails or a chunk is invalid.
-    pub(super) async fn next(&mut self) -> Result<Option<Piece>, FrameError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Chunk>, FrameError> {
         loop {
-            if let Some(piece) = take_piece(&mut self.unread)? {
-                return Ok(Some(piece));
+            if let Some(chunk) = take_chunk(&mut self.unread)? {
+                return Ok(Some(chunk));
             }
             let lost = |error: quinn::ReadError| FrameError::Lost(error.to_string());
             let chunk = self.stream.read_chunk(WRITE_BYTES, true).await;
@@ -134,21 +134,21 @@ impl Pieces {
 }
 
 /// Removes and returns the first chunk of `unread` if it is complete.
-fn take_piece(unread: &mut BytesMut) -> Result<Option<Piece>, FrameError> {
+fn take_chunk(unread: &mut BytesMut) -> Result<Option<Chunk>, FrameError> {
     let mut header = &unread[..];
     if header.len() < HEADER_BYTES {
         return Ok(None);
     }
     let (tag, number) = (header.get_u8(), header.get_u32());
     let length = header.get_u32() as usize;
-    if length > PIECE_BYTES_MAX {
+    if length > CHUNK_BYTES_MAX {
         return Err(FrameError::TooLarge(length as u64));
     }
     if header.len() < length {
         return Ok(None);
     }
     unread.advance(HEADER_BYTES);
-    Ok(Some(Piece {
+    Ok(Some(Chunk {
         tag: tag & !MORE,
         number,
         body: unread.split_to(length).freeze(),
@@ -167,7 +167,7 @@ mod tests {
             tag,
             number,
             body,
-            _place: None,
+            _permit: None,
         }
     }
 
@@ -175,23 +175,23 @@ mod tests {
     #[test]
     fn pieces_come_back() {
         let mut bytes = BytesMut::new();
-        let rest = put_piece(message(1, PIECE_BYTES_MAX + 1), &mut bytes).unwrap();
-        assert!(put_piece(message(2, 0), &mut bytes).is_none());
-        assert!(put_piece(rest, &mut bytes).is_none());
+        let rest = put_chunk(message(1, CHUNK_BYTES_MAX + 1), &mut bytes).unwrap();
+        assert!(put_chunk(message(2, 0), &mut bytes).is_none());
+        assert!(put_chunk(rest, &mut bytes).is_none());
         let mut found = Vec::new();
         let mut unread = BytesMut::new();
         for byte in bytes {
             unread.put_u8(byte);
-            found.extend(take_piece(&mut unread).unwrap());
+            found.extend(take_chunk(&mut unread).unwrap());
         }
         assert!(unread.is_empty());
         let found: Vec<_> = found
             .iter()
-            .map(|piece| (piece.number, piece.body.len(), piece.is_last))
+            .map(|chunk| (chunk.number, chunk.body.len(), chunk.is_last))
             .collect();
         assert_eq!(
             found,
-            [(1, PIECE_BYTES_MAX, false), (2, 0, true), (1, 1, true)]
+            [(1, CHUNK_BYTES_MAX, false), (2, 0, true), (1, 1, true)]
         );
     }
 
@@ -201,9 +201,9 @@ mod tests {
         let mut unread = BytesMut::new();
         unread.put_u8(2);
         unread.put_u32(1);
-        unread.put_u32(PIECE_BYTES_MAX as u32 + 1);
+        unread.put_u32(CHUNK_BYTES_MAX as u32 + 1);
         assert!(matches!(
-            take_piece(&mut unread),
+            take_chunk(&mut unread),
             Err(FrameError::TooLarge(_))
         ));
     }

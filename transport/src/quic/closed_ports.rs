@@ -12,13 +12,13 @@ use tokio::time::{Instant, timeout};
 use crate::relayed;
 
 /// The probe interval. Probes are repeated because machines rate-limit ICMP errors.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const PROBE_EVERY: Duration = Duration::from_millis(200);
 /// The probe payload. It is not a QUIC packet, so a live endpoint ignores it.
-const KNOCK: [u8; 1] = [0];
+const PROBE: [u8; 1] = [0];
 /// Reports expire after this time, because a new process may have bound the port since.
-pub(super) const SAID_MAX: Duration = Duration::from_secs(2);
+pub(super) const REPORT_TTL: Duration = Duration::from_secs(2);
 /// A packet read this soon after a report may have arrived before it, so it does not clear the report.
-const OVERTAKEN: Duration = Duration::from_millis(50);
+const REORDER_WINDOW: Duration = Duration::from_millis(50);
 /// The maximum number of closed ports remembered.
 const PORTS_MAX: usize = 1_024;
 
@@ -31,7 +31,7 @@ impl ClosedPorts {
     pub(super) fn note(&self, address: SocketAddr) {
         let now = Instant::now();
         self.0.send_modify(|ports| {
-            ports.retain(|_, said| now.duration_since(*said) < SAID_MAX);
+            ports.retain(|_, reported| now.duration_since(*reported) < REPORT_TTL);
             if ports.len() < PORTS_MAX || ports.contains_key(&address) {
                 ports.insert(address, now);
             }
@@ -45,9 +45,9 @@ impl ClosedPorts {
         }
         let heard: Vec<_> = addresses.collect();
         self.0.send_if_modified(|ports| {
-            ports.retain(|address, said| {
-                let age = said.elapsed();
-                age < SAID_MAX && (age < OVERTAKEN || !heard.contains(address))
+            ports.retain(|address, reported| {
+                let age = reported.elapsed();
+                age < REPORT_TTL && (age < REORDER_WINDOW || !heard.contains(address))
             });
             // Do not wake the waiters, which are interested only in new reports.
             false
@@ -59,13 +59,13 @@ impl ClosedPorts {
     pub(super) async fn refused(&self, address: SocketAddr, since: Instant) {
         tokio::select! {
             biased;
-            () = self.said(address, since) => {}
+            () = self.reported(address, since) => {}
             () = refused(address) => self.note(address),
         }
     }
 
     /// Like `refused`, but sends no probes.
-    pub(super) async fn said(&self, address: SocketAddr, since: Instant) {
+    pub(super) async fn reported(&self, address: SocketAddr, since: Instant) {
         let mut ports = self.0.subscribe();
         let is_closed = |ports: &BTreeMap<_, _>| ports.get(&address).is_some_and(|at| *at >= since);
         // The sender lives in `self`, so waiting cannot fail.
@@ -79,13 +79,13 @@ pub(super) async fn refused(address: SocketAddr) {
         // A relayed node's machine cannot be probed, and an error from the relay would prove nothing about the node.
         std::future::pending::<()>().await;
     }
-    if let Err(error) = knock(address).await {
+    if let Err(error) = probe(address).await {
         tracing::debug!(%address, %error, "cannot look for a refusal");
         std::future::pending::<()>().await;
     }
 }
 
-async fn knock(address: SocketAddr) -> io::Result<()> {
+async fn probe(address: SocketAddr) -> io::Result<()> {
     let any: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -94,10 +94,10 @@ async fn knock(address: SocketAddr) -> io::Result<()> {
     socket.connect(address).await?;
     loop {
         let heard = async {
-            socket.send(&KNOCK).await?;
+            socket.send(&PROBE).await?;
             socket.recv(&mut [0; 1]).await
         };
-        match timeout(ASK_EVERY, heard).await {
+        match timeout(PROBE_EVERY, heard).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Ok(()),
             Ok(Err(error)) => return Err(error),
             // A response means that the port is open.

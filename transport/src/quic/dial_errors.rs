@@ -2,14 +2,14 @@
 
 use quinn::ConnectionError;
 
-use super::STRANGER;
+use super::REJECTED;
 use super::pool::DialFailure;
 
 /// QUIC reports a TLS alert as this number plus the alert's code.
 const TLS_ALERT_BASE: u64 = 0x100;
 
 /// Classifies a connection error as unreachable or untrusted.
-pub(super) fn blame(error: &ConnectionError) -> DialFailure {
+pub(super) fn classify(error: &ConnectionError) -> DialFailure {
     match error {
         ConnectionError::TransportError(ours) => match alert(ours.code.into()) {
             Some(alert) => DialFailure::Untrusted(format!(
@@ -25,7 +25,7 @@ pub(super) fn blame(error: &ConnectionError) -> DialFailure {
             )),
             None => DialFailure::Unreachable(error.to_string()),
         },
-        ConnectionError::ApplicationClosed(close) if close.error_code == STRANGER => {
+        ConnectionError::ApplicationClosed(close) if close.error_code == REJECTED => {
             let reason = String::from_utf8_lossy(&close.reason);
             DialFailure::Untrusted(format!("the peer turned us away: {reason}"))
         }
@@ -46,7 +46,7 @@ fn alert(code: u64) -> Option<u64> {
 /// Returns the metric label of the reason if this node rejected the peer's certificate.
 pub(super) fn refused_here(error: &ConnectionError) -> Option<&'static str> {
     match error {
-        ConnectionError::TransportError(ours) => alert(ours.code.into()).map(word),
+        ConnectionError::TransportError(ours) => alert(ours.code.into()).map(label),
         _ => None,
     }
 }
@@ -54,12 +54,12 @@ pub(super) fn refused_here(error: &ConnectionError) -> Option<&'static str> {
 /// Returns the metric label of the reason if the peer rejected this node's certificate.
 pub(super) fn refused_there(error: &ConnectionError) -> Option<&'static str> {
     match error {
-        ConnectionError::ConnectionClosed(theirs) => alert(theirs.error_code.into()).map(word),
+        ConnectionError::ConnectionClosed(theirs) => alert(theirs.error_code.into()).map(label),
         _ => None,
     }
 }
 
-fn word(alert: u64) -> &'static str {
+fn label(alert: u64) -> &'static str {
     match alert {
         42 | 43 | 46 => "not-a-node",
         44 => "revoked",

@@ -12,18 +12,18 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
 /// The initial number of slots.
-const FIRST: usize = 4;
+const INITIAL_SLOTS: usize = 4;
 /// Maximum dials waiting for a slot. Gossip can report any number of dead addresses, which would otherwise delay dials
 /// to live members without bound.
 const WAITING_MAX: usize = 512;
 /// A dial releases its slot after this long without a response.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// A dial that got a response but took longer than this counts as slow.
-const IN_TIME: Duration = Duration::from_secs(2);
+const SLOW_AFTER: Duration = Duration::from_secs(2);
 
 /// Limits the number of concurrent dials.
-pub(super) struct Dials {
-    pace: Mutex<Pace>,
+pub(super) struct DialLimiter {
+    window: Mutex<Window>,
     /// Wakes the dials that wait for a slot.
     freed: Notify,
     /// Bounds the number of waiting dials.
@@ -31,35 +31,35 @@ pub(super) struct Dials {
 }
 
 /// The current limit and its usage.
-struct Pace {
-    places: usize,
-    places_max: usize,
+struct Window {
+    slots: usize,
+    slots_max: usize,
     taken: usize,
     /// The number of fast dials since the limit last changed.
     in_time: usize,
 }
 
-impl Pace {
+impl Window {
     /// Adds a slot after a full window of fast dials, and removes one for each slow dial.
     fn note(&mut self, was_late: bool) {
         if was_late {
-            (self.places, self.in_time) = ((self.places - 1).max(1), 0);
+            (self.slots, self.in_time) = ((self.slots - 1).max(1), 0);
             return;
         }
         self.in_time += 1;
-        if self.in_time >= self.places && self.places < self.places_max {
-            (self.places, self.in_time) = (self.places + 1, 0);
+        if self.in_time >= self.slots && self.slots < self.slots_max {
+            (self.slots, self.in_time) = (self.slots + 1, 0);
         }
     }
 }
 
-impl Dials {
-    pub(super) fn new(places_max: usize) -> Self {
-        let places_max = places_max.max(1);
+impl DialLimiter {
+    pub(super) fn new(slots_max: usize) -> Self {
+        let slots_max = slots_max.max(1);
         Self {
-            pace: Mutex::new(Pace {
-                places: FIRST.min(places_max),
-                places_max,
+            window: Mutex::new(Window {
+                slots: INITIAL_SLOTS.min(slots_max),
+                slots_max,
                 taken: 0,
                 in_time: 0,
             }),
@@ -69,18 +69,18 @@ impl Dials {
     }
 
     /// Waits for a slot. Returns `None` if too many dials are already waiting.
-    pub(super) async fn turn(&self) -> Option<Turn<'_>> {
+    pub(super) async fn permit(&self) -> Option<DialPermit<'_>> {
         let _waits = self.waiting.try_acquire().ok()?;
         loop {
             let freed = self.freed.notified();
             pin!(freed);
             // Register before checking, so that no wakeup is missed.
             freed.as_mut().enable();
-            if self.take_place() {
-                return Some(Turn {
+            if self.take_slot() {
+                return Some(DialPermit {
                     dials: self,
                     begin: Instant::now(),
-                    has_place: true,
+                    has_slot: true,
                     heard: false,
                 });
             }
@@ -88,53 +88,53 @@ impl Dials {
         }
     }
 
-    fn take_place(&self) -> bool {
-        let mut pace = self.lock();
-        let is_free = pace.taken < pace.places;
-        pace.taken += usize::from(is_free);
+    fn take_slot(&self) -> bool {
+        let mut window = self.lock();
+        let is_free = window.taken < window.slots;
+        window.taken += usize::from(is_free);
         is_free
     }
 
-    fn lock(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Window> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The permit of a dial in progress.
-pub(super) struct Turn<'a> {
-    dials: &'a Dials,
+pub(super) struct DialPermit<'a> {
+    dials: &'a DialLimiter,
     begin: Instant,
-    has_place: bool,
+    has_slot: bool,
     heard: bool,
 }
 
-impl Turn<'_> {
+impl DialPermit<'_> {
     /// Waits for the peer's first response, releasing the slot if that takes longer than `SILENCE_MAX`.
-    pub(super) async fn hear<T>(&mut self, answer: impl Future<Output = T>) {
+    pub(super) async fn first_response<T>(&mut self, answer: impl Future<Output = T>) {
         pin!(answer);
         if timeout(SILENCE_MAX, &mut answer).await.is_err() {
-            self.leave();
+            self.release();
             answer.await;
         }
         self.heard = true;
     }
 
-    fn leave(&mut self) {
-        if std::mem::take(&mut self.has_place) {
+    fn release(&mut self) {
+        if std::mem::take(&mut self.has_slot) {
             self.dials.lock().taken -= 1;
             self.dials.freed.notify_one();
         }
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for DialPermit<'_> {
     fn drop(&mut self) {
         if self.heard {
-            self.dials.lock().note(self.begin.elapsed() > IN_TIME);
+            self.dials.lock().note(self.begin.elapsed() > SLOW_AFTER);
             // The limit may have grown, which frees a slot in addition to this dial's.
             self.dials.freed.notify_one();
         }
-        self.leave();
+        self.release();
     }
 }
 
@@ -154,81 +154,82 @@ mod tests {
 
     /// Runs rounds of 64 dials and returns each round's peak concurrency. `takes` maps the concurrency at the start of
     /// a dial to its duration.
-    async fn crowds(rounds: usize, takes: fn(usize) -> Duration) -> Vec<usize> {
-        let dials = Dials::new(32);
-        let mut crowds = Vec::new();
+    async fn peak_concurrency(rounds: usize, takes: fn(usize) -> Duration) -> Vec<usize> {
+        let dials = DialLimiter::new(32);
+        let mut peak_concurrency = Vec::new();
         for _ in 0..rounds {
             let (here, most) = (AtomicUsize::new(0), AtomicUsize::new(0));
             let all = (0..64).map(async |_| {
-                let mut turn = dials.turn().await.unwrap();
+                let mut permit = dials.permit().await.unwrap();
                 let others = here.fetch_add(1, Ordering::SeqCst) + 1;
                 most.fetch_max(others, Ordering::SeqCst);
-                turn.hear(std::future::ready(())).await;
+                permit.first_response(std::future::ready(())).await;
                 sleep(takes(others)).await;
                 here.fetch_sub(1, Ordering::SeqCst);
             });
             join_all(all).await;
-            crowds.push(most.into_inner());
+            peak_concurrency.push(most.into_inner());
         }
-        crowds
+        peak_concurrency
     }
 
     /// With fast dials, the limit grows to its maximum.
     #[tokio::test(start_paused = true)]
     async fn places_grow_while_dials_are_quick() {
-        let crowds = crowds(16, |_| QUICK).await;
-        assert!(crowds.is_sorted(), "{crowds:?}");
-        assert_eq!(crowds.last(), Some(&32));
+        let peak_concurrency = peak_concurrency(16, |_| QUICK).await;
+        assert!(peak_concurrency.is_sorted(), "{peak_concurrency:?}");
+        assert_eq!(peak_concurrency.last(), Some(&32));
     }
 
     /// If more than ten concurrent dials are slow, the limit settles near ten.
     #[tokio::test(start_paused = true)]
     async fn places_follow_what_the_machine_can_do() {
-        let crowds = crowds(32, |others| if others > 10 { SLOW } else { QUICK }).await;
-        let settled = &crowds[8..];
+        let peak_concurrency =
+            peak_concurrency(32, |others| if others > 10 { SLOW } else { QUICK }).await;
+        let settled = &peak_concurrency[8..];
         let about_ten = 7..=16;
         assert!(
             settled.iter().all(|crowd| about_ten.contains(crowd)),
-            "{crowds:?}"
+            "{peak_concurrency:?}"
         );
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_place_always_stays() {
-        assert_eq!(crowds(4, |_| SLOW).await.last(), Some(&1));
+        assert_eq!(peak_concurrency(4, |_| SLOW).await.last(), Some(&1));
     }
 
     /// A dial to a live node does not wait for dials to dead nodes to time out.
     #[tokio::test(start_paused = true)]
     async fn the_silent_do_not_hold_up_the_living() {
-        let dials = Arc::new(Dials::new(32));
+        let dials = Arc::new(DialLimiter::new(32));
         for _ in 0..20 {
             let dials = Arc::clone(&dials);
             tokio::spawn(async move {
-                let mut turn = dials.turn().await.unwrap();
-                timeout(SLOW, turn.hear(std::future::pending::<()>())).await
+                let mut permit = dials.permit().await.unwrap();
+                timeout(SLOW, permit.first_response(std::future::pending::<()>())).await
             });
         }
         sleep(QUICK).await;
         let begin = Instant::now();
-        dials.turn().await.unwrap();
+        dials.permit().await.unwrap();
         assert!(begin.elapsed() <= 5 * SILENCE_MAX, "{:?}", begin.elapsed());
         // Dials to dead nodes do not lower the limit either.
         sleep(2 * SLOW).await;
-        assert_eq!(dials.lock().places, FIRST);
+        assert_eq!(dials.lock().slots, INITIAL_SLOTS);
     }
 
     /// Dials beyond `WAITING_MAX` are rejected until the queue drains.
     #[tokio::test(start_paused = true)]
     async fn the_queue_has_an_end() {
-        let dials = Dials::new(1);
-        let dialling = dials.turn().await.unwrap();
-        let mut crowd: Vec<_> = (0..WAITING_MAX).map(|_| Box::pin(dials.turn())).collect();
+        let dials = DialLimiter::new(1);
+        let dialling = dials.permit().await.unwrap();
+        let mut crowd: Vec<_> = (0..WAITING_MAX).map(|_| Box::pin(dials.permit())).collect();
         for waiting in &mut crowd {
             assert!(waiting.now_or_never().is_none(), "it has a place");
         }
-        assert!(dials.turn().await.is_none(), "one too many waits");
+        assert!(dials.permit().await.is_none(), "one too many waits");
         drop((crowd, dialling));
-        assert!(dials.turn().await.is_some());
+        assert!(dials.permit().await.is_some());
     }
 }

@@ -9,11 +9,11 @@ use riftmesh_base::limits::{BLOB_BYTES_MAX, MESSAGE_BYTES_MAX};
 
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::pool::Dialled;
-use crate::blob::{BlobSink, blame};
+use crate::blob::{BlobSink, classify};
 use crate::link::{CallError, Lane, Target};
 
 /// The chunk size for reading a blob.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// One request's stream and the connection it runs on.
 pub(super) struct Stream {
@@ -32,7 +32,7 @@ impl Stream {
         frame::write_request(&mut self.send, kind, body)
             .await
             .map_err(|error| unanswered(to, &error))?;
-        understand(to, frame::read_reply(&mut self.recv).await)
+        call_result(to, frame::read_reply(&mut self.recv).await)
     }
 
     pub(super) async fn receive(
@@ -53,26 +53,28 @@ impl Stream {
                 max: BLOB_BYTES_MAX,
             });
         }
-        let mut sink = BlobSink::create(into).await.map_err(|e| blame(to, e))?;
+        let mut sink = BlobSink::create(into).await.map_err(|e| classify(to, e))?;
         let mut received = 0;
-        while let Some(piece) = self
+        while let Some(chunk) = self
             .recv
-            .read_chunk(PIECE_BYTES, true)
+            .read_chunk(CHUNK_BYTES, true)
             .await
             .map_err(|error| CallError::Unknown(format!("{to}: {error}")))?
         {
-            received += piece.bytes.len() as u64;
+            received += chunk.bytes.len() as u64;
             if received > announced {
                 let reason = format!("more bytes came than the {announced} announced");
                 return Err(CallError::Corrupt { target: to, reason });
             }
-            sink.write(&piece.bytes).await.map_err(|e| blame(to, e))?;
+            sink.write(&chunk.bytes)
+                .await
+                .map_err(|e| classify(to, e))?;
         }
         if received < announced {
             let reason = format!("{to} sent {received} of {announced} bytes of a blob");
             return Err(CallError::Unknown(reason));
         }
-        sink.finish(hash).await.map_err(|e| blame(to, e))
+        sink.finish(hash).await.map_err(|e| classify(to, e))
     }
 }
 
@@ -87,12 +89,12 @@ pub(super) fn may_answer(to: Target, lane: Lane, dialled: &Dialled) -> Result<()
 }
 
 /// Converts a response or read error to the result of the call.
-pub(super) fn understand(
+pub(super) fn call_result(
     to: Target,
     reply: Result<(Outcome, Bytes), FrameError>,
 ) -> Result<Bytes, CallError> {
     match reply {
-        Ok((outcome, body)) => judge(to, outcome, body),
+        Ok((outcome, body)) => check_outcome(to, outcome, body),
         Err(FrameError::TooLarge(bytes)) => Err(too_large("reply", bytes)),
         Err(error) => Err(unanswered(to, &error)),
     }
@@ -108,7 +110,7 @@ fn unanswered(to: Target, error: &FrameError) -> CallError {
 }
 
 /// Converts the outcome in a response to the result of the call.
-pub(super) fn judge(to: Target, outcome: Outcome, body: Bytes) -> Result<Bytes, CallError> {
+pub(super) fn check_outcome(to: Target, outcome: Outcome, body: Bytes) -> Result<Bytes, CallError> {
     let text = || String::from_utf8_lossy(&body).into_owned();
     match outcome {
         Outcome::Done => Ok(body),

@@ -19,7 +19,7 @@ pub(super) enum Kind {
     /// A request for a blob by its hash.
     Blob,
     /// A join request. Valid only on the join endpoint.
-    Knock,
+    Join,
     /// Turns the connection into a relay tunnel, which from then on carries packets for other nodes.
     Relay,
     /// Opens a stream of multiplexed calls; see `chunks`.
@@ -78,7 +78,7 @@ impl Kind {
             Self::Call(Lane::Client) => 2,
             Self::Call(Lane::Mesh) => 3,
             Self::Blob => 4,
-            Self::Knock => 5,
+            Self::Join => 5,
             Self::Relay => 6,
             Self::Calls => 7,
         }
@@ -91,7 +91,7 @@ impl Kind {
             2 => Ok(Self::Call(Lane::Client)),
             3 => Ok(Self::Call(Lane::Mesh)),
             4 => Ok(Self::Blob),
-            5 => Ok(Self::Knock),
+            5 => Ok(Self::Join),
             6 => Ok(Self::Relay),
             7 => Ok(Self::Calls),
             other => Err(FrameError::Unknown(other)),

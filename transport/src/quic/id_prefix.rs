@@ -7,14 +7,14 @@ use rand::RngExt;
 
 /// The first eight bytes of a connection id. The other twelve are random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark([u8; 8]);
+pub(super) struct IdPrefix([u8; 8]);
 
 /// Marks a connection to the join endpoint.
-pub(super) const JOINING: Mark = Mark(*b"rm-join1");
+pub(super) const JOINING: IdPrefix = IdPrefix(*b"rm-join1");
 /// Marks a gossip connection.
-pub(super) const GOSSIP: Mark = Mark(*b"rm-mesh1");
+pub(super) const GOSSIP: IdPrefix = IdPrefix(*b"rm-mesh1");
 
-impl Mark {
+impl IdPrefix {
     /// Returns a random connection id with this prefix.
     pub(super) fn id(self) -> ConnectionId {
         let mut id = [0; 20];

@@ -18,8 +18,8 @@ use riftmesh_base::{BlobHash, ClusterId};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::certificate_checks::Gate;
-use super::exchange::judge;
+use super::certificate_checks::CertificateChecks;
+use super::exchange::check_outcome;
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::pool::DialFailure;
 use super::relay::canonical;
@@ -29,26 +29,26 @@ use crate::link::{CallError, Doorkeeper, Refused, Target};
 use crate::tls;
 
 /// Maximum concurrent join connections.
-pub(super) const STRANGERS_MAX: usize = 32;
+pub(super) const JOINS_MAX: usize = 32;
 /// The timeout for the handshake, and again for reading the request.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for handling a request, which commits a log entry, and sending the response.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The server side of the join endpoint.
-pub(super) struct Door {
+pub(super) struct JoinEndpoint {
     config: Mutex<Arc<ServerConfig>>,
     /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate.
     others: Mutex<Vec<NodeCredential>>,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
-impl Door {
+impl JoinEndpoint {
     pub(super) fn new(credential: &NodeCredential) -> Result<Self, CredentialError> {
         Ok(Self {
             config: Mutex::new(server(&[credential])?),
             others: Mutex::default(),
-            places: Semaphore::new(STRANGERS_MAX),
+            permits: Semaphore::new(JOINS_MAX),
         })
     }
 
@@ -59,28 +59,33 @@ impl Door {
         Ok(())
     }
 
-    /// Replaces the additional credentials. Takes effect at the next [`Door::renew`].
+    /// Replaces the additional credentials. Takes effect at the next [`JoinEndpoint::renew`].
     pub(super) fn replace_others(&self, others: Vec<NodeCredential>) {
         *lock(&self.others) = others;
     }
 
-    /// Serves one join connection. Failed handshakes are counted in `gate`.
-    pub(super) async fn open(&self, incoming: Incoming, keeper: &dyn Doorkeeper, gate: &Gate) {
+    /// Serves one join connection. Failed handshakes are counted in `checks`.
+    pub(super) async fn open(
+        &self,
+        incoming: Incoming,
+        join_handler: &dyn Doorkeeper,
+        checks: &CertificateChecks,
+    ) {
         let from = canonical(incoming.remote_address());
-        let Ok(_place) = self.places.try_acquire() else {
+        let Ok(_permit) = self.permits.try_acquire() else {
             tracing::warn!(%from, "a stranger was sent away: too many at the door");
             return incoming.refuse();
         };
         let config = Arc::clone(&lock(&self.config));
         let handshake = async { incoming.accept_with(config)?.await };
-        let connection = match timeout(PATIENCE, handshake).await {
+        let connection = match timeout(STEP_TIMEOUT, handshake).await {
             Ok(Ok(connection)) => connection,
-            Ok(Err(error)) => return gate.note_stranger(from, &error),
+            Ok(Err(error)) => return checks.note_failed_join(from, &error),
             Err(_) => return tracing::debug!(%from, "a stranger's handshake took too long"),
         };
-        match listen(&connection, from, keeper).await {
+        match listen(&connection, from, join_handler).await {
             // Give the client a limited time to read the response and close the connection.
-            Ok(()) => drop(timeout(PATIENCE, connection.closed()).await),
+            Ok(()) => drop(timeout(STEP_TIMEOUT, connection.closed()).await),
             Err(error) => tracing::debug!(%from, %error, "a stranger's request was dropped"),
         }
         connection.close(CLOSED, b"goodbye");
@@ -94,14 +99,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 async fn listen(
     connection: &Connection,
     from: SocketAddr,
-    keeper: &dyn Doorkeeper,
+    join_handler: &dyn Doorkeeper,
 ) -> Result<(), FrameError> {
     let lost = |error: quinn::ConnectionError| FrameError::Lost(error.to_string());
     let late = |_| FrameError::Lost("it took too long".to_owned());
     let asked = async {
         let (send, mut recv) = connection.accept_bi().await.map_err(lost)?;
         let (kind, length) = frame::read_kind(&mut recv).await?;
-        if kind != Kind::Knock {
+        if kind != Kind::Join {
             return Err(FrameError::Lost(format!("{kind:?} at the door")));
         }
         if length as usize > JOIN_BYTES_MAX {
@@ -109,15 +114,15 @@ async fn listen(
         }
         Ok((send, frame::read_body(&mut recv, length).await?))
     };
-    let (mut send, request) = timeout(PATIENCE, asked).await.map_err(late)??;
+    let (mut send, request) = timeout(STEP_TIMEOUT, asked).await.map_err(late)??;
     let answered = async {
-        let (outcome, body) = match keeper.knocked(from, request).await {
+        let (outcome, body) = match join_handler.knocked(from, request).await {
             Ok(body) => (Outcome::Done, body),
             Err(Refused(reason)) => (Outcome::Refused, Bytes::from(reason)),
         };
         frame::write_reply(&mut send, outcome, body).await
     };
-    timeout(ANSWER_MAX, answered).await.map_err(late)?
+    timeout(RESPONSE_TIMEOUT, answered).await.map_err(late)?
 }
 
 /// Sends a join request to the voter at `address` and returns the response. Each is limited to `JOIN_BYTES_MAX`. The
@@ -135,14 +140,14 @@ pub async fn knock(
 ) -> Result<Bytes, CallError> {
     let to = Target::anybody_at(address);
     let unreachable = |reason: String| CallError::Unreachable { target: to, reason };
-    let endpoint = stranger(address).map_err(|error| unreachable(error.to_string()))?;
+    let endpoint = join_client(address).map_err(|error| unreachable(error.to_string()))?;
     let config = client(authority, cluster).map_err(|error| unreachable(error.to_string()))?;
     let asked = async {
         let connection = endpoint
-            .connect_with(config, address, &NodeName::door(authority, cluster))
+            .connect_with(config, address, &NodeName::join_server(authority, cluster))
             .map_err(|error| unreachable(error.to_string()))?
             .await
-            .map_err(|error| blame_door(&error).blame(to))?;
+            .map_err(|error| classify_join_error(&error).classify(to))?;
         let answer = ask(&connection, to, request).await;
         connection.close(CLOSED, b"thank you");
         answer
@@ -153,7 +158,7 @@ pub async fn knock(
         )))
     });
     // Wait for the close frame to be sent.
-    timeout(PATIENCE, endpoint.wait_idle()).await.ok();
+    timeout(STEP_TIMEOUT, endpoint.wait_idle()).await.ok();
     answer
 }
 
@@ -161,17 +166,17 @@ async fn ask(connection: &Connection, to: Target, request: Bytes) -> Result<Byte
     let unknown = |error: String| CallError::Unknown(format!("{to}: {error}"));
     let opened = connection.open_bi().await;
     let (mut send, mut recv) = opened.map_err(|error| unknown(error.to_string()))?;
-    frame::write_request(&mut send, Kind::Knock, request)
+    frame::write_request(&mut send, Kind::Join, request)
         .await
         .map_err(|error| unknown(error.to_string()))?;
     let (outcome, body) = frame::read_reply(&mut recv)
         .await
         .map_err(|error| unknown(error.to_string()))?;
-    judge(to, outcome, body)
+    check_outcome(to, outcome, body)
 }
 
 /// Explains a failed join handshake. Only a voter that holds the certificate authority accepts join connections.
-fn blame_door(error: &quinn::ConnectionError) -> DialFailure {
+fn classify_join_error(error: &quinn::ConnectionError) -> DialFailure {
     match error {
         quinn::ConnectionError::ConnectionClosed(close)
             if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED =>
@@ -179,11 +184,11 @@ fn blame_door(error: &quinn::ConnectionError) -> DialFailure {
             let reason = "it lets nobody in: no voter with the cluster's credential, or too busy";
             DialFailure::Unreachable(reason.to_owned())
         }
-        other => dial_errors::blame(other),
+        other => dial_errors::classify(other),
     }
 }
 
-fn stranger(address: SocketAddr) -> std::io::Result<Endpoint> {
+fn join_client(address: SocketAddr) -> std::io::Result<Endpoint> {
     let any: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -194,7 +199,7 @@ fn stranger(address: SocketAddr) -> std::io::Result<Endpoint> {
 }
 
 fn client(authority: BlobHash, cluster: ClusterId) -> Result<ClientConfig, CredentialError> {
-    let crypto = QuicClientConfig::try_from(tls::stranger(authority, cluster)?)
+    let crypto = QuicClientConfig::try_from(tls::join_client(authority, cluster)?)
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
     config.transport_config(transport());
@@ -203,7 +208,7 @@ fn client(authority: BlobHash, cluster: ClusterId) -> Result<ClientConfig, Crede
 }
 
 fn server(credentials: &[&NodeCredential]) -> Result<Arc<ServerConfig>, CredentialError> {
-    let crypto = QuicServerConfig::try_from(tls::door(credentials)?)
+    let crypto = QuicServerConfig::try_from(tls::join_server(credentials)?)
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
     config.transport_config(transport());
@@ -215,7 +220,7 @@ fn transport() -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let window = VarInt::from_u32(4 * settings::bytes_u32(JOIN_BYTES_MAX));
     config
-        .max_idle_timeout(IdleTimeout::try_from(ANSWER_MAX + PATIENCE).ok())
+        .max_idle_timeout(IdleTimeout::try_from(RESPONSE_TIMEOUT + STEP_TIMEOUT).ok())
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .stream_receive_window(window)

@@ -39,37 +39,37 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::calls::NotSent;
-use self::certificate_checks::Gate;
-use self::chunks::PIECE_BYTES_MAX;
-use self::closed_ports::{ClosedPorts, SAID_MAX};
-use self::exchange::{Stream, may_answer, too_large, understand};
+use self::certificate_checks::CertificateChecks;
+use self::chunks::CHUNK_BYTES_MAX;
+use self::closed_ports::{ClosedPorts, REPORT_TTL};
+use self::exchange::{Stream, call_result, may_answer, too_large};
 use self::frame::Kind;
-use self::join_endpoint::Door;
+use self::join_endpoint::JoinEndpoint;
 pub use self::join_endpoint::knock;
 pub use self::peer_stats::OversizeCounts;
 use self::pool::{Class, Dialled, Pool, lost};
 pub use self::relay::RelayCounts;
-use self::relay::{Lines, RelaySocket, Switchboard};
+use self::relay::{RelayServer, RelaySocket, Tunnels};
 use self::serve::Server;
 pub use self::settings::QuicSettings;
 use self::udp::Udp;
-use crate::address_book::Ways;
+use crate::address_book::AddressBook;
 use crate::identity::{CredentialError, NodeCredential};
-use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, again_if_lost};
+use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, retry_if_lost};
 
 /// A pending call checks that its peer is alive after receiving no packets for this long.
-const DOUBT_AFTER: Duration = Duration::from_millis(300);
+const LIVENESS_CHECK_AFTER: Duration = Duration::from_millis(300);
 /// The maximum backoff between liveness checks during a long call.
-const DOUBT_MAX: Duration = Duration::from_secs(5);
+const LIVENESS_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The time to wait for the ack of a liveness ping. A more distant peer is checked again later.
-const NUDGE: Duration = Duration::from_millis(100);
+const PING_TIMEOUT: Duration = Duration::from_millis(100);
 /// A datagram that needs a new connection waits this long for it.
 const DATAGRAM_DIAL: Duration = Duration::from_secs(1);
 /// The time that `close` waits for peers to be notified.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The application close codes sent to peers: normal close, certificate rejected, and port found closed.
 const CLOSED: VarInt = VarInt::from_u32(0);
-const STRANGER: VarInt = VarInt::from_u32(1);
+const REJECTED: VarInt = VarInt::from_u32(1);
 const GONE: VarInt = VarInt::from_u32(2);
 
 /// An error from [`QuicLink::bind`].
@@ -95,12 +95,12 @@ pub struct QuicLink {
     endpoint: Endpoint,
     address: SocketAddr,
     pool: Arc<Pool>,
-    lines: Arc<Lines>,
-    board: Arc<Switchboard>,
-    ways: Arc<Ways>,
+    tunnels: Arc<Tunnels>,
+    relay_server: Arc<RelayServer>,
+    address_book: Arc<AddressBook>,
     sent: Arc<AtomicU64>,
-    gate: Arc<Gate>,
-    door: Arc<Door>,
+    checks: Arc<CertificateChecks>,
+    join_endpoint: Arc<JoinEndpoint>,
     /// The server configuration for gossip connections.
     gossip: watch::Sender<Arc<ServerConfig>>,
     settings: QuicSettings,
@@ -125,18 +125,18 @@ impl QuicLink {
         let socket = settings::socket(address).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         let (arrived, arrivals) = RelaySocket::queue();
-        let ways = Arc::new(Ways::new(credential.node(), address));
-        let board = Switchboard::start(
+        let address_book = Arc::new(AddressBook::new(credential.node(), address));
+        let relay_server = RelayServer::start(
             credential.node(),
-            Arc::clone(&ways),
-            settings.relay_lines_max,
+            Arc::clone(&address_book),
+            settings.relay_attached_max,
             settings.relay_bytes_per_second,
             arrived.clone(),
         );
-        let lines = Arc::new(Lines::new(Arc::clone(&board), arrived));
+        let tunnels = Arc::new(Tunnels::new(Arc::clone(&relay_server), arrived));
         let ports = Arc::new(ClosedPorts::default());
         let udp = Udp::new(socket, Arc::clone(&ports)).map_err(failed)?;
-        let socket = RelaySocket::new(Arc::new(udp), Arc::clone(&lines), arrivals);
+        let socket = RelaySocket::new(Arc::new(udp), Arc::clone(&tunnels), arrivals);
         let sent = socket.sent();
         let endpoint = Endpoint::new_with_abstract_socket(
             settings::endpoint(credential)?,
@@ -145,29 +145,32 @@ impl QuicLink {
             Arc::new(TokioRuntime),
         )
         .map_err(failed)?;
-        let gate = Arc::new(Gate::new(credential.cluster(), credential.trusted_keys()?));
+        let checks = Arc::new(CertificateChecks::new(
+            credential.cluster(),
+            credential.trusted_keys()?,
+        ));
         let pool = Arc::new(Pool::new(
             endpoint.clone(),
             credential.cluster(),
-            Arc::clone(&gate),
-            Arc::clone(&ways),
+            Arc::clone(&checks),
+            Arc::clone(&address_book),
             ports,
             client,
             &settings,
         ));
-        lines.dial_with(&pool);
+        tunnels.dial_with(&pool);
         Ok(Arc::new(Self {
             node: credential.node(),
             cluster: credential.cluster(),
             address,
             endpoint,
             pool,
-            lines,
-            board,
-            ways,
+            tunnels,
+            relay_server,
+            address_book,
             sent,
-            gate,
-            door: Arc::new(Door::new(credential)?),
+            checks,
+            join_endpoint: Arc::new(JoinEndpoint::new(credential)?),
             gossip: watch::Sender::new(server.gossip),
             settings,
             runtime: Handle::current(),
@@ -194,12 +197,12 @@ impl QuicLink {
         }
         let server = settings::server(credential, &self.settings)?;
         let client = settings::client(credential, &self.settings)?;
-        self.door.renew(credential)?;
+        self.join_endpoint.renew(credential)?;
         self.endpoint.set_server_config(Some(server.usual));
         self.gossip.send_replace(server.gossip);
         self.pool.replace_configs(client);
-        if self.gate.trust(trusted) {
-            self.pool.drop_unwelcome();
+        if self.checks.trust(trusted) {
+            self.pool.close_untrusted();
         }
         Ok(())
     }
@@ -214,20 +217,20 @@ impl QuicLink {
         credential: &NodeCredential,
         others: Vec<NodeCredential>,
     ) -> Result<(), CredentialError> {
-        self.door.replace_others(others);
+        self.join_endpoint.replace_others(others);
         self.renew(credential)
     }
 
     /// Replaces the set of revoked nodes. Their connections are closed and new ones are rejected.
     pub fn revoke(&self, nodes: BTreeSet<NodeId>) {
-        if self.gate.revoke(nodes) {
-            self.pool.drop_unwelcome();
+        if self.checks.revoke(nodes) {
+            self.pool.close_untrusted();
         }
     }
 
     /// Returns the number of connections rejected because of the peer's certificate, by reason.
     pub fn refusals(&self) -> BTreeMap<&'static str, u64> {
-        self.gate.refusals.counts()
+        self.checks.refusals.counts()
     }
 
     /// Returns the total bytes sent in UDP datagrams.
@@ -237,22 +240,22 @@ impl QuicLink {
 
     /// Returns the traffic exchanged with `peer`, or `None` if no connection with it is on record.
     pub fn traffic(&self, peer: NodeId) -> Option<PeerTraffic> {
-        self.gate.accounts.peer(peer)
+        self.checks.peer_stats.peer(peer)
     }
 
     /// Returns the total traffic exchanged with all peers.
     pub fn traffic_of_all(&self) -> PeerTraffic {
-        self.gate.accounts.total()
+        self.checks.peer_stats.total()
     }
 
     /// Returns the counts of oversized datagrams.
     pub fn oversize(&self) -> OversizeCounts {
-        self.gate.accounts.oversize()
+        self.checks.peer_stats.oversize()
     }
 
     /// Returns this node's statistics as a relay.
     pub fn relay_counts(&self) -> RelayCounts {
-        self.board.counts()
+        self.relay_server.counts()
     }
 
     /// Returns QUIC's round-trip time estimate for each peer that this node has dialled.
@@ -261,11 +264,20 @@ impl QuicLink {
     }
 
     fn server(&self, handler: Arc<dyn Handler>) -> Arc<Server> {
-        let (gate, door) = (Arc::clone(&self.gate), Arc::clone(&self.door));
-        let (ways, board) = (Arc::clone(&self.ways), Arc::clone(&self.board));
+        let (checks, join_endpoint) = (Arc::clone(&self.checks), Arc::clone(&self.join_endpoint));
+        let (address_book, relay_server) = (
+            Arc::clone(&self.address_book),
+            Arc::clone(&self.relay_server),
+        );
         let (gossip, settings) = (self.gossip.subscribe(), &self.settings);
         Arc::new(Server::new(
-            gate, door, gossip, ways, board, handler, settings,
+            checks,
+            join_endpoint,
+            gossip,
+            address_book,
+            relay_server,
+            handler,
+            settings,
         ))
     }
 
@@ -307,7 +319,7 @@ impl QuicLink {
     }
 
     /// Awaits `exchange`, failing if the deadline passes or the peer's port is found closed.
-    async fn attend<T>(
+    async fn await_response<T>(
         &self,
         to: Target,
         class: Class,
@@ -321,7 +333,7 @@ impl QuicLink {
                 let reason = format!("{to} did not answer within {:?}", until.deadline);
                 Err(CallError::Unknown(reason))
             }),
-            () = found_dead(&self.pool, class, dialled) => {
+            () = wait_for_closed_port(&self.pool, class, dialled) => {
                 dialled.connection.close(GONE, b"your port is closed");
                 Err(CallError::Unknown(format!("{to} has gone: its port is closed")))
             }
@@ -345,7 +357,8 @@ impl QuicLink {
             recv,
         };
         let exchange = exchange(&mut stream);
-        self.attend(to, class, until, &dialled, exchange).await
+        self.await_response(to, class, until, &dialled, exchange)
+            .await
     }
 
     /// Makes a call on the connection's multiplexed stream.
@@ -366,10 +379,11 @@ impl QuicLink {
                 let reason = "the connection was lost".to_owned();
                 CallError::Unreachable { target: to, reason }
             })?;
-            dialled.wire.call_made();
-            understand(to, asked.answer().await)
+            dialled.traffic.call_made();
+            call_result(to, asked.answer().await)
         };
-        self.attend(to, class, until, &dialled, exchange).await
+        self.await_response(to, class, until, &dialled, exchange)
+            .await
     }
 
     /// Sends a hello on a connection of `class` and returns the peer's id.
@@ -383,22 +397,22 @@ impl QuicLink {
             stream.ask(at, Kind::Hello, Bytes::new()).await?;
             Ok(stream.dialled.node())
         };
-        again_if_lost(deadline, |left| self.request(at, class, left, greet)).await
+        retry_if_lost(deadline, |left| self.request(at, class, left, greet)).await
     }
 
     /// Returns true if the port at the node's verified address was recently reported closed, or is within the timeout.
-    async fn is_told<F: Future<Output = ()>>(
+    async fn is_reported_closed<F: Future<Output = ()>>(
         &self,
         of: Target,
         within: Duration,
-        word: impl FnOnce(SocketAddr, Instant) -> F,
+        report: impl FnOnce(SocketAddr, Instant) -> F,
     ) -> bool {
-        let Some(address) = self.ways.proven(of) else {
+        let Some(address) = self.address_book.verified_address(of) else {
             return false;
         };
         let now = Instant::now();
-        let lately = now.checked_sub(SAID_MAX).unwrap_or(now);
-        timeout(within, word(address, lately)).await.is_ok()
+        let lately = now.checked_sub(REPORT_TTL).unwrap_or(now);
+        timeout(within, report(address, lately)).await.is_ok()
     }
 
     async fn send_datagram(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
@@ -438,13 +452,13 @@ impl QuicLink {
             connection.send_datagram(payload).map_err(|e| e.to_string())
         } else {
             // The path MTU is too small for this datagram.
-            self.gate.accounts.streamed();
+            self.checks.peer_stats.streamed();
             timeout(DATAGRAM_DIAL, send_as_stream(connection, &payload))
                 .await
                 .unwrap_or_else(|_| Err("the peer takes no more datagrams".to_owned()))
         };
         sent.map_err(|reason| CallError::Unreachable { target: to, reason })?;
-        dialled.wire.datagram_sent();
+        dialled.traffic.datagram_sent();
         Ok(())
     }
 }
@@ -471,27 +485,27 @@ impl Until {
 
 /// Completes when the peer's port is found closed. The port is probed only while the connection is silent. A connection
 /// that stays silent is removed from the pool, so that new calls redial.
-async fn found_dead(pool: &Pool, class: Class, dialled: &Dialled) {
-    let (mut doubt, mut since) = (DOUBT_AFTER, Instant::now());
+async fn wait_for_closed_port(pool: &Pool, class: Class, dialled: &Dialled) {
+    let (mut interval, mut since) = (LIVENESS_CHECK_AFTER, Instant::now());
     loop {
         let (before, begin) = (dialled.packets(), Instant::now());
-        sleep(doubt).await;
+        sleep(interval).await;
         if dialled.packets() != before {
             // The peer was alive during this interval, so ignore earlier closed-port reports.
             since = begin;
             continue;
         }
-        doubt = (2 * doubt).min(DOUBT_MAX);
+        interval = (2 * interval).min(LIVENESS_BACKOFF_MAX);
         // Ping with an empty datagram, which the peer acks and otherwise ignores, even during a long call. If the send
         // fails, the connection is closing and the call will fail anyway.
         dialled.connection.send_datagram(Bytes::new()).ok();
-        sleep(NUDGE).await;
+        sleep(PING_TIMEOUT).await;
         if dialled.packets() != before {
             since = begin;
             continue;
         }
         let refused = pool.ports.refused(dialled.address, since);
-        if timeout(DOUBT_AFTER, refused).await.is_ok() {
+        if timeout(LIVENESS_CHECK_AFTER, refused).await.is_ok() {
             return;
         }
         pool.suspect(class, dialled);
@@ -519,12 +533,12 @@ impl Link for QuicLink {
             if request.len() > MESSAGE_BYTES_MAX {
                 return Err(too_large("request", request.len() as u64));
             }
-            if request.len() <= PIECE_BYTES_MAX {
+            if request.len() <= CHUNK_BYTES_MAX {
                 return self.small_call(to, lane, request, deadline).await;
             }
             self.request(to, lane.into(), deadline, async |stream| {
                 may_answer(to, lane, &stream.dialled)?;
-                stream.dialled.wire.call_made();
+                stream.dialled.traffic.call_made();
                 stream.ask(to, Kind::Call(lane), request).await
             })
             .await
@@ -534,7 +548,7 @@ impl Link for QuicLink {
     fn datagram(&self, to: Target, payload: Bytes) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
             if payload.len() > DATAGRAM_BYTES_MAX {
-                self.gate.accounts.refused();
+                self.checks.peer_stats.refused();
                 return Err(CallError::TooLarge {
                     what: "datagram",
                     bytes: payload.len() as u64,
@@ -554,7 +568,7 @@ impl Link for QuicLink {
     ) -> BoxFuture<'a, Result<u64, CallError>> {
         Box::pin(
             self.request(to, Class::Bulk, deadline, async move |stream| {
-                stream.dialled.wire.call_made();
+                stream.dialled.traffic.call_made();
                 stream.receive(to, hash, into).await
             }),
         )
@@ -574,17 +588,17 @@ impl Link for QuicLink {
     }
 
     fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
-        self.ways.note(node, addresses);
+        self.address_book.note(node, addresses);
     }
 
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         let ports = &self.pool.ports;
-        Box::pin(self.is_told(of, within, |at, since| ports.refused(at, since)))
+        Box::pin(self.is_reported_closed(of, within, |at, since| ports.refused(at, since)))
     }
 
     fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         let ports = &self.pool.ports;
-        Box::pin(self.is_told(of, within, |at, since| ports.said(at, since)))
+        Box::pin(self.is_reported_closed(of, within, |at, since| ports.reported(at, since)))
     }
 
     fn attach(
@@ -592,7 +606,7 @@ impl Link for QuicLink {
         relay: SocketAddr,
         within: Duration,
     ) -> BoxFuture<'_, Result<Attachment, CallError>> {
-        Box::pin(self.lines.attach(relay, within))
+        Box::pin(self.tunnels.attach(relay, within))
     }
 
     fn local_address(&self) -> SocketAddr {
@@ -603,7 +617,7 @@ impl Link for QuicLink {
         self.endpoint.close(CLOSED, b"this node is leaving");
         Box::pin(async move {
             // Peers that miss the close frame will time out.
-            timeout(FAREWELL, self.endpoint.wait_idle()).await.ok();
+            timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await.ok();
         })
     }
 }

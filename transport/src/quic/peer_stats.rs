@@ -14,7 +14,7 @@ use crate::link::Lane;
 
 /// The maximum number of peers tracked individually, equal to the mesh size limit. At the limit, a disconnected peer's
 /// counts are moved to a shared entry. If all peers are connected, new ones use the shared entry.
-const ACCOUNTS_MAX: usize = 16_384;
+const PEERS_MAX: usize = 16_384;
 
 /// Counts of oversized datagrams since the endpoint was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,38 +29,38 @@ pub struct OversizeCounts {
 
 /// The statistics of all peers of an endpoint.
 #[derive(Default)]
-pub(super) struct Accounts {
-    peers: Mutex<BTreeMap<NodeId, Arc<Account>>>,
-    others: Arc<Account>,
+pub(super) struct EndpointStats {
+    peers: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
+    others: Arc<PeerStats>,
     refused: AtomicU64,
     streamed: AtomicU64,
     dropped: AtomicU64,
 }
 
-impl Accounts {
+impl EndpointStats {
     /// Returns the peer's entry, or the shared entry if there is no room.
-    pub(super) fn of(&self, node: NodeId) -> Arc<Account> {
+    pub(super) fn of(&self, node: NodeId) -> Arc<PeerStats> {
         let mut peers = lock(&self.peers);
-        if let Some(account) = peers.get(&node) {
-            return Arc::clone(account);
+        if let Some(stats) = peers.get(&node) {
+            return Arc::clone(stats);
         }
-        if peers.len() >= ACCOUNTS_MAX && !self.close_one(&mut peers) {
+        if peers.len() >= PEERS_MAX && !self.close_one(&mut peers) {
             return Arc::clone(&self.others);
         }
         Arc::clone(peers.entry(node).or_default())
     }
 
     /// Evicts a peer that has no connections. Returns false if there is none.
-    fn close_one(&self, peers: &mut BTreeMap<NodeId, Arc<Account>>) -> bool {
+    fn close_one(&self, peers: &mut BTreeMap<NodeId, Arc<PeerStats>>) -> bool {
         // Every user of an entry holds a reference, and no new reference can be taken while the map is locked.
         let mut idle = peers
             .iter()
-            .filter(|(_, account)| Arc::strong_count(account) == 1);
+            .filter(|(_, stats)| Arc::strong_count(stats) == 1);
         let Some(gone) = idle.next().map(|(node, _)| *node) else {
             return false;
         };
-        if let Some(account) = peers.remove(&gone) {
-            self.others.take_over(&account);
+        if let Some(stats) = peers.remove(&gone) {
+            self.others.take_over(&stats);
         }
         true
     }
@@ -68,15 +68,15 @@ impl Accounts {
     /// Closes all but the newest `max` incoming connections of a peer, so that it cannot use up all slots. Does nothing
     /// for peers on the shared entry.
     pub(super) fn keep_latest(&self, node: NodeId, max: usize) {
-        let Some(account) = lock(&self.peers).get(&node).cloned() else {
+        let Some(stats) = lock(&self.peers).get(&node).cloned() else {
             return;
         };
         // These references must outlive the lock guard, as in `bytes`.
         let live: Vec<_> = {
-            let wires = lock(&account.wires);
-            wires.live.iter().filter_map(Weak::upgrade).collect()
+            let tracked = lock(&stats.tracked);
+            tracked.live.iter().filter_map(Weak::upgrade).collect()
         };
-        let connections = live.iter().map(|wire| &wire.connection);
+        let connections = live.iter().map(|traffic| &traffic.connection);
         let theirs: Vec<_> = connections
             .filter(|connection| connection.side().is_server())
             .filter(|connection| connection.close_reason().is_none())
@@ -90,16 +90,16 @@ impl Accounts {
 
     /// Returns the peer's traffic if it is tracked individually.
     pub(super) fn peer(&self, node: NodeId) -> Option<PeerTraffic> {
-        let account = lock(&self.peers).get(&node).cloned();
-        account.map(|account| account.read())
+        let stats = lock(&self.peers).get(&node).cloned();
+        stats.map(|stats| stats.read())
     }
 
     /// Returns the total traffic of all peers.
     pub(super) fn total(&self) -> PeerTraffic {
         let all: Vec<_> = lock(&self.peers).values().cloned().collect();
         let all = all.iter().chain([&self.others]);
-        all.fold(PeerTraffic::default(), |sum, account| {
-            let one = account.read();
+        all.fold(PeerTraffic::default(), |sum, stats| {
+            let one = stats.read();
             PeerTraffic {
                 bytes_sent: sum.bytes_sent + one.bytes_sent,
                 bytes_received: sum.bytes_received + one.bytes_received,
@@ -134,39 +134,39 @@ impl Accounts {
 
 /// The statistics and call limits of one peer.
 #[derive(Default)]
-pub(super) struct Account {
+pub(super) struct PeerStats {
     calls_made: AtomicU64,
     calls_answered: AtomicU64,
     datagrams_sent: AtomicU64,
     datagrams_received: AtomicU64,
-    wires: Mutex<Wires>,
-    calls: OnceLock<Arc<PeerPlaces>>,
+    tracked: Mutex<Connections>,
+    calls: OnceLock<Arc<PeerPermits>>,
 }
 
 /// The permits for one peer's concurrent calls, per lane.
-pub(super) struct PeerPlaces([Arc<Semaphore>; 3]);
+pub(super) struct PeerPermits([Arc<Semaphore>; 3]);
 
-impl PeerPlaces {
+impl PeerPermits {
     pub(super) fn on(&self, lane: Lane) -> &Arc<Semaphore> {
         &self.0[lane as usize]
     }
 }
 
 #[derive(Default)]
-struct Wires {
-    live: Vec<Weak<Wire>>,
+struct Connections {
+    live: Vec<Weak<ConnectionStats>>,
     /// The bytes of closed connections.
-    ended: WireBytes,
+    ended: ByteCounts,
     /// The highest total reported so far. Keeps the total monotonic while a closing connection is in neither `live` nor
     /// `ended`.
-    read: WireBytes,
+    read: ByteCounts,
 }
 
 /// Bytes sent and bytes received.
 #[derive(Debug, Clone, Copy, Default)]
-struct WireBytes(u64, u64);
+struct ByteCounts(u64, u64);
 
-impl WireBytes {
+impl ByteCounts {
     fn plus(self, other: Self) -> Self {
         Self(self.0 + other.0, self.1 + other.1)
     }
@@ -176,21 +176,21 @@ impl WireBytes {
     }
 }
 
-impl Account {
+impl PeerStats {
     /// Counts the connection's bytes for this peer until the returned value is dropped.
-    pub(super) fn open(self: &Arc<Self>, connection: &Connection) -> Arc<Wire> {
-        let wire = Arc::new(Wire {
+    pub(super) fn open(self: &Arc<Self>, connection: &Connection) -> Arc<ConnectionStats> {
+        let traffic = Arc::new(ConnectionStats {
             connection: connection.clone(),
-            account: Arc::clone(self),
+            stats: Arc::clone(self),
         });
-        lock(&self.wires).live.push(Arc::downgrade(&wire));
-        wire
+        lock(&self.tracked).live.push(Arc::downgrade(&traffic));
+        traffic
     }
 
     /// Returns the permits that limit the peer to `max` concurrent calls per lane, across all its connections.
-    pub(super) fn calls(&self, max: usize) -> Arc<PeerPlaces> {
-        let places = || Arc::new(PeerPlaces([(); 3].map(|()| Arc::new(Semaphore::new(max)))));
-        Arc::clone(self.calls.get_or_init(places))
+    pub(super) fn calls(&self, max: usize) -> Arc<PeerPermits> {
+        let permits = || Arc::new(PeerPermits([(); 3].map(|()| Arc::new(Semaphore::new(max)))));
+        Arc::clone(self.calls.get_or_init(permits))
     }
 
     /// Adds the counts of an evicted peer.
@@ -204,27 +204,29 @@ impl Account {
             own.fetch_add(read(theirs), Ordering::Relaxed);
         }
         let bytes = gone.bytes();
-        let mut wires = lock(&self.wires);
-        wires.ended = wires.ended.plus(bytes);
+        let mut tracked = lock(&self.tracked);
+        tracked.ended = tracked.ended.plus(bytes);
     }
 
-    fn bytes(&self) -> WireBytes {
+    fn bytes(&self) -> ByteCounts {
         // These references must outlive the lock guard, because dropping the last one takes the lock.
         let (live, ended): (Vec<_>, _) = {
-            let wires = lock(&self.wires);
-            let live = wires.live.iter().filter_map(Weak::upgrade).collect();
-            (live, wires.ended)
+            let tracked = lock(&self.tracked);
+            let live = tracked.live.iter().filter_map(Weak::upgrade).collect();
+            (live, tracked.ended)
         };
         let sum = live
             .iter()
-            .fold(ended, |sum, wire: &Arc<Wire>| sum.plus(wire.bytes()));
-        let mut wires = lock(&self.wires);
-        wires.read = wires.read.max(sum);
-        wires.read
+            .fold(ended, |sum, traffic: &Arc<ConnectionStats>| {
+                sum.plus(traffic.bytes())
+            });
+        let mut tracked = lock(&self.tracked);
+        tracked.read = tracked.read.max(sum);
+        tracked.read
     }
 
     fn read(&self) -> PeerTraffic {
-        let WireBytes(bytes_sent, bytes_received) = self.bytes();
+        let ByteCounts(bytes_sent, bytes_received) = self.bytes();
         PeerTraffic {
             bytes_sent,
             bytes_received,
@@ -237,40 +239,40 @@ impl Account {
 }
 
 /// A connection whose traffic is counted for its peer.
-pub(super) struct Wire {
+pub(super) struct ConnectionStats {
     connection: Connection,
-    account: Arc<Account>,
+    stats: Arc<PeerStats>,
 }
 
-impl Wire {
-    fn bytes(&self) -> WireBytes {
+impl ConnectionStats {
+    fn bytes(&self) -> ByteCounts {
         let stats = self.connection.stats();
-        WireBytes(stats.udp_tx.bytes, stats.udp_rx.bytes)
+        ByteCounts(stats.udp_tx.bytes, stats.udp_rx.bytes)
     }
 
     pub(super) fn call_made(&self) {
-        add(&self.account.calls_made);
+        add(&self.stats.calls_made);
     }
 
     pub(super) fn call_answered(&self) {
-        add(&self.account.calls_answered);
+        add(&self.stats.calls_answered);
     }
 
     pub(super) fn datagram_sent(&self) {
-        add(&self.account.datagrams_sent);
+        add(&self.stats.datagrams_sent);
     }
 
     pub(super) fn datagram_received(&self) {
-        add(&self.account.datagrams_received);
+        add(&self.stats.datagrams_received);
     }
 }
 
-impl Drop for Wire {
+impl Drop for ConnectionStats {
     fn drop(&mut self) {
         let bytes = self.bytes();
-        let mut wires = lock(&self.account.wires);
-        wires.ended = wires.ended.plus(bytes);
-        wires.live.retain(|wire| wire.strong_count() > 0);
+        let mut tracked = lock(&self.stats.tracked);
+        tracked.ended = tracked.ended.plus(bytes);
+        tracked.live.retain(|traffic| traffic.strong_count() > 0);
     }
 }
 
@@ -293,18 +295,18 @@ mod tests {
     /// Peers beyond the limit share one entry until another peer disconnects. No counts are lost.
     #[test]
     fn accounts_are_bounded() {
-        let accounts = Accounts::default();
-        let max = ACCOUNTS_MAX as u64;
-        let mut here: Vec<_> = (0..max).map(|node| accounts.of(NodeId(node))).collect();
-        here.iter().for_each(|account| add(&account.calls_made));
+        let peer_stats = EndpointStats::default();
+        let max = PEERS_MAX as u64;
+        let mut here: Vec<_> = (0..max).map(|node| peer_stats.of(NodeId(node))).collect();
+        here.iter().for_each(|stats| add(&stats.calls_made));
         let (first, last) = (NodeId(0), NodeId(max));
-        add(&accounts.of(last).calls_made);
-        assert_eq!(accounts.peer(last), None);
-        assert_eq!(accounts.peer(first).unwrap().calls_made, 1);
+        add(&peer_stats.of(last).calls_made);
+        assert_eq!(peer_stats.peer(last), None);
+        assert_eq!(peer_stats.peer(first).unwrap().calls_made, 1);
         here.swap_remove(0);
-        add(&accounts.of(last).calls_made);
-        assert_eq!(accounts.peer(last).unwrap().calls_made, 1);
-        assert_eq!(accounts.peer(first), None);
-        assert_eq!(accounts.total().calls_made, max + 2);
+        add(&peer_stats.of(last).calls_made);
+        assert_eq!(peer_stats.peer(last).unwrap().calls_made, 1);
+        assert_eq!(peer_stats.peer(first), None);
+        assert_eq!(peer_stats.total().calls_made, max + 2);
     }
 }

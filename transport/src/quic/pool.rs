@@ -14,15 +14,15 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
 use super::calls::Calls;
-use super::certificate_checks::Gate;
+use super::certificate_checks::CertificateChecks;
 use super::closed_ports::ClosedPorts;
-use super::dial_limiter::{Dials, Turn};
+use super::dial_limiter::{DialLimiter, DialPermit};
 use super::frame::{self, Kind, Outcome};
-use super::peer_stats::Wire;
+use super::peer_stats::ConnectionStats;
 use super::relay::canonical;
 use super::settings::{DialConfigs, QuicSettings};
-use super::{STRANGER, dial_errors};
-use crate::address_book::{Ways, first};
+use super::{REJECTED, dial_errors};
+use crate::address_book::{AddressBook, first};
 use crate::identity::{CertificateFacts, NodeName};
 use crate::link::{BoxFuture, CallError, Lane, Target};
 use crate::relayed;
@@ -77,7 +77,7 @@ pub(super) struct Dialled {
     /// The peer's certificate.
     pub(super) peer: CertificateFacts,
     /// Counts this connection's traffic.
-    pub(super) wire: Arc<Wire>,
+    pub(super) traffic: Arc<ConnectionStats>,
     progress: Arc<Mutex<Progress>>,
     /// The multiplexed stream for small calls, opened on first use.
     calls: Arc<Mutex<Option<Arc<Calls>>>>,
@@ -98,8 +98,8 @@ impl Dialled {
 
     /// Returns the multiplexed stream for small calls, opening it if needed.
     pub(super) async fn calls(&self) -> Result<Arc<Calls>, ConnectionError> {
-        let standing = lock(&self.calls).clone();
-        if let Some(calls) = standing.filter(|calls| !calls.is_lost()) {
+        let existing = lock(&self.calls).clone();
+        if let Some(calls) = existing.filter(|calls| !calls.is_lost()) {
             return Ok(calls);
         }
         // If two callers race, both streams work and the later one is kept.
@@ -145,7 +145,7 @@ pub(super) enum DialFailure {
 }
 
 impl DialFailure {
-    pub(super) fn blame(self, target: Target) -> CallError {
+    pub(super) fn classify(self, target: Target) -> CallError {
         match self {
             Self::Unreachable(reason) => CallError::Unreachable { target, reason },
             Self::Untrusted(reason) => CallError::Untrusted { target, reason },
@@ -193,14 +193,14 @@ impl Entry {
 pub(super) struct Pool {
     endpoint: Endpoint,
     cluster: ClusterId,
-    gate: Arc<Gate>,
-    ways: Arc<Ways>,
+    checks: Arc<CertificateChecks>,
+    address_book: Arc<AddressBook>,
     /// Recent "port unreachable" errors.
     pub(super) ports: Arc<ClosedPorts>,
     configs: Mutex<DialConfigs>,
     dial_timeout: Duration,
     connections_max: usize,
-    gossip_dials: Arc<Dials>,
+    gossip_dials: Arc<DialLimiter>,
     /// The runtime for dials and connections, which may differ from the callers' runtimes.
     runtime: Handle,
     entries: Mutex<HashMap<(SocketAddr, Class), Entry>>,
@@ -210,8 +210,8 @@ impl Pool {
     pub(super) fn new(
         endpoint: Endpoint,
         cluster: ClusterId,
-        gate: Arc<Gate>,
-        ways: Arc<Ways>,
+        checks: Arc<CertificateChecks>,
+        address_book: Arc<AddressBook>,
         ports: Arc<ClosedPorts>,
         configs: DialConfigs,
         settings: &QuicSettings,
@@ -219,13 +219,13 @@ impl Pool {
         Self {
             endpoint,
             cluster,
-            gate,
-            ways,
+            checks,
+            address_book,
             ports,
             configs: Mutex::new(configs),
             dial_timeout: settings.dial,
             connections_max: settings.connections_dialled_max,
-            gossip_dials: Arc::new(Dials::new(settings.gossip_dials_max)),
+            gossip_dials: Arc::new(DialLimiter::new(settings.gossip_dials_max)),
             runtime: Handle::current(),
             entries: Mutex::new(HashMap::new()),
         }
@@ -253,15 +253,15 @@ impl Pool {
     }
 
     /// Closes connections to peers that are revoked or whose authority is no longer trusted.
-    pub(super) fn drop_unwelcome(&self) {
+    pub(super) fn close_untrusted(&self) {
         lock(&self.entries).retain(|_, entry| {
             let dialled = entry.dial.peek().and_then(|result| result.as_ref().ok());
             let unwelcome = dialled.filter(|dialled| {
-                self.gate.is_revoked(dialled.node()) || !self.gate.is_trusted(&dialled.peer)
+                self.checks.is_revoked(dialled.node()) || !self.checks.is_trusted(&dialled.peer)
             });
             if let Some(dialled) = unwelcome {
                 let reason = format!("the certificate of {} was revoked", dialled.peer.name);
-                dialled.connection.close(STRANGER, reason.as_bytes());
+                dialled.connection.close(REJECTED, reason.as_bytes());
             }
             unwelcome.is_none()
         });
@@ -270,8 +270,8 @@ impl Pool {
     /// Returns a pooled or new connection to the first address of `target` that responds. Concurrent callers share a
     /// dial, which continues if one of them is cancelled.
     pub(super) async fn get(&self, target: Target, class: Class) -> Result<Dialled, CallError> {
-        let ways = self.ways.to(target).into_iter();
-        let tries = ways.map(|address| async move {
+        let address_book = self.address_book.to(target).into_iter();
+        let tries = address_book.map(|address| async move {
             let dialled = self.at(address, target.node, class).await;
             dialled.map_err(|failure| (address, failure))
         });
@@ -280,9 +280,9 @@ impl Pool {
                 1 => failures.remove(0).1,
                 _ => DialFailure::of_all(failures),
             };
-            failure.blame(target)
+            failure.classify(target)
         })?;
-        self.ways.answered(dialled.node(), dialled.address);
+        self.address_book.answered(dialled.node(), dialled.address);
         Ok(dialled)
     }
 
@@ -334,22 +334,22 @@ impl Pool {
     fn dial(&self, address: SocketAddr, class: Class) -> Dial {
         let endpoint = self.endpoint.clone();
         let configs = lock(&self.configs).clone();
-        let (config, turns) = match class {
+        let (config, limiter) = match class {
             Class::Gossip => (configs.gossip, Some(Arc::clone(&self.gossip_dials))),
             Class::Consensus | Class::General | Class::Bulk | Class::Relay => (configs.usual, None),
         };
         let (cluster, dial_timeout) = (self.cluster, self.dial_timeout);
-        let (gate, ports) = (Arc::clone(&self.gate), Arc::clone(&self.ports));
+        let (checks, ports) = (Arc::clone(&self.checks), Arc::clone(&self.ports));
         let task = self.runtime.spawn(async move {
-            let mut turn = match &turns {
-                Some(turns) => {
+            let mut permit = match &limiter {
+                Some(limiter) => {
                     let too_many = || DialFailure::Unreachable("too many are being dialled".to_owned());
-                    Some(turns.turn().await.ok_or_else(too_many)?)
+                    Some(limiter.permit().await.ok_or_else(too_many)?)
                 }
                 None => None,
             };
             let begin = Instant::now();
-            let established = establish(&endpoint, config, address, cluster, &gate, turn.as_mut());
+            let established = establish(&endpoint, config, address, cluster, &checks, permit.as_mut());
             tokio::select! {
                 result = timeout(dial_timeout, established) => result.unwrap_or_else(|_| {
                     Err(DialFailure::Unreachable(format!("no answer within {dial_timeout:?}")))
@@ -388,25 +388,25 @@ async fn establish(
     config: ClientConfig,
     address: SocketAddr,
     cluster: ClusterId,
-    gate: &Gate,
-    turn: Option<&mut Turn<'_>>,
+    checks: &CertificateChecks,
+    permit: Option<&mut DialPermit<'_>>,
 ) -> Result<Dialled, DialFailure> {
     can_dial(endpoint, address)?;
     let mut connecting = endpoint
         .connect_with(config, address, &NodeName::any_of(cluster))
         .map_err(|error| DialFailure::Unreachable(error.to_string()))?;
-    if let Some(turn) = turn {
-        turn.hear(connecting.handshake_data()).await;
+    if let Some(permit) = permit {
+        permit.first_response(connecting.handshake_data()).await;
     }
     let connection = connecting.await.map_err(|error| {
-        gate.note_failed(address, &error);
-        dial_errors::blame(&error)
+        checks.note_failed(address, &error);
+        dial_errors::classify(&error)
     })?;
-    let peer = gate
+    let peer = checks
         .check(&connection)
         .map_err(|reason| DialFailure::Untrusted(reason.text))?;
     let lost = |connection: &Connection, reason: String| match connection.close_reason() {
-        Some(error) => dial_errors::blame(&error),
+        Some(error) => dial_errors::classify(&error),
         None => DialFailure::Unreachable(reason),
     };
     match greet(&connection).await {
@@ -417,7 +417,7 @@ async fn establish(
             })),
             calls: Arc::default(),
             runtime: Handle::current(),
-            wire: gate.accounts.of(peer.name.node).open(&connection),
+            traffic: checks.peer_stats.of(peer.name.node).open(&connection),
             connection,
             address,
             peer,

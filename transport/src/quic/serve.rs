@@ -13,30 +13,30 @@ use tokio::sync::mpsc::{self, OwnedPermit};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout;
 
-use super::certificate_checks::Gate;
-use super::chunks::{self, Message, Pieces};
+use super::certificate_checks::CertificateChecks;
+use super::chunks::{self, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
-use super::join_endpoint::Door;
-use super::peer_stats::{PeerPlaces, Wire};
-use super::relay::{FRAME_BYTES_MAX, Port, Switchboard, canonical};
+use super::join_endpoint::JoinEndpoint;
+use super::peer_stats::{ConnectionStats, PeerPermits};
+use super::relay::{FRAME_BYTES_MAX, RelayServer, TunnelEnd, canonical};
 use super::settings::QuicSettings;
-use super::{STRANGER, id_prefix};
-use crate::address_book::Ways;
+use super::{REJECTED, id_prefix};
+use crate::address_book::AddressBook;
 use crate::identity::CertificateFacts;
 use crate::link::{Handler, Lane, Peer, Refused};
 use crate::relayed;
 
 /// The handshake timeout. It is longer than the client's dial timeout.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum incoming connections per node; beyond this the oldest are closed. Allows for five classes at each of four
 /// addresses, plus stale connections from before a restart.
 const CONNECTIONS_PER_NODE_MAX: usize = 32;
 /// The timeout for reading a request, and again for writing its response.
-const PEER_PATIENCE: Duration = Duration::from_secs(30);
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for writing each chunk of a blob.
-const PIECE_PATIENCE: Duration = Duration::from_secs(10);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The chunk size for reading a blob from disk.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Blob streams have a lower priority than all other streams.
 const BULK_PRIORITY: i32 = -1;
 
@@ -52,30 +52,30 @@ const ONE_WAY_BYTES_MAX: usize = if DATAGRAM_BYTES_MAX > FRAME_BYTES_MAX {
 struct Caller {
     from: Peer,
     connection: Connection,
-    gate: Arc<Gate>,
+    checks: Arc<CertificateChecks>,
     /// Counts this connection's traffic.
-    wire: Arc<Wire>,
+    traffic: Arc<ConnectionStats>,
     /// Set once the connection has become a relay tunnel.
-    port: Arc<OnceCell<Port>>,
+    tunnel: Arc<OnceCell<TunnelEnd>>,
     /// The peer's call permits, shared by all its connections.
-    open: Arc<PeerPlaces>,
+    open: Arc<PeerPermits>,
 }
 
 impl Caller {
     /// Passes a datagram to the relay if this connection is a tunnel, and otherwise to the handler.
-    fn sort(&self, handler: &dyn Handler, payload: Bytes) {
+    fn dispatch(&self, handler: &dyn Handler, payload: Bytes) {
         if payload.is_empty() {
             // An empty datagram is a ping, or a tunnel's heartbeat.
-            if let Some(port) = self.port.get() {
-                port.tried();
+            if let Some(tunnel) = self.tunnel.get() {
+                tunnel.heartbeat();
             }
-        } else if let Some(port) = self.port.get() {
-            port.take(payload);
+        } else if let Some(tunnel) = self.tunnel.get() {
+            tunnel.take(payload);
         } else if payload.len() <= DATAGRAM_BYTES_MAX {
-            self.wire.datagram_received();
+            self.traffic.datagram_received();
             handler.datagram(self.from, payload);
         } else {
-            self.gate.accounts.dropped();
+            self.checks.peer_stats.dropped();
             tracing::debug!(peer = %self.from.node, bytes = payload.len(), "datagram too long");
         }
     }
@@ -83,12 +83,12 @@ impl Caller {
 
 /// Serves an endpoint's incoming connections.
 pub(super) struct Server {
-    gate: Arc<Gate>,
-    door: Arc<Door>,
+    checks: Arc<CertificateChecks>,
+    join_endpoint: Arc<JoinEndpoint>,
     /// The server configuration for gossip connections.
     gossip: watch::Receiver<Arc<ServerConfig>>,
-    ways: Arc<Ways>,
-    board: Arc<Switchboard>,
+    address_book: Arc<AddressBook>,
+    relay_server: Arc<RelayServer>,
     handler: Arc<dyn Handler>,
     raft: Semaphore,
     client: Semaphore,
@@ -97,26 +97,26 @@ pub(super) struct Server {
     connections: Arc<Semaphore>,
     connections_max: usize,
     calls_per_peer_max: usize,
-    patience: Duration,
+    permit_timeout: Duration,
 }
 
 impl Server {
     pub(super) fn new(
-        gate: Arc<Gate>,
-        door: Arc<Door>,
+        checks: Arc<CertificateChecks>,
+        join_endpoint: Arc<JoinEndpoint>,
         gossip: watch::Receiver<Arc<ServerConfig>>,
-        ways: Arc<Ways>,
-        board: Arc<Switchboard>,
+        address_book: Arc<AddressBook>,
+        relay_server: Arc<RelayServer>,
         handler: Arc<dyn Handler>,
         settings: &QuicSettings,
     ) -> Self {
         let lane = || Semaphore::new(settings.calls_per_lane_max);
         Self {
-            gate,
-            door,
+            checks,
+            join_endpoint,
             gossip,
-            ways,
-            board,
+            address_book,
+            relay_server,
             handler,
             raft: lane(),
             client: lane(),
@@ -125,7 +125,7 @@ impl Server {
             connections: Arc::new(Semaphore::new(settings.connections_accepted_max)),
             connections_max: settings.connections_accepted_max,
             calls_per_peer_max: settings.calls_per_peer_max,
-            patience: settings.patience,
+            permit_timeout: settings.permit_timeout,
         }
     }
 
@@ -141,23 +141,27 @@ impl Server {
                 incoming.retry().ok();
                 continue;
             }
-            let Ok(place) = self.connections.clone().try_acquire_owned() else {
+            let Ok(permit) = self.connections.clone().try_acquire_owned() else {
                 tracing::warn!(from = %incoming.remote_address(), "refused: too many connections");
                 incoming.refuse();
                 continue;
             };
             let server = self.clone();
             tokio::spawn(async move {
-                server.welcome(incoming).await;
-                drop(place);
+                server.accept(incoming).await;
+                drop(permit);
             });
         }
     }
 
-    async fn welcome(self: &Arc<Self>, incoming: Incoming) {
+    async fn accept(self: &Arc<Self>, incoming: Incoming) {
         if id_prefix::JOINING.is_on(&incoming) {
             match self.handler.door() {
-                Some(keeper) => self.door.open(incoming, keeper, &self.gate).await,
+                Some(join_handler) => {
+                    self.join_endpoint
+                        .open(incoming, join_handler, &self.checks)
+                        .await
+                }
                 None => incoming.refuse(),
             }
             return;
@@ -170,22 +174,22 @@ impl Server {
             }
             incoming.await
         };
-        let connection = match timeout(HANDSHAKE_PATIENCE, handshake).await {
+        let connection = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
-                self.gate.note_failed(address, &error);
+                self.checks.note_failed(address, &error);
                 return tracing::debug!(%address, %error, "handshake failed");
             }
             Err(_) => return tracing::debug!(%address, "handshake took too long"),
         };
-        match self.gate.check(&connection) {
-            Ok(facts) => self.attend(&connection, &facts, address).await,
+        match self.checks.check(&connection) {
+            Ok(facts) => self.serve_connection(&connection, &facts, address).await,
             Err(reason) => tracing::warn!(%address, reason = reason.text, "refused"),
         }
     }
 
     /// Serves a connection until it closes or the peer's certificate becomes invalid.
-    async fn attend(
+    async fn serve_connection(
         self: &Arc<Self>,
         connection: &Connection,
         facts: &CertificateFacts,
@@ -196,27 +200,27 @@ impl Server {
             role: facts.role,
             address,
         };
-        self.ways.dialled_from(from.node, address);
-        let account = self.gate.accounts.of(from.node);
+        self.address_book.dialled_from(from.node, address);
+        let stats = self.checks.peer_stats.of(from.node);
         let caller = Caller {
             from,
             connection: connection.clone(),
-            gate: Arc::clone(&self.gate),
-            wire: account.open(connection),
-            port: Arc::default(),
-            open: account.calls(self.calls_per_peer_max),
+            checks: Arc::clone(&self.checks),
+            traffic: stats.open(connection),
+            tunnel: Arc::default(),
+            open: stats.calls(self.calls_per_peer_max),
         };
-        self.gate
-            .accounts
+        self.checks
+            .peer_stats
             .keep_latest(from.node, CONNECTIONS_PER_NODE_MAX);
-        let end = self.gate.end_of(facts);
+        let end = self.checks.invalidated(facts);
         tokio::pin!(end);
         loop {
             tokio::select! {
                 reason = &mut end => {
                     tracing::warn!(%address, reason = reason.text, "a connection was ended");
-                    self.gate.refusals.note(reason.word);
-                    return connection.close(STRANGER, reason.text.as_bytes());
+                    self.checks.refusals.note(reason.label);
+                    return connection.close(REJECTED, reason.text.as_bytes());
                 }
                 stream = connection.accept_bi() => {
                     let Ok((send, recv)) = stream else { return };
@@ -233,7 +237,7 @@ impl Server {
                 }
                 datagram = connection.read_datagram() => {
                     let Ok(payload) = datagram else { return };
-                    caller.sort(self.handler.as_ref(), payload);
+                    caller.dispatch(self.handler.as_ref(), payload);
                 }
             }
         }
@@ -245,17 +249,17 @@ impl Server {
         send: SendStream,
         mut recv: RecvStream,
     ) -> Result<(), FrameError> {
-        let (kind, length) = patiently(frame::read_kind(&mut recv)).await?;
+        let (kind, length) = with_peer_timeout(frame::read_kind(&mut recv)).await?;
         let from = caller.from;
         match kind {
             Kind::Hello => reply(send, Outcome::Done, Bytes::new()).await,
             Kind::Call(lane) => {
-                caller.wire.call_answered();
+                caller.traffic.call_answered();
                 self.call(&caller, lane, length, send, recv).await
             }
             Kind::Calls => self.calls(caller, send, recv).await,
             Kind::Blob => {
-                caller.wire.call_answered();
+                caller.traffic.call_answered();
                 self.blob(from, length, send, recv).await
             }
             Kind::Relay if relayed::route(from.address).is_some() => {
@@ -264,13 +268,13 @@ impl Server {
             }
             Kind::Relay => {
                 // A repeated request reuses the existing tunnel.
-                let connect = async || self.board.connect(from.node, &caller.connection);
-                match caller.port.get_or_try_init(connect).await {
+                let connect = async || self.relay_server.connect(from.node, &caller.connection);
+                match caller.tunnel.get_or_try_init(connect).await {
                     Ok(_) => reply(send, Outcome::Done, Bytes::new()).await,
                     Err(reason) => reply(send, Outcome::Refused, reason.into()).await,
                 }
             }
-            Kind::Knock => Err(FrameError::Lost(
+            Kind::Join => Err(FrameError::Lost(
                 "a knock on a node's connection".to_owned(),
             )),
         }
@@ -289,7 +293,7 @@ impl Server {
                 tracing::debug!(%error, "replies dropped");
             }
         });
-        let mut requests = Pieces::new(recv);
+        let mut requests = ChunkReader::new(recv);
         // Stop once the peer no longer reads responses, even if it keeps sending. Pending responses are discarded.
         while let Some(request) = tokio::select! {
             request = requests.next() => request?,
@@ -299,19 +303,19 @@ impl Server {
                 Kind::Call(lane) if request.is_last => lane,
                 _ => return Err(FrameError::Unknown(request.tag)),
             };
-            caller.wire.call_answered();
+            caller.traffic.call_answered();
             // Backpressure: stop reading while too many responses on this stream are pending or unwritten.
-            let Ok(place) = replies.clone().reserve_owned().await else {
+            let Ok(permit) = replies.clone().reserve_owned().await else {
                 return Ok(());
             };
             let answer = Answer {
-                place: Some(place),
+                permit: Some(permit),
                 number: request.number,
             };
             let (server, from) = (Arc::clone(&self), caller.from);
             let open = Arc::clone(&caller.open);
             tokio::spawn(async move {
-                let (done, own) = server.carry_out(from, &open, lane, request.body).await;
+                let (done, own) = server.execute(from, &open, lane, request.body).await;
                 answer.give(done, own);
             });
         }
@@ -320,15 +324,15 @@ impl Server {
 
     /// Handles a call and returns the response with the peer's permit. The permit is held until the response is
     /// written, which throttles a peer that does not read.
-    async fn carry_out(
+    async fn execute(
         &self,
         from: Peer,
-        open: &PeerPlaces,
+        open: &PeerPermits,
         lane: Lane,
         request: Bytes,
     ) -> ((Outcome, Bytes), Option<OwnedSemaphorePermit>) {
         match self.admit(from, open, lane).await {
-            Ok((own, _place)) => (self.handle(from, lane, request).await, Some(own)),
+            Ok((own, _permit)) => (self.handle(from, lane, request).await, Some(own)),
             Err(reason) => ((Outcome::Refused, reason), None),
         }
     }
@@ -338,17 +342,21 @@ impl Server {
     async fn admit(
         &self,
         from: Peer,
-        open: &PeerPlaces,
+        open: &PeerPermits,
         lane: Lane,
     ) -> Result<(OwnedSemaphorePermit, SemaphorePermit<'_>), Bytes> {
         if !lane.may_ask(from.role) {
             return Err(format!("a {} does not call on lane {lane}", from.role).into());
         }
-        let own = timeout(self.patience, Arc::clone(open.on(lane)).acquire_owned()).await;
+        let own = timeout(
+            self.permit_timeout,
+            Arc::clone(open.on(lane)).acquire_owned(),
+        )
+        .await;
         let own = own.ok().and_then(Result::ok);
         let own = own.ok_or_else(|| self.overloaded(lane))?;
-        let place = self.place(self.places(lane)).await;
-        Ok((own, place.ok_or_else(|| self.overloaded(lane))?))
+        let permit = self.permit(self.permits(lane)).await;
+        Ok((own, permit.ok_or_else(|| self.overloaded(lane))?))
     }
 
     async fn handle(&self, from: Peer, lane: Lane, request: Bytes) -> (Outcome, Bytes) {
@@ -372,11 +380,11 @@ impl Server {
         mut recv: RecvStream,
     ) -> Result<(), FrameError> {
         let from = caller.from;
-        let _places = match self.admit(from, &caller.open, lane).await {
-            Ok(places) => places,
+        let _permits = match self.admit(from, &caller.open, lane).await {
+            Ok(permits) => permits,
             Err(reason) => return reply(send, Outcome::Refused, reason).await,
         };
-        let request = match patiently(frame::read_body(&mut recv, length)).await {
+        let request = match with_peer_timeout(frame::read_body(&mut recv, length)).await {
             Err(FrameError::TooLarge(_)) => {
                 let bound = MESSAGE_BYTES_MAX.to_string();
                 return reply(send, Outcome::TooLarge, bound.into()).await;
@@ -394,10 +402,10 @@ impl Server {
         send: SendStream,
         mut recv: RecvStream,
     ) -> Result<(), FrameError> {
-        let Some(_place) = self.place(&self.blobs).await else {
+        let Some(_permit) = self.permit(&self.blobs).await else {
             return reply(send, Outcome::Refused, self.overloaded("blob")).await;
         };
-        let body = patiently(frame::read_body(&mut recv, length)).await?;
+        let body = with_peer_timeout(frame::read_body(&mut recv, length)).await?;
         let Ok(hash) = <[u8; 32]>::try_from(&body[..]) else {
             return reply(send, Outcome::Refused, "a blob hash has 32 bytes".into()).await;
         };
@@ -411,7 +419,7 @@ impl Server {
             .await;
         };
         match tokio::fs::File::open(&path).await {
-            Ok(file) => pour(file, send).await,
+            Ok(file) => send_blob(file, send).await,
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "a blob cannot be read");
                 reply(
@@ -424,7 +432,7 @@ impl Server {
         }
     }
 
-    fn places(&self, lane: Lane) -> &Semaphore {
+    fn permits(&self, lane: Lane) -> &Semaphore {
         match lane {
             Lane::Raft => &self.raft,
             Lane::Client => &self.client,
@@ -432,14 +440,17 @@ impl Server {
         }
     }
 
-    async fn place<'a>(&self, places: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
-        timeout(self.patience, places.acquire()).await.ok()?.ok()
+    async fn permit<'a>(&self, permits: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
+        timeout(self.permit_timeout, permits.acquire())
+            .await
+            .ok()?
+            .ok()
     }
 
     fn overloaded(&self, what: impl std::fmt::Display) -> Bytes {
         format!(
             "overloaded: no place on lane {what} within {:?}; try again later",
-            self.patience
+            self.permit_timeout
         )
         .into()
     }
@@ -447,7 +458,7 @@ impl Server {
 
 /// The pending response to a multiplexed call.
 struct Answer {
-    place: Option<OwnedPermit<Message>>,
+    permit: Option<OwnedPermit<Message>>,
     number: u32,
 }
 
@@ -457,13 +468,13 @@ impl Answer {
     }
 
     fn send(&mut self, outcome: Outcome, body: Bytes, own: Option<OwnedSemaphorePermit>) {
-        if let Some(place) = self.place.take() {
+        if let Some(permit) = self.permit.take() {
             let (tag, number) = (outcome.byte(), self.number);
-            place.send(Message {
+            permit.send(Message {
                 tag,
                 number,
                 body,
-                _place: own,
+                _permit: own,
             });
         }
     }
@@ -477,19 +488,21 @@ impl Drop for Answer {
 }
 
 async fn reply(mut send: SendStream, outcome: Outcome, body: Bytes) -> Result<(), FrameError> {
-    patiently(frame::write_reply(&mut send, outcome, body)).await
+    with_peer_timeout(frame::write_reply(&mut send, outcome, body)).await
 }
 
-async fn patiently<T>(work: impl Future<Output = Result<T, FrameError>>) -> Result<T, FrameError> {
-    timeout(PEER_PATIENCE, work).await.unwrap_or_else(|_| {
+async fn with_peer_timeout<T>(
+    work: impl Future<Output = Result<T, FrameError>>,
+) -> Result<T, FrameError> {
+    timeout(PEER_TIMEOUT, work).await.unwrap_or_else(|_| {
         Err(FrameError::Lost(format!(
-            "the peer took over {PEER_PATIENCE:?}"
+            "the peer took over {PEER_TIMEOUT:?}"
         )))
     })
 }
 
 /// Sends the file's length as the response, followed by its contents.
-async fn pour(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), FrameError> {
+async fn send_blob(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), FrameError> {
     let disk = |error: std::io::Error| FrameError::Lost(format!("reading the blob: {error}"));
     let length = file.metadata().await.map_err(disk)?.len();
     if length > BLOB_BYTES_MAX {
@@ -499,14 +512,14 @@ async fn pour(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), Fra
     // Fails only on a stream that has ended; writing would report that.
     send.set_priority(BULK_PRIORITY).ok();
     let announced = Bytes::copy_from_slice(&length.to_be_bytes());
-    patiently(frame::write_head(&mut send, Outcome::Done, announced)).await?;
+    with_peer_timeout(frame::write_head(&mut send, Outcome::Done, announced)).await?;
     loop {
-        let mut piece = BytesMut::with_capacity(PIECE_BYTES);
-        if file.read_buf(&mut piece).await.map_err(disk)? == 0 {
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        if file.read_buf(&mut chunk).await.map_err(disk)? == 0 {
             send.finish().ok();
             return Ok(());
         }
-        timeout(PIECE_PATIENCE, send.write_chunk(piece.freeze()))
+        timeout(CHUNK_TIMEOUT, send.write_chunk(chunk.freeze()))
             .await
             .map_err(|_| FrameError::Lost("the peer stopped taking the blob".to_owned()))??;
     }
@@ -515,8 +528,8 @@ async fn pour(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), Fra
 /// Receives a datagram that was sent as a stream because it did not fit a packet.
 async fn large_datagram(handler: Arc<dyn Handler>, caller: Caller, mut recv: RecvStream) {
     let peer = caller.from.node;
-    match timeout(PEER_PATIENCE, recv.read_to_end(ONE_WAY_BYTES_MAX)).await {
-        Ok(Ok(payload)) => caller.sort(handler.as_ref(), payload.into()),
+    match timeout(PEER_TIMEOUT, recv.read_to_end(ONE_WAY_BYTES_MAX)).await {
+        Ok(Ok(payload)) => caller.dispatch(handler.as_ref(), payload.into()),
         Ok(Err(error)) => tracing::debug!(%peer, %error, "datagram stream dropped"),
         Err(_) => tracing::debug!(%peer, "datagram stream took too long"),
     }

@@ -46,11 +46,11 @@ pub struct QuicSettings {
     /// Maximum blobs served concurrently.
     pub blobs_served_max: usize,
     /// Maximum nodes attached to this node as their relay. Four times as many may call them through it.
-    pub relay_lines_max: usize,
+    pub relay_attached_max: usize,
     /// The rate limit for each node that sends through this relay.
     pub relay_bytes_per_second: u32,
     /// The time that a call may wait for a permit before it is refused as overloaded.
-    pub patience: Duration,
+    pub permit_timeout: Duration,
 }
 
 impl Default for QuicSettings {
@@ -67,9 +67,9 @@ impl Default for QuicSettings {
             calls_per_lane_max: CALLS_PER_LANE_MAX,
             calls_per_peer_max: 512,
             blobs_served_max: 32,
-            relay_lines_max: 512,
+            relay_attached_max: 512,
             relay_bytes_per_second: 8 << 20,
-            patience: Duration::from_secs(1),
+            permit_timeout: Duration::from_secs(1),
         }
     }
 }
@@ -103,16 +103,16 @@ pub(super) const fn bytes_u32(bytes: usize) -> u32 {
 }
 
 /// The keep-alive interval and idle timeout of a connection.
-struct Patience {
+struct Timeouts {
     keep_alive: Option<Duration>,
     idle: Duration,
 }
 
-fn transport(patience: &Patience) -> TransportConfig {
+fn transport(timeouts: &Timeouts) -> TransportConfig {
     let mut config = TransportConfig::default();
     config
-        .keep_alive_interval(patience.keep_alive)
-        .max_idle_timeout(IdleTimeout::try_from(patience.idle).ok())
+        .keep_alive_interval(timeouts.keep_alive)
+        .max_idle_timeout(IdleTimeout::try_from(timeouts.idle).ok())
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
@@ -134,8 +134,8 @@ fn transport(patience: &Patience) -> TransportConfig {
 
 /// Disables MTU discovery, because gossip fits minimum-size packets. Discovery sends over 80 kB per connection, ten
 /// times as much as the handshake, and there is a connection to every member.
-fn gossip_transport(patience: &Patience) -> TransportConfig {
-    let mut config = transport(patience);
+fn gossip_transport(timeouts: &Timeouts) -> TransportConfig {
+    let mut config = transport(timeouts);
     config
         .mtu_discovery_config(None)
         .send_window(GOSSIP_WINDOW_BYTES);
@@ -156,15 +156,15 @@ pub(super) fn server(
 ) -> Result<AcceptConfigs, CredentialError> {
     let crypto = QuicServerConfig::try_from(tls::server(credential)?)
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
-    let patience = Patience {
+    let timeouts = Timeouts {
         keep_alive: None,
         idle: settings.gossip_idle.max(settings.idle),
     };
     let mut usual = ServerConfig::with_crypto(Arc::new(crypto));
     usual.max_incoming(settings.connections_accepted_max);
     let mut gossip = usual.clone();
-    usual.transport_config(Arc::new(transport(&patience)));
-    gossip.transport_config(Arc::new(gossip_transport(&patience)));
+    usual.transport_config(Arc::new(transport(&timeouts)));
+    gossip.transport_config(Arc::new(gossip_transport(&timeouts)));
     Ok(AcceptConfigs {
         usual,
         gossip: Arc::new(gossip),
@@ -186,11 +186,11 @@ pub(super) fn client(
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
     let mut usual = ClientConfig::new(Arc::new(crypto));
     let mut gossip = usual.clone();
-    usual.transport_config(Arc::new(transport(&Patience {
+    usual.transport_config(Arc::new(transport(&Timeouts {
         keep_alive: Some(settings.keep_alive),
         idle: settings.idle,
     })));
-    gossip.transport_config(Arc::new(gossip_transport(&Patience {
+    gossip.transport_config(Arc::new(gossip_transport(&Timeouts {
         keep_alive: Some(settings.gossip_keep_alive),
         idle: settings.gossip_idle,
     })));

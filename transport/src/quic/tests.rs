@@ -24,14 +24,14 @@ use crate::relayed;
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// A handler that blocks calls until it is given permits, and sends datagrams to a channel.
-struct Gate {
+struct BlockingHandler {
     /// Gains a permit for each call received.
     entered: Semaphore,
     permits: Semaphore,
     datagrams: mpsc::Sender<Bytes>,
 }
 
-impl Handler for Gate {
+impl Handler for BlockingHandler {
     fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async move {
             self.entered.add_permits(1);
@@ -53,7 +53,7 @@ impl Handler for Gate {
     }
 }
 
-impl Doorkeeper for Gate {
+impl Doorkeeper for BlockingHandler {
     fn knocked(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         self.entered.add_permits(1);
         Box::pin(std::future::ready(Ok(request)))
@@ -64,7 +64,7 @@ struct Pair {
     authority: ClusterAuthority,
     alice: Arc<QuicLink>,
     bob: Arc<QuicLink>,
-    gate: Arc<Gate>,
+    handler: Arc<BlockingHandler>,
     datagrams: mpsc::Receiver<Bytes>,
 }
 
@@ -83,17 +83,17 @@ impl Pair {
         };
         let (alice, bob) = (bind(1), bind(2));
         let (sender, datagrams) = mpsc::channel(16);
-        let gate = Arc::new(Gate {
+        let handler = Arc::new(BlockingHandler {
             entered: Semaphore::new(0),
             permits: Semaphore::new(0),
             datagrams: sender,
         });
-        bob.serve(gate.clone());
+        bob.serve(handler.clone());
         Self {
             authority,
             alice,
             bob,
-            gate,
+            handler,
             datagrams,
         }
     }
@@ -104,10 +104,10 @@ impl Pair {
     }
 
     fn link_at(&self, at: SocketAddr, node: u64, handler: Arc<dyn Handler>) -> Arc<QuicLink> {
-        let lasting = Millis::from_secs(3_600);
+        let lifetime = Millis::from_secs(3_600);
         let credential = self
             .authority
-            .issue(NodeId(node), Role::Voter, lasting, wall_clock());
+            .issue(NodeId(node), Role::Voter, lifetime, wall_clock());
         let link = QuicLink::bind(at, &credential.unwrap(), QuicSettings::default()).unwrap();
         link.serve(handler);
         link
@@ -131,13 +131,13 @@ impl Pair {
 async fn full_lanes_refuse() {
     let pair = Pair::new(&QuicSettings {
         calls_per_lane_max: 2,
-        patience: Duration::from_millis(100),
+        permit_timeout: Duration::from_millis(100),
         ..QuicSettings::default()
     });
     let call = |lane| pair.alice.call(pair.target(), lane, "x".into(), DEADLINE);
     let (first, second) = (call(Lane::Client), call(Lane::Client));
     let others = async {
-        let entered = timeout(DEADLINE, pair.gate.entered.acquire_many(2)).await;
+        let entered = timeout(DEADLINE, pair.handler.entered.acquire_many(2)).await;
         entered.unwrap().unwrap().forget();
         let Err(CallError::Refused(reason)) = call(Lane::Client).await else {
             panic!("a third call found a place");
@@ -146,7 +146,7 @@ async fn full_lanes_refuse() {
             reason.contains("overloaded") && reason.contains("client"),
             "{reason}"
         );
-        pair.gate.permits.add_permits(3);
+        pair.handler.permits.add_permits(3);
         call(Lane::Raft).await.unwrap();
     };
     let (first, second, ()) = tokio::join!(first, second, others);
@@ -178,7 +178,7 @@ async fn junk_frames_are_dropped() {
         let is_refusal = reply.first().is_none_or(|outcome| *outcome != 0);
         assert!(is_refusal, "{junk:?} was answered with {reply:?}");
     }
-    pair.gate.permits.add_permits(1);
+    pair.handler.permits.add_permits(1);
     let reply = pair
         .alice
         .call(pair.target(), Lane::Client, "x".into(), DEADLINE);
@@ -206,7 +206,7 @@ async fn calls_share_a_stream() {
     );
     assert!(matches!(given_up.await, Err(CallError::Unknown(_))));
     assert_eq!(first.waiting(), 0);
-    pair.gate.permits.add_permits(100);
+    pair.handler.permits.add_permits(100);
     // The last requests exceed the chunk size and use dedicated streams.
     let replies = futures::future::join_all((0..200).map(call)).await;
     for (number, reply) in replies.into_iter().enumerate() {
@@ -261,20 +261,20 @@ async fn translate(
     inside: &UdpSocket,
     outside: [&UdpSocket; 2],
     server: SocketAddr,
-    started_anew: &AtomicBool,
+    restarted: &AtomicBool,
 ) {
-    let (mut question, mut answer) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let (mut request, mut answer) = (vec![0; 1 << 16], vec![0; 1 << 16]);
     loop {
-        let way = outside[usize::from(started_anew.load(Ordering::SeqCst))];
+        let way = outside[usize::from(restarted.load(Ordering::SeqCst))];
         tokio::select! {
-            came = inside.recv_from(&mut question) => {
+            came = inside.recv_from(&mut request) => {
                 let (length, from) = came.unwrap();
                 // Ignore closed-port probes, which come from a separate socket.
                 if from != client {
                     continue;
                 }
-                let way = outside[usize::from(started_anew.load(Ordering::SeqCst))];
-                way.send_to(&question[..length], server).await.unwrap();
+                let way = outside[usize::from(restarted.load(Ordering::SeqCst))];
+                way.send_to(&request[..length], server).await.unwrap();
             }
             came = way.recv_from(&mut answer) => {
                 let (length, _) = came.unwrap();
@@ -288,7 +288,7 @@ async fn translate(
 #[tokio::test]
 async fn connections_survive_another_address() {
     let pair = Pair::new(&QuicSettings::default());
-    pair.gate.permits.add_permits(2);
+    pair.handler.permits.add_permits(2);
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
     let (inside, first, second) = (
         bind().await.unwrap(),
@@ -299,17 +299,17 @@ async fn connections_survive_another_address() {
         node: Some(pair.bob.node()),
         address: inside.local_addr().unwrap(),
     };
-    let started_anew = AtomicBool::new(false);
+    let restarted = AtomicBool::new(false);
     let calling = async {
-        for is_anew in [false, true] {
-            started_anew.store(is_anew, Ordering::SeqCst);
+        for is_restarted in [false, true] {
+            restarted.store(is_restarted, Ordering::SeqCst);
             let call = pair.alice.call(through, Lane::Client, "x".into(), DEADLINE);
             assert_eq!(call.await.unwrap(), "x");
         }
     };
     let (client, server) = (pair.alice.local_address(), pair.bob.local_address());
     tokio::select! {
-        () = translate(client, &inside, [&first, &second], server, &started_anew) => {}
+        () = translate(client, &inside, [&first, &second], server, &restarted) => {}
         () = calling => {}
     }
     assert_eq!(pair.bob.endpoint.open_connections(), 1, "it dialled again");
@@ -324,7 +324,7 @@ async fn connections_are_shared_and_bounded() {
         connections_dialled_max: 2,
         ..QuicSettings::default()
     });
-    pair.gate.permits.add_permits(100);
+    pair.handler.permits.add_permits(100);
     let call = |lane| pair.alice.call(pair.target(), lane, "x".into(), DEADLINE);
     let calls = (0..50).map(|_| call(Lane::Client));
     let replies = futures::future::join_all(calls).await;
@@ -417,7 +417,11 @@ async fn strangers_get_no_further_than_the_door() {
         let ended = timeout(DEADLINE, dial(protocol, marked)).await;
         ended.expect("the stranger is still there").unwrap_err();
     }
-    assert_eq!(pair.gate.entered.available_permits(), 0, "a call came in");
+    assert_eq!(
+        pair.handler.entered.available_permits(),
+        0,
+        "a call came in"
+    );
     let refusals = pair.bob.refusals();
     assert_eq!(refusals["no-certificate"], 1);
     assert_eq!(refusals["other-protocol"], 2, "also at the door");
@@ -425,7 +429,7 @@ async fn strangers_get_no_further_than_the_door() {
 
 /// Proxies packets between a client and `server` until `stop` fires. Returns the client's packets.
 async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>) -> Vec<Vec<u8>> {
-    let (mut client, mut said) = (None, Vec::new());
+    let (mut client, mut packets) = (None, Vec::new());
     let passing = async {
         let mut buffer = vec![0; 1 << 16];
         loop {
@@ -435,7 +439,7 @@ async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>
                 tap.send_to(packet, client.unwrap()).await.unwrap();
             } else {
                 client = Some(from);
-                said.push(packet.to_vec());
+                packets.push(packet.to_vec());
                 tap.send_to(packet, server).await.unwrap();
             }
         }
@@ -444,14 +448,14 @@ async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>
         () = passing => {}
         _ = stop => {}
     }
-    said
+    packets
 }
 
 /// Replaying recorded packets, from the same or another address, does not repeat the call.
 #[tokio::test]
 async fn recorded_packets_do_nothing() {
     let pair = Pair::new(&QuicSettings::default());
-    pair.gate.permits.add_permits(10);
+    pair.handler.permits.add_permits(10);
     let server = pair.bob.local_address();
     let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let through_tap = Target {
@@ -466,11 +470,11 @@ async fn recorded_packets_do_nothing() {
         call.await.unwrap();
         stop.send(()).unwrap();
     };
-    let (said, ()) = tokio::join!(record(&tap, server, stopped), calling);
-    assert!(said.len() > 2, "{} packets", said.len());
+    let (packets, ()) = tokio::join!(record(&tap, server, stopped), calling);
+    assert!(packets.len() > 2, "{} packets", packets.len());
     let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     for socket in [&tap, &other] {
-        for packet in &said {
+        for packet in &packets {
             socket.send_to(packet, server).await.unwrap();
         }
     }
@@ -481,7 +485,7 @@ async fn recorded_packets_do_nothing() {
             .call(pair.target(), Lane::Client, "y".into(), DEADLINE);
         assert_eq!(honest.await.unwrap(), "y");
     }
-    assert_eq!(pair.gate.entered.available_permits(), 3);
+    assert_eq!(pair.handler.entered.available_permits(), 3);
 }
 
 /// A relay drops packets over a sender's rate limit and counts malformed ones, without affecting other nodes.
@@ -493,25 +497,25 @@ async fn relays_keep_to_their_budget() {
     };
     let pair = Pair::new(&settings);
     let bind = |node| {
-        let lasting = Millis::from_secs(3_600);
+        let lifetime = Millis::from_secs(3_600);
         let credential = pair
             .authority
-            .issue(NodeId(node), Role::Worker, lasting, wall_clock());
+            .issue(NodeId(node), Role::Worker, lifetime, wall_clock());
         let address = (Ipv4Addr::LOCALHOST, 0).into();
         QuicLink::bind(address, &credential.unwrap(), settings.clone()).unwrap()
     };
     let (hidden, greedy) = (bind(3), bind(4));
-    hidden.serve(pair.gate.clone());
-    pair.gate.permits.add_permits(10);
+    hidden.serve(pair.handler.clone());
+    pair.handler.permits.add_permits(10);
     let relay = pair.bob.local_address();
     let _attachment = hidden.attach(relay, DEADLINE).await.unwrap();
     let to_hidden = Target {
         node: Some(hidden.node()),
         address: relayed::through(relay, hidden.node()).unwrap(),
     };
-    let _line = greedy.attach(relay, DEADLINE).await.unwrap();
-    let on_line = Target::anybody_at(relay);
-    let line = greedy.pool.get(on_line, Class::Relay).await.unwrap();
+    let _tunnel = greedy.attach(relay, DEADLINE).await.unwrap();
+    let to_relay = Target::anybody_at(relay);
+    let tunnel = greedy.pool.get(to_relay, Class::Relay).await.unwrap();
     let mut flood = hidden.node().0.to_be_bytes().to_vec();
     flood.resize(1_000, 0);
     let limited = async {
@@ -519,7 +523,7 @@ async fn relays_keep_to_their_budget() {
         // Keep sending, because any datagram may be lost.
         while !is_seen(pair.bob.relay_counts()) {
             for packet in [flood.clone(), b"junk".to_vec()] {
-                let sent = line.connection.send_datagram_wait(packet.into());
+                let sent = tunnel.connection.send_datagram_wait(packet.into());
                 sent.await.unwrap();
             }
         }
@@ -527,7 +531,7 @@ async fn relays_keep_to_their_budget() {
     timeout(DEADLINE, limited)
         .await
         .expect("the flood is limited, and the junk counted");
-    assert_eq!(pair.bob.relay_counts().lines, 2);
+    assert_eq!(pair.bob.relay_counts().tunnels, 2);
     let call = pair.alice.call(to_hidden, Lane::Mesh, "x".into(), DEADLINE);
     assert_eq!(call.await.unwrap(), "x");
 }
@@ -536,7 +540,7 @@ async fn relays_keep_to_their_budget() {
 #[tokio::test]
 async fn relays_have_an_end() {
     let pair = Pair::new(&QuicSettings {
-        relay_lines_max: 0,
+        relay_attached_max: 0,
         ..QuicSettings::default()
     });
     let error = pair.alice.attach(pair.bob.local_address(), DEADLINE).await;

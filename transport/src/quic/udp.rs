@@ -28,9 +28,9 @@ use super::relay::canonical;
 
 /// Maximum send retries after `ECONNREFUSED` errors caused by earlier packets. One error is pending at a time, and
 /// reading the error queue makes the next one pending.
-const SAID_BEFORE_MAX: usize = 1_000;
+const REFUSED_RETRIES_MAX: usize = 1_000;
 /// Maximum send retries after "host unreachable" and "network unreachable" errors.
-const UNREACHABLE_BEFORE_MAX: usize = 8;
+const UNREACHABLE_RETRIES_MAX: usize = 8;
 /// The retry delay when the send buffer is full; short enough that its megabytes do not drain. Polling for writability
 /// does not work, because the socket always reports writable after an error.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
@@ -49,7 +49,7 @@ impl Udp {
     /// Wraps `socket` and records closed ports in `ports`.
     pub(super) fn new(socket: std::net::UdpSocket, ports: Arc<ClosedPorts>) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
-        errors::want(&socket)?;
+        errors::enable(&socket)?;
         let socket = Arc::new(UdpSocket::from_std(socket)?);
         let listening = tokio::spawn(listen(Arc::clone(&socket), Arc::clone(&ports)));
         Ok(Self {
@@ -65,13 +65,13 @@ impl Udp {
     fn send(&self, transmit: &Transmit) -> io::Result<()> {
         let socket = || (&*self.socket).into();
         let mut unreachable = 0;
-        for _ in 0..SAID_BEFORE_MAX {
+        for _ in 0..REFUSED_RETRIES_MAX {
             match self.state.try_send(socket(), transmit) {
                 // This error always belongs to an earlier packet.
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 // This error may belong to an earlier packet. If it belongs to this one, the packet is eventually
                 // dropped.
-                Err(error) if is_unreachable(&error) && unreachable < UNREACHABLE_BEFORE_MAX => {
+                Err(error) if is_unreachable(&error) && unreachable < UNREACHABLE_RETRIES_MAX => {
                     unreachable += 1;
                 }
                 // The device queue is full, which counts as packet loss.
@@ -117,7 +117,7 @@ impl fmt::Debug for Udp {
 
 impl AsyncUdpSocket for Udp {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Room {
+        Box::pin(WritePoller {
             socket: self,
             waiting: None,
         })
@@ -167,18 +167,18 @@ impl AsyncUdpSocket for Udp {
 }
 
 /// Waits for space in the socket's send buffer.
-struct Room {
+struct WritePoller {
     socket: Arc<Udp>,
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
-impl fmt::Debug for Room {
+impl fmt::Debug for WritePoller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Room").field(&self.socket).finish()
     }
 }
 
-impl UdpPoller for Room {
+impl UdpPoller for WritePoller {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if !this.socket.is_full.load(Ordering::Acquire) {
@@ -208,7 +208,7 @@ mod errors {
     const CONTROL_BYTES: usize = 512;
 
     /// Enables the error queue. An IPv6 socket needs both options, because it may also carry IPv4.
-    pub(super) fn want(socket: &UdpSocket) -> std::io::Result<()> {
+    pub(super) fn enable(socket: &UdpSocket) -> std::io::Result<()> {
         if socket.local_addr()?.is_ipv6() {
             setsockopt(socket, Ipv6RecvErr, &true)?;
         }
@@ -225,17 +225,17 @@ mod errors {
             let mut packet = [0; 1];
             let mut packet = [IoSliceMut::new(&mut packet)];
             let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
-            let said = recvmsg::<SockaddrStorage>(
+            let reported = recvmsg::<SockaddrStorage>(
                 socket.as_raw_fd(),
                 &mut packet,
                 Some(&mut control),
                 flags,
             );
-            let Ok(said) = said else {
+            let Ok(reported) = reported else {
                 return refused;
             };
-            let is_refusal = said.cmsgs().is_ok_and(|mut said| {
-                said.any(|said| match said {
+            let is_refusal = reported.cmsgs().is_ok_and(|mut reported| {
+                reported.any(|reported| match reported {
                     ControlMessageOwned::Ipv4RecvErr(error, _)
                     | ControlMessageOwned::Ipv6RecvErr(error, _) => {
                         error.ee_errno == Errno::ECONNREFUSED as u32
@@ -245,7 +245,8 @@ mod errors {
             });
             // The address is the destination of the original packet.
             refused.extend(
-                said.address
+                reported
+                    .address
                     .as_ref()
                     .and_then(address)
                     .filter(|_| is_refusal),
@@ -325,9 +326,9 @@ mod tests {
                 send(&other, (Ipv4Addr::LOCALHOST, own_port).into());
                 assert_eq!(receive(&one).await, 6);
             }
-            let heard = timeout(DEADLINE, ports.said(closed, begin)).await;
+            let heard = timeout(DEADLINE, ports.reported(closed, begin)).await;
             heard.expect("nothing was heard");
-            let never = ports.said(other.local_addr().unwrap(), begin);
+            let never = ports.reported(other.local_addr().unwrap(), begin);
             assert!(timeout(Duration::from_millis(20), never).await.is_err());
         }
     }

@@ -18,7 +18,7 @@ pub(super) async fn hosts_testify_where_a_node_was_met(rig: &impl Rig) {
     assert!(!alice.refusal_heard(bob, short).await);
     assert!(!alice.port_refused(to_carol, short).await);
     let elsewhere = Target {
-        address: rig.deserted(),
+        address: rig.closed_port(),
         ..bob
     };
     assert!(!alice.port_refused(elsewhere, short).await);
@@ -36,15 +36,20 @@ pub(super) async fn hosts_testify_where_a_node_was_met(rig: &impl Rig) {
 /// of the addresses is not mistaken for it.
 pub(super) async fn the_address_that_answers_is_found(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
-    let (bytes, hash, script, mut datagrams) = generous(folder.path());
+    let (bytes, hash, script, mut datagrams) = blob_server(folder.path());
     let (alice, bob) = pair(rig, script);
     let carol = rig.start(CAROL, None, Script::default());
-    let deserted = rig.deserted();
+    let closed_port = rig.closed_port();
     let announced = Target {
-        address: deserted,
+        address: closed_port,
         ..bob
     };
-    let addresses = vec![deserted, carol.local_address(), rig.silent(), bob.address];
+    let addresses = vec![
+        closed_port,
+        carol.local_address(),
+        rig.silent(),
+        bob.address,
+    ];
     alice.note_addresses(BOB, addresses);
     assert!(!alice.port_refused(announced, DEADLINE).await);
     for lane in [Lane::Raft, Lane::Client, Lane::Mesh] {

@@ -21,15 +21,15 @@ use riftmesh_base::NodeId;
 use tokio::time::{Duration, timeout};
 
 pub use self::rate_limit::RelayCounts;
-pub(super) use self::server::{Port, Switchboard};
+pub(super) use self::server::{RelayServer, TunnelEnd};
 pub(super) use self::socket::{RelaySocket, canonical};
-pub(super) use self::tunnel::Lines;
+pub(super) use self::tunnel::Tunnels;
 
 /// The largest packet that can be relayed.
 const PACKET_BYTES_MAX: usize = 1_500;
 /// The packet size that every QUIC path must support (RFC 9000 section 14). Such packets fall back to a stream if they
 /// do not fit a tunnel datagram. Larger ones are MTU probes and may be dropped.
-const PACKET_BYTES_SURE: usize = 1_200;
+const PACKET_BYTES_GUARANTEED: usize = 1_200;
 /// The size of the node id that precedes each packet in a tunnel.
 const HEAD_BYTES: usize = 8;
 /// The largest message in a tunnel.
@@ -37,7 +37,7 @@ pub(super) const FRAME_BYTES_MAX: usize = HEAD_BYTES + PACKET_BYTES_MAX;
 /// The capacity of the queue of received packets. Further packets are dropped.
 const ARRIVALS_MAX: usize = 1_024;
 /// The timeout for operations on a tunnel's streams.
-const STREAM_PATIENCE: Duration = Duration::from_secs(1);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A packet received through a tunnel.
 #[derive(Debug)]
@@ -66,22 +66,22 @@ fn open(mut frame: Bytes) -> Option<(NodeId, Bytes)> {
 }
 
 /// Sends a message through a tunnel without blocking. Returns false if it was dropped.
-fn pass(line: &Connection, frame: Bytes) -> bool {
-    if line
+fn pass(tunnel: &Connection, frame: Bytes) -> bool {
+    if tunnel
         .max_datagram_size()
         .is_some_and(|max| frame.len() <= max)
     {
-        return line.send_datagram(frame).is_ok();
+        return tunnel.send_datagram(frame).is_ok();
     }
-    if frame.len() > HEAD_BYTES + PACKET_BYTES_SURE {
+    if frame.len() > HEAD_BYTES + PACKET_BYTES_GUARANTEED {
         return false;
     }
     // Until MTU discovery has run on the tunnel, even a minimal Initial packet does not fit a datagram. The peer limits
     // the number of these streams.
-    let Some(Ok(mut stream)) = line.open_uni().now_or_never() else {
+    let Some(Ok(mut stream)) = tunnel.open_uni().now_or_never() else {
         return false;
     };
-    tokio::spawn(timeout(STREAM_PATIENCE, async move {
+    tokio::spawn(timeout(STREAM_TIMEOUT, async move {
         // A failure counts as packet loss.
         stream.write_all(&frame).await.ok();
         stream.finish().ok();

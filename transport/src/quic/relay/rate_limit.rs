@@ -8,7 +8,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RelayCounts {
     /// The number of nodes that currently have a tunnel to this relay.
-    pub lines: u64,
+    pub tunnels: u64,
     /// The number of packets relayed.
     pub passed: u64,
     /// The total size of the relayed packets.
@@ -48,10 +48,10 @@ impl Counters {
         self.malformed.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn read(&self, lines: usize) -> RelayCounts {
+    pub(super) fn read(&self, tunnels: usize) -> RelayCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         RelayCounts {
-            lines: lines as u64,
+            tunnels: tunnels as u64,
             passed: read(&self.passed),
             bytes: read(&self.bytes),
             over_budget: read(&self.over_budget),
@@ -63,13 +63,13 @@ impl Counters {
 
 /// A token bucket that limits a node's bytes per second, with a burst of one second's worth.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct RateLimit {
     per_second: u32,
     left: f64,
     at: Instant,
 }
 
-impl Budget {
+impl RateLimit {
     pub(super) fn new(per_second: u32, now: Instant) -> Self {
         Self {
             per_second,
@@ -101,14 +101,14 @@ mod tests {
     #[test]
     fn a_budget_is_a_rate_with_a_burst() {
         let mut now = Instant::now();
-        let mut budget = Budget::new(1_000, now);
-        assert!(budget.spend(1_000, now));
-        assert!(!budget.spend(1, now));
+        let mut rate_limit = RateLimit::new(1_000, now);
+        assert!(rate_limit.spend(1_000, now));
+        assert!(!rate_limit.spend(1, now));
         now += Duration::from_millis(100);
-        assert!(!budget.spend(102, now));
-        assert!(budget.spend(99, now));
+        assert!(!rate_limit.spend(102, now));
+        assert!(rate_limit.spend(99, now));
         now += Duration::from_secs(60);
-        assert!(!budget.spend(1_001, now));
-        assert!(budget.spend(1_000, now));
+        assert!(!rate_limit.spend(1_001, now));
+        assert!(rate_limit.spend(1_000, now));
     }
 }

@@ -9,24 +9,24 @@ use riftmesh_base::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
 
-use super::rate_limit::{Budget, Counters, RelayCounts};
+use super::rate_limit::{Counters, RateLimit, RelayCounts};
 use super::{ARRIVALS_MAX, Arrival, canonical, frame, open, pass};
-use crate::address_book::Ways;
+use crate::address_book::AddressBook;
 use crate::relayed;
 
 /// The number of caller tunnels allowed per attachment slot. Callers only talk to attached nodes, and keep their
 /// tunnels for a minute after use.
-const CALLERS_PER_PLACE: usize = 4;
+const CALLERS_PER_SLOT: usize = 4;
 /// A tunnel counts as attached if it had a heartbeat within this time.
-const TRIED_WITHIN: Duration = Duration::from_secs(5);
+const HEARTBEAT_TTL: Duration = Duration::from_secs(5);
 
 /// The relay service that every node offers, within its configured limits.
-pub(in crate::quic) struct Switchboard {
+pub(in crate::quic) struct RelayServer {
     node: NodeId,
-    pub(super) ways: Arc<Ways>,
-    lines_max: usize,
+    pub(super) address_book: Arc<AddressBook>,
+    attached_max: usize,
     bytes_per_second: u32,
-    lines: Mutex<HashMap<NodeId, Line>>,
+    tunnels: Mutex<HashMap<NodeId, Tunnel>>,
     arrivals: mpsc::Sender<Arrival>,
     /// Queues this node's own packets for a separate task. Sending them directly could deadlock, because the sender
     /// holds a connection's lock and the tunnel may be that same connection.
@@ -34,49 +34,50 @@ pub(in crate::quic) struct Switchboard {
     counters: Counters,
 }
 
-struct Line {
+struct Tunnel {
     connection: Connection,
     /// The time of the last heartbeat.
-    tried: Option<Instant>,
+    heartbeat: Option<Instant>,
 }
 
-impl Line {
+impl Tunnel {
     /// Returns true if the node is attached to this relay, and not just calling others through it.
-    fn is_held(&self) -> bool {
-        self.tried.is_some_and(|at| at.elapsed() < TRIED_WITHIN)
+    fn is_attached(&self) -> bool {
+        self.heartbeat
+            .is_some_and(|at| at.elapsed() < HEARTBEAT_TTL)
     }
 }
 
 /// The relay's end of a tunnel. Dropping it unregisters the tunnel.
-pub(in crate::quic) struct Port {
-    board: Arc<Switchboard>,
+pub(in crate::quic) struct TunnelEnd {
+    relay_server: Arc<RelayServer>,
     from: NodeId,
-    line: usize,
-    budget: Mutex<Budget>,
+    tunnel: usize,
+    rate_limit: Mutex<RateLimit>,
 }
 
-impl Switchboard {
+impl RelayServer {
     /// Creates the relay and spawns the task that sends this node's own packets.
     pub(in crate::quic) fn start(
         node: NodeId,
-        ways: Arc<Ways>,
-        lines_max: usize,
+        address_book: Arc<AddressBook>,
+        attached_max: usize,
         bytes_per_second: u32,
         arrivals: mpsc::Sender<Arrival>,
     ) -> Arc<Self> {
         let (own, waiting) = mpsc::channel(ARRIVALS_MAX);
-        let board = Arc::new(Self {
+        let relay_server = Arc::new(Self {
             node,
-            ways,
-            lines_max,
+            address_book,
+            attached_max,
             bytes_per_second,
-            lines: Mutex::default(),
+            tunnels: Mutex::default(),
             arrivals,
             own,
             counters: Counters::default(),
         });
-        tokio::spawn(pass_on(Arc::downgrade(&board), waiting));
-        board
+        tokio::spawn(pass_on(Arc::downgrade(&relay_server), waiting));
+        relay_server
     }
 
     /// Registers `connection` as the tunnel of `from`, replacing any earlier one. This resets the node's rate limit,
@@ -88,29 +89,32 @@ impl Switchboard {
         self: &Arc<Self>,
         from: NodeId,
         connection: &Connection,
-    ) -> Result<Port, &'static str> {
-        if relayed::through(self.ways.home(), from).is_none() {
+    ) -> Result<TunnelEnd, &'static str> {
+        if relayed::through(self.address_book.home(), from).is_none() {
             return Err("this node relays for nobody: it has no IPv4 address");
         }
-        let mut lines = self.lines();
-        let held = lines.values().filter(|line| line.is_held()).count();
-        let callers = lines.len() - held;
+        let mut tunnels = self.tunnels();
+        let held = tunnels
+            .values()
+            .filter(|tunnel| tunnel.is_attached())
+            .count();
+        let callers = tunnels.len() - held;
         // It is not yet known whether the new tunnel will be attached, so reject it if either limit is reached.
-        let is_full = held >= self.lines_max || callers >= CALLERS_PER_PLACE * self.lines_max;
-        if is_full && !lines.contains_key(&from) {
+        let is_full = held >= self.attached_max || callers >= CALLERS_PER_SLOT * self.attached_max;
+        if is_full && !tunnels.contains_key(&from) {
             return Err("this node relays for as many as it can; choose another");
         }
-        let line = Line {
+        let tunnel = Tunnel {
             connection: connection.clone(),
-            tried: None,
+            heartbeat: None,
         };
-        lines.insert(from, line);
-        drop(lines);
-        Ok(Port {
-            board: Arc::clone(self),
+        tunnels.insert(from, tunnel);
+        drop(tunnels);
+        Ok(TunnelEnd {
+            relay_server: Arc::clone(self),
             from,
-            line: connection.stable_id(),
-            budget: Mutex::new(Budget::new(self.bytes_per_second, Instant::now())),
+            tunnel: connection.stable_id(),
+            rate_limit: Mutex::new(RateLimit::new(self.bytes_per_second, Instant::now())),
         })
     }
 
@@ -122,40 +126,47 @@ impl Switchboard {
     }
 
     pub(in crate::quic) fn counts(&self) -> RelayCounts {
-        self.counters.read(self.lines().len())
+        self.counters.read(self.tunnels().len())
     }
 
     fn deliver(&self, to: NodeId, frame: Bytes) {
         let bytes = frame.len();
-        let line = self.lines().get(&to).map(|line| line.connection.clone());
+        let tunnel = self
+            .tunnels()
+            .get(&to)
+            .map(|tunnel| tunnel.connection.clone());
         // Never use a tunnel that is itself relayed, because each packet would generate another.
-        let direct = |line: &Connection| relayed::route(canonical(line.remote_address())).is_none();
-        if line.filter(direct).is_some_and(|line| pass(&line, frame)) {
+        let direct =
+            |tunnel: &Connection| relayed::route(canonical(tunnel.remote_address())).is_none();
+        if tunnel
+            .filter(direct)
+            .is_some_and(|tunnel| pass(&tunnel, frame))
+        {
             self.counters.passed(bytes);
         } else {
             self.counters.undeliverable();
         }
     }
 
-    fn lines(&self) -> MutexGuard<'_, HashMap<NodeId, Line>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tunnels(&self) -> MutexGuard<'_, HashMap<NodeId, Tunnel>> {
+        self.tunnels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Sends this node's own packets until the relay is dropped.
-async fn pass_on(board: Weak<Switchboard>, mut waiting: mpsc::Receiver<(NodeId, Bytes)>) {
+async fn pass_on(relay_server: Weak<RelayServer>, mut waiting: mpsc::Receiver<(NodeId, Bytes)>) {
     while let Some((to, message)) = waiting.recv().await
-        && let Some(board) = board.upgrade()
+        && let Some(relay_server) = relay_server.upgrade()
     {
-        board.deliver(to, message);
+        relay_server.deliver(to, message);
     }
 }
 
-impl Port {
+impl TunnelEnd {
     /// Records a heartbeat from the tunnel's node.
-    pub(in crate::quic) fn tried(&self) {
-        if let Some(line) = self.board.lines().get_mut(&self.from) {
-            line.tried = Some(Instant::now());
+    pub(in crate::quic) fn heartbeat(&self) {
+        if let Some(tunnel) = self.relay_server.tunnels().get_mut(&self.from) {
+            tunnel.heartbeat = Some(Instant::now());
         }
     }
 
@@ -163,33 +174,40 @@ impl Port {
     pub(in crate::quic) fn take(&self, message: Bytes) {
         let bytes = message.len();
         let Some((to, packet)) = open(message) else {
-            return self.board.counters.malformed();
+            return self.relay_server.counters.malformed();
         };
-        let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
-        let granted = budget.spend(bytes, Instant::now());
-        drop(budget);
+        let mut rate_limit = self
+            .rate_limit
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let granted = rate_limit.spend(bytes, Instant::now());
+        drop(rate_limit);
         if !granted {
-            return self.board.counters.over_budget();
+            return self.relay_server.counters.over_budget();
         }
-        if to != self.board.node {
-            return self.board.deliver(to, frame(self.from, &packet));
+        if to != self.relay_server.node {
+            return self.relay_server.deliver(to, frame(self.from, &packet));
         }
-        let Some(from) = relayed::through(self.board.ways.home(), self.from) else {
-            return self.board.counters.undeliverable();
+        let Some(from) = relayed::through(self.relay_server.address_book.home(), self.from) else {
+            return self.relay_server.counters.undeliverable();
         };
-        match self.board.arrivals.try_send(Arrival { from, packet }) {
-            Ok(()) => self.board.counters.passed(bytes),
-            Err(_) => self.board.counters.undeliverable(),
+        match self
+            .relay_server
+            .arrivals
+            .try_send(Arrival { from, packet })
+        {
+            Ok(()) => self.relay_server.counters.passed(bytes),
+            Err(_) => self.relay_server.counters.undeliverable(),
         }
     }
 }
 
-impl Drop for Port {
+impl Drop for TunnelEnd {
     fn drop(&mut self) {
-        let mut lines = self.board.lines();
-        let own = lines.get(&self.from);
-        if own.is_some_and(|line| line.connection.stable_id() == self.line) {
-            lines.remove(&self.from);
+        let mut tunnels = self.relay_server.tunnels();
+        let own = tunnels.get(&self.from);
+        if own.is_some_and(|tunnel| tunnel.connection.stable_id() == self.tunnel) {
+            tunnels.remove(&self.from);
         }
     }
 }

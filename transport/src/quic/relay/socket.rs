@@ -16,14 +16,14 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::sync::mpsc;
 
-use super::tunnel::Lines;
+use super::tunnel::Tunnels;
 use super::{ARRIVALS_MAX, Arrival};
 use crate::relayed;
 
 pub(in crate::quic) struct RelaySocket {
     udp: Arc<dyn AsyncUdpSocket>,
     takes_ipv6: bool,
-    lines: Arc<Lines>,
+    tunnels: Arc<Tunnels>,
     arrivals: Mutex<mpsc::Receiver<Arrival>>,
     sent: Arc<AtomicU64>,
 }
@@ -36,13 +36,13 @@ impl RelaySocket {
 
     pub(in crate::quic) fn new(
         udp: Arc<dyn AsyncUdpSocket>,
-        lines: Arc<Lines>,
+        tunnels: Arc<Tunnels>,
         arrivals: mpsc::Receiver<Arrival>,
     ) -> Self {
         Self {
             takes_ipv6: udp.local_addr().is_ok_and(|own| own.is_ipv6()),
             udp,
-            lines,
+            tunnels,
             arrivals: Mutex::new(arrivals),
             sent: Arc::default(),
         }
@@ -111,7 +111,7 @@ impl AsyncUdpSocket for RelaySocket {
         let whole = transmit.contents.len();
         let size = transmit.segment_size.unwrap_or(whole).max(1);
         for packet in transmit.contents.chunks(size) {
-            self.lines.send(route, Bytes::copy_from_slice(packet));
+            self.tunnels.send(route, Bytes::copy_from_slice(packet));
         }
         Ok(())
     }

@@ -16,65 +16,65 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::super::CLOSED;
-use super::super::exchange::judge;
+use super::super::exchange::check_outcome;
 use super::super::frame::{self as stream_frame, Kind, Outcome};
 use super::super::pool::{Class, Dialled, Pool};
-use super::{Arrival, FRAME_BYTES_MAX, STREAM_PATIENCE, frame, open, pass};
+use super::{Arrival, FRAME_BYTES_MAX, STREAM_TIMEOUT, frame, open, pass};
 use crate::link::{Attachment, CallError, Target};
 use crate::relayed::{self, Route};
 
 /// Maximum open tunnels. A packet that would need another one is dropped.
-const LINES_MAX: usize = 256;
+const TUNNELS_MAX: usize = 256;
 /// The capacity of a tunnel's send queue, which is more than enough for a handshake.
 const WAITING_MAX: usize = 256;
 /// The idle timeout of a tunnel without an attachment.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 /// The heartbeat interval of a tunnel with an attachment.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 /// An attached tunnel is closed after receiving nothing for this long, which is far below the suspicion timeout.
 /// Switching relays is cheap, and a paused relay is as useless as a dead one.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 
 /// This node's tunnels, by relay address.
-pub(in crate::quic) struct Lines {
+pub(in crate::quic) struct Tunnels {
     /// Set once the endpoint exists. Weak to avoid a cycle, because the endpoint's socket owns this struct.
     pool: OnceLock<Weak<Pool>>,
-    board: Arc<super::Switchboard>,
+    relay_server: Arc<super::RelayServer>,
     arrivals: mpsc::Sender<Arrival>,
-    lines: Mutex<HashMap<SocketAddr, Line>>,
+    tunnels: Mutex<HashMap<SocketAddr, Tunnel>>,
     runtime: Handle,
 }
 
 /// A handle to a tunnel's task.
 #[derive(Clone)]
-struct Line {
+struct Tunnel {
     packets: mpsc::Sender<(NodeId, Bytes)>,
-    names: Names,
-    state: watch::Receiver<LineState>,
+    relay_addresses: RelayAddresses,
+    state: watch::Receiver<TunnelState>,
     /// Each attachment holds a clone, so the reference count shows whether this node is attached.
     held: Arc<()>,
 }
 
 /// The relay address used for each relayed node. Its responses must appear to come from that same address.
-type Names = Arc<Mutex<HashMap<NodeId, SocketAddr>>>;
+type RelayAddresses = Arc<Mutex<HashMap<NodeId, SocketAddr>>>;
 
 #[derive(Debug, Clone)]
-enum LineState {
-    Laying,
+enum TunnelState {
+    Opening,
     Open { relay: NodeId, round_trip: Duration },
     Closed(CallError),
 }
 
-impl Lines {
+impl Tunnels {
     pub(in crate::quic) fn new(
-        board: Arc<super::Switchboard>,
+        relay_server: Arc<super::RelayServer>,
         arrivals: mpsc::Sender<Arrival>,
     ) -> Self {
         Self {
             pool: OnceLock::new(),
-            board,
+            relay_server,
             arrivals,
-            lines: Mutex::default(),
+            tunnels: Mutex::default(),
             runtime: Handle::current(),
         }
     }
@@ -89,13 +89,13 @@ impl Lines {
         let Some(relay) = route.relay else {
             return;
         };
-        if self.board.ways.is_own(relay) {
-            return self.board.send(route.node, &packet);
+        if self.relay_server.address_book.is_own(relay) {
+            return self.relay_server.send(route.node, &packet);
         }
-        if let Some(line) = self.line(relay) {
-            lock(&line.names).insert(route.node, relay);
+        if let Some(tunnel) = self.tunnel(relay) {
+            lock(&tunnel.relay_addresses).insert(route.node, relay);
             // The packet is dropped if the queue is full.
-            line.packets.try_send((route.node, packet)).ok();
+            tunnel.packets.try_send((route.node, packet)).ok();
         }
     }
 
@@ -113,19 +113,19 @@ impl Lines {
         if !relay.ip().to_canonical().is_ipv4() {
             return Err(unreachable("a relay has an IPv4 address"));
         }
-        if self.board.ways.is_own(relay) {
+        if self.relay_server.address_book.is_own(relay) {
             return Err(unreachable("a node is no relay for itself"));
         }
-        let line = self.line(relay);
-        let line = line.ok_or_else(|| unreachable("too many relays at a time"))?;
-        let (mut state, held) = (line.state, line.held);
-        let settled = state.wait_for(|state| !matches!(state, LineState::Laying));
+        let tunnel = self.tunnel(relay);
+        let tunnel = tunnel.ok_or_else(|| unreachable("too many relays at a time"))?;
+        let (mut state, held) = (tunnel.state, tunnel.held);
+        let settled = state.wait_for(|state| !matches!(state, TunnelState::Opening));
         let settled = match timeout(within, settled).await {
             Ok(settled) => settled.map(|state| state.clone()),
             Err(_) => return Err(unreachable(&format!("no line within {within:?}"))),
         };
         match settled {
-            Ok(LineState::Open {
+            Ok(TunnelState::Open {
                 relay: node,
                 round_trip,
             }) => Ok(Attachment::new(
@@ -136,72 +136,73 @@ impl Lines {
                 round_trip,
                 async move {
                     let _held = held;
-                    let closed = |state: &LineState| matches!(state, LineState::Closed(_));
+                    let closed = |state: &TunnelState| matches!(state, TunnelState::Closed(_));
                     // An error means that the task has ended, so the tunnel is closed too.
                     state.wait_for(closed).await.ok();
                 },
             )),
-            Ok(LineState::Closed(error)) => Err(error),
-            Ok(LineState::Laying) | Err(_) => Err(unreachable("this node's link is closed")),
+            Ok(TunnelState::Closed(error)) => Err(error),
+            Ok(TunnelState::Opening) | Err(_) => Err(unreachable("this node's link is closed")),
         }
     }
 
     /// Returns the tunnel to `relay`, opening it if needed. Reuses a tunnel to another address of the same node,
     /// because a relay accepts only one tunnel per node.
-    fn line(self: &Arc<Self>, relay: SocketAddr) -> Option<Line> {
-        let mut lines = lock(&self.lines);
-        if let Some(line) = lines.get(&relay) {
-            return Some(line.clone());
+    fn tunnel(self: &Arc<Self>, relay: SocketAddr) -> Option<Tunnel> {
+        let mut tunnels = lock(&self.tunnels);
+        if let Some(tunnel) = tunnels.get(&relay) {
+            return Some(tunnel.clone());
         }
-        let ways = &self.board.ways;
-        let mut others = lines.iter();
-        if let Some((_, line)) = others.find(|(other, _)| ways.are_one(**other, relay)) {
-            return Some(line.clone());
+        let address_book = &self.relay_server.address_book;
+        let mut others = tunnels.iter();
+        if let Some((_, tunnel)) = others.find(|(other, _)| address_book.same_node(**other, relay))
+        {
+            return Some(tunnel.clone());
         }
-        if lines.len() >= LINES_MAX {
+        if tunnels.len() >= TUNNELS_MAX {
             return None;
         }
         let (packets, waiting) = mpsc::channel(WAITING_MAX);
-        let (report, state) = watch::channel(LineState::Laying);
-        let line = Line {
+        let (report, state) = watch::channel(TunnelState::Opening);
+        let tunnel = Tunnel {
             packets,
-            names: Names::default(),
+            relay_addresses: RelayAddresses::default(),
             state,
             held: Arc::new(()),
         };
         let inlet = Inlet {
             arrivals: self.arrivals.clone(),
             relay,
-            names: Arc::clone(&line.names),
+            relay_addresses: Arc::clone(&tunnel.relay_addresses),
         };
         let task = Task {
-            lines: Arc::clone(self),
+            tunnels: Arc::clone(self),
             to: Target::anybody_at(relay),
             inlet,
-            held: Arc::clone(&line.held),
+            held: Arc::clone(&tunnel.held),
             report,
         };
-        lines.insert(relay, line.clone());
+        tunnels.insert(relay, tunnel.clone());
         self.runtime.spawn(task.run(waiting));
-        Some(line)
+        Some(tunnel)
     }
 }
 
 /// The task that opens, runs and closes a tunnel.
 struct Task {
-    lines: Arc<Lines>,
+    tunnels: Arc<Tunnels>,
     /// The relay's address.
     to: Target,
     inlet: Inlet,
     held: Arc<()>,
-    report: watch::Sender<LineState>,
+    report: watch::Sender<TunnelState>,
 }
 
 impl Task {
     async fn run(self, waiting: mpsc::Receiver<(NodeId, Bytes)>) {
-        let ended = match self.lay().await {
+        let ended = match self.open_tunnel().await {
             Ok((connection, node)) => {
-                self.report.send_replace(LineState::Open {
+                self.report.send_replace(TunnelState::Open {
                     relay: node,
                     round_trip: connection.rtt(),
                 });
@@ -213,14 +214,14 @@ impl Task {
         };
         tracing::debug!(relay = %self.to, %ended, "a line to a relay ended");
         // Remove the entry before reporting, so that a retry opens a new tunnel.
-        lock(&self.lines.lines).remove(&self.to.address);
-        self.report.send_replace(LineState::Closed(ended));
+        lock(&self.tunnels.tunnels).remove(&self.to.address);
+        self.report.send_replace(TunnelState::Closed(ended));
     }
 
     /// Dials the relay and requests a tunnel.
-    async fn lay(&self) -> Result<(Connection, NodeId), CallError> {
+    async fn open_tunnel(&self) -> Result<(Connection, NodeId), CallError> {
         let to = self.to;
-        let pool = self.lines.pool.get().and_then(Weak::upgrade);
+        let pool = self.tunnels.pool.get().and_then(Weak::upgrade);
         let pool = pool.ok_or_else(|| self.unreachable("this node's link is closed"))?;
         let dialled = self.dial(&pool).await?;
         let lost = |reason: String| CallError::Unreachable { target: to, reason };
@@ -233,9 +234,9 @@ impl Task {
             let (outcome, body): (Outcome, Bytes) = stream_frame::read_reply(&mut recv)
                 .await
                 .map_err(|error| lost(error.to_string()))?;
-            judge(to, outcome, body).map(drop)
+            check_outcome(to, outcome, body).map(drop)
         };
-        let answered = timeout(STREAM_PATIENCE, asked).await;
+        let answered = timeout(STREAM_TIMEOUT, asked).await;
         answered.unwrap_or_else(|_| Err(self.unreachable("it does not answer as a relay")))?;
         Ok((dialled.connection.clone(), dialled.node()))
     }
@@ -243,7 +244,7 @@ impl Task {
     /// Connects to the relay at any of its addresses.
     async fn dial(&self, pool: &Pool) -> Result<Dialled, CallError> {
         let address = self.to.address;
-        for node in self.lines.board.ways.owners(address) {
+        for node in self.tunnels.relay_server.address_book.owners(address) {
             let node = Some(node);
             if let Ok(dialled) = pool.get(Target { node, address }, Class::Relay).await {
                 return Ok(dialled);
@@ -260,7 +261,7 @@ impl Task {
     ) -> &'static str {
         let received = || connection.stats().udp_rx.datagrams;
         let (mut packets, mut heard, mut used) = (received(), Instant::now(), Instant::now());
-        let mut beat = tokio::time::interval(BEAT);
+        let mut beat = tokio::time::interval(HEARTBEAT_EVERY);
         beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -280,17 +281,17 @@ impl Task {
                 }
                 _ = beat.tick() => {
                     // The map entry and this task each hold one reference.
-                    let is_held = Arc::strong_count(&self.held) > 2;
-                    if received() != packets || !is_held {
+                    let is_attached = Arc::strong_count(&self.held) > 2;
+                    if received() != packets || !is_attached {
                         (packets, heard) = (received(), Instant::now());
                     }
-                    if is_held && heard.elapsed() >= SILENCE_MAX {
+                    if is_attached && heard.elapsed() >= SILENCE_MAX {
                         return "silent";
                     }
-                    if !is_held && used.elapsed() >= UNUSED_MAX {
+                    if !is_attached && used.elapsed() >= UNUSED_MAX {
                         return "unused";
                     }
-                    if is_held {
+                    if is_attached {
                         // The heartbeat is an empty datagram, which the relay acks. A failure is noticed by the next
                         // read.
                         connection.send_datagram(Bytes::new()).ok();
@@ -313,7 +314,7 @@ impl Task {
 struct Inlet {
     arrivals: mpsc::Sender<Arrival>,
     relay: SocketAddr,
-    names: Names,
+    relay_addresses: RelayAddresses,
 }
 
 impl Inlet {
@@ -321,7 +322,7 @@ impl Inlet {
         let Some((from, packet)) = open(message) else {
             return;
         };
-        let relay = lock(&self.names).get(&from).copied();
+        let relay = lock(&self.relay_addresses).get(&from).copied();
         if let Some(from) = relayed::through(relay.unwrap_or(self.relay), from) {
             // The packet is dropped if the queue is full.
             self.arrivals.try_send(Arrival { from, packet }).ok();
@@ -330,7 +331,7 @@ impl Inlet {
 
     /// Receives a packet that was sent as a stream because it did not fit a datagram.
     async fn read(self, mut stream: RecvStream) {
-        if let Ok(Ok(message)) = timeout(STREAM_PATIENCE, stream.read_to_end(FRAME_BYTES_MAX)).await
+        if let Ok(Ok(message)) = timeout(STREAM_TIMEOUT, stream.read_to_end(FRAME_BYTES_MAX)).await
         {
             self.deliver(message.into());
         }

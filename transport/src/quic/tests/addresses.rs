@@ -29,7 +29,7 @@ async fn gossip_leaves_a_way_that_has_ended() {
     };
     tokio::select! {
         () = translate(client, &inside, [&outside, &outside], server, &stays) => {}
-        said = timeout(DEADLINE, saying) => assert_eq!(said.unwrap(), "first"),
+        packets = timeout(DEADLINE, saying) => assert_eq!(packets.unwrap(), "first"),
     }
     // The NAT now drops all packets, but its port is still open.
     let saying = async {
@@ -45,14 +45,14 @@ async fn gossip_leaves_a_way_that_has_ended() {
 #[tokio::test]
 async fn a_relay_is_one_under_all_its_addresses() {
     let pair = Pair::new(&QuicSettings::default());
-    pair.gate.permits.add_permits(100);
+    pair.handler.permits.add_permits(100);
     let anywhere = (Ipv4Addr::UNSPECIFIED, 0).into();
-    let relay = pair.link_at(anywhere, 3, pair.gate.clone());
+    let relay = pair.link_at(anywhere, 3, pair.handler.clone());
     let port = relay.local_address().port();
     let addresses: Vec<SocketAddr> = [1, 2]
         .map(|host| (Ipv4Addr::new(127, 0, 0, host), port).into())
         .into();
-    let hidden = [4, 5].map(|node| pair.link(node, pair.gate.clone()));
+    let hidden = [4, 5].map(|node| pair.link(node, pair.handler.clone()));
     let mut behind = Vec::new();
     for (node, address) in hidden.iter().zip(&addresses) {
         let attachment = node.attach(*address, DEADLINE).await.unwrap();
@@ -71,5 +71,5 @@ async fn a_relay_is_one_under_all_its_addresses() {
             }
         }
     }
-    assert_eq!(relay.relay_counts().lines, 3);
+    assert_eq!(relay.relay_counts().tunnels, 3);
 }

@@ -43,13 +43,13 @@ async fn one_way(from: SocketAddr, inlet: &UdpSocket, outlet: &UdpSocket, to: So
 }
 
 /// Serves one blob, answers calls, and counts datagrams.
-struct Library {
+struct BlobServer {
     hash: BlobHash,
     file: PathBuf,
     datagrams: AtomicUsize,
 }
 
-impl Library {
+impl BlobServer {
     fn new(folder: &Path) -> Arc<Self> {
         let bytes = vec![42; BLOB_BYTES];
         let file = folder.join("source");
@@ -62,7 +62,7 @@ impl Library {
     }
 }
 
-impl Handler for Library {
+impl Handler for BlobServer {
     fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         let answer = match &request[..] {
             b"view" => vec![0; VIEW_BYTES].into(),
@@ -79,9 +79,14 @@ impl Handler for Library {
 }
 
 /// Asserts that calls on all lanes and gossip get through while `reader` fetches the blob.
-async fn small_things_pass(reader: &QuicLink, to: Target, library: &Library, folder: &Path) {
+async fn assert_small_messages_pass(
+    reader: &QuicLink,
+    to: Target,
+    blob_server: &BlobServer,
+    folder: &Path,
+) {
     let into = folder.join("blob");
-    let fetching = reader.fetch(to, library.hash, &into, 12 * DEADLINE);
+    let fetching = reader.fetch(to, blob_server.hash, &into, 12 * DEADLINE);
     let answered = AtomicUsize::new(0);
     let calling = async {
         for lane in [Lane::Client, Lane::Mesh, Lane::Raft].into_iter().cycle() {
@@ -97,7 +102,7 @@ async fn small_things_pass(reader: &QuicLink, to: Target, library: &Library, fol
     }
     let (answered, heard) = (
         answered.into_inner(),
-        library.datagrams.load(Ordering::SeqCst),
+        blob_server.datagrams.load(Ordering::SeqCst),
     );
     eprintln!("{answered} calls were answered, {heard} datagrams arrived");
     assert!(answered >= CALLS, "{answered} calls were answered");
@@ -120,11 +125,11 @@ async fn slow_path(
 #[tokio::test]
 async fn a_blob_leaves_room_for_calls_and_gossip() {
     let folder = tempfile::tempdir().unwrap();
-    let library = Library::new(folder.path());
+    let blob_server = BlobServer::new(folder.path());
     let pair = Pair::new(&QuicSettings::default());
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
     let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
-    let server = pair.link(3, library.clone());
+    let server = pair.link(3, blob_server.clone());
     let to = Target {
         node: Some(server.node()),
         address: inside.local_addr().unwrap(),
@@ -132,7 +137,7 @@ async fn a_blob_leaves_room_for_calls_and_gossip() {
     let reader = &pair.alice;
     tokio::select! {
         () = slow_path(reader.local_address(), &inside, &outside, server.local_address()) => {}
-        () = small_things_pass(reader, to, &library, folder.path()) => {}
+        () = assert_small_messages_pass(reader, to, &blob_server, folder.path()) => {}
     }
 }
 
@@ -140,11 +145,11 @@ async fn a_blob_leaves_room_for_calls_and_gossip() {
 #[tokio::test]
 async fn a_blob_leaves_room_on_the_line_to_a_relay() {
     let folder = tempfile::tempdir().unwrap();
-    let library = Library::new(folder.path());
+    let blob_server = BlobServer::new(folder.path());
     let pair = Pair::new(&QuicSettings::default());
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
     let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
-    let hidden = pair.link(3, library.clone());
+    let hidden = pair.link(3, blob_server.clone());
     let relay = pair.bob.local_address();
     let to = Target {
         node: Some(hidden.node()),
@@ -153,7 +158,7 @@ async fn a_blob_leaves_room_on_the_line_to_a_relay() {
     let fetching = async {
         let attached = hidden.attach(inside.local_addr().unwrap(), DEADLINE).await;
         let _attachment = attached.unwrap();
-        small_things_pass(&pair.alice, to, &library, folder.path()).await;
+        assert_small_messages_pass(&pair.alice, to, &blob_server, folder.path()).await;
     };
     tokio::select! {
         () = slow_path(hidden.local_address(), &inside, &outside, relay) => {}
@@ -168,7 +173,7 @@ async fn a_view_leaves_room_for_a_sign_of_life() {
     let pair = Pair::new(&QuicSettings::default());
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
     let (inside, outside) = (bind().await.unwrap(), bind().await.unwrap());
-    let server = pair.link(3, Library::new(folder.path()));
+    let server = pair.link(3, BlobServer::new(folder.path()));
     let to = Target {
         node: Some(server.node()),
         address: inside.local_addr().unwrap(),

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Requests a tunnel on the connection and returns the outcome.
-async fn ask_for_line(dialled: &Dialled) -> Outcome {
+async fn request_tunnel(dialled: &Dialled) -> Outcome {
     let (mut send, mut recv) = dialled.connection.open_bi().await.unwrap();
     frame::write_request(&mut send, Kind::Relay, Bytes::new())
         .await
@@ -19,16 +19,16 @@ async fn a_line_asked_for_twice_is_one() {
     let relay = pair.bob.local_address();
     let _attachment = pair.alice.attach(relay, DEADLINE).await.unwrap();
     let target = Target::anybody_at(relay);
-    let line = pair.alice.pool.get(target, Class::Relay).await.unwrap();
-    assert_eq!(ask_for_line(&line).await, Outcome::Done);
-    assert_eq!(pair.bob.relay_counts().lines, 1);
+    let tunnel = pair.alice.pool.get(target, Class::Relay).await.unwrap();
+    assert_eq!(request_tunnel(&tunnel).await, Outcome::Done);
+    assert_eq!(pair.bob.relay_counts().tunnels, 1);
 }
 
 /// A relay refuses a tunnel that runs through itself, which would deadlock it.
 #[test]
 fn a_relay_does_not_wait_for_itself() {
     // Give the relay its own runtime, so that a deadlock cannot block the test's timeouts.
-    let life = tokio::runtime::Builder::new_multi_thread()
+    let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
@@ -36,21 +36,21 @@ fn a_relay_does_not_wait_for_itself() {
     let ours = tokio::runtime::Runtime::new().unwrap();
     ours.block_on(async {
         let pair = Pair::new(&QuicSettings::default());
-        pair.gate.permits.add_permits(10);
+        pair.handler.permits.add_permits(10);
         let relay = {
-            let _inside = life.enter();
-            pair.link(3, pair.gate.clone())
+            let _inside = runtime.enter();
+            pair.link(3, pair.handler.clone())
         };
         let direct = Target::anybody_at(relay.local_address());
         let _attachment = pair.alice.attach(direct.address, DEADLINE).await.unwrap();
         let around = relayed::through(direct.address, relay.node()).unwrap();
         let around = Target::anybody_at(around);
         let around = pair.alice.pool.get(around, Class::Relay).await.unwrap();
-        assert_eq!(ask_for_line(&around).await, Outcome::Refused);
+        assert_eq!(request_tunnel(&around).await, Outcome::Refused);
         let call = pair.alice.call(direct, Lane::Client, "x".into(), DEADLINE);
         assert_eq!(call.await.unwrap(), "x");
     });
-    life.shutdown_background();
+    runtime.shutdown_background();
 }
 
 /// Calls whose body never arrives occupy only their sender's share of a lane.
@@ -59,10 +59,10 @@ async fn one_peer_does_not_take_a_lane() {
     let pair = Pair::new(&QuicSettings {
         calls_per_lane_max: 2,
         calls_per_peer_max: 1,
-        patience: Duration::from_millis(200),
+        permit_timeout: Duration::from_millis(200),
         ..QuicSettings::default()
     });
-    pair.gate.permits.add_permits(10);
+    pair.handler.permits.add_permits(10);
     let dialled = pair.dialled().await;
     let mut open = Vec::new();
     for _ in 0..5 {
@@ -77,7 +77,7 @@ async fn one_peer_does_not_take_a_lane() {
         }
     };
     timeout(DEADLINE, announced).await.unwrap();
-    let carol = pair.link(3, pair.gate.clone());
+    let carol = pair.link(3, pair.handler.clone());
     let call = carol.call(pair.target(), Lane::Client, "x".into(), DEADLINE);
     assert_eq!(call.await.unwrap(), "x");
 }
@@ -89,7 +89,7 @@ async fn senders_that_do_not_answer_take_no_place() {
         connections_accepted_max: 2,
         ..QuicSettings::default()
     });
-    pair.gate.permits.add_permits(10);
+    pair.handler.permits.add_permits(10);
     let server = pair.bob.local_address();
     let mut calls = Vec::new();
     for node in [3, 4, 5] {
@@ -105,7 +105,7 @@ async fn senders_that_do_not_answer_take_no_place() {
                 }
             }
         });
-        let stranger = pair.link(node, pair.gate.clone());
+        let stranger = pair.link(node, pair.handler.clone());
         let call = tokio::spawn(async move {
             let target = Target::anybody_at(address);
             let call = stranger.call(target, Lane::Client, "x".into(), DEADLINE);
@@ -135,10 +135,10 @@ async fn senders_that_do_not_answer_take_no_place() {
 async fn answers_that_nobody_reads_keep_their_places() {
     let pair = Pair::new(&QuicSettings {
         calls_per_peer_max: 8,
-        patience: Duration::from_millis(200),
+        permit_timeout: Duration::from_millis(200),
         ..QuicSettings::default()
     });
-    pair.gate.permits.add_permits(100);
+    pair.handler.permits.add_permits(100);
     let connection = pair.dialled().await.connection;
     let (mut send, unread) = connection.open_bi().await.unwrap();
     frame::write_opening(&mut send, Kind::Calls).await.unwrap();
@@ -149,7 +149,7 @@ async fn answers_that_nobody_reads_keep_their_places() {
             tag: Kind::Call(Lane::Client).byte(),
             number,
             body: [b"five times ".as_slice(), &[7; 16_000]].concat().into(),
-            _place: None,
+            _permit: None,
         };
         queue.try_send(request).unwrap();
     }
@@ -181,11 +181,11 @@ async fn one_peer_does_not_take_all_connections() {
         connections_accepted_max: 40,
         ..QuicSettings::default()
     });
-    pair.gate.permits.add_permits(10);
-    let lasting = Millis::from_secs(3_600);
+    pair.handler.permits.add_permits(10);
+    let lifetime = Millis::from_secs(3_600);
     let credential = pair
         .authority
-        .issue(NodeId(3), Role::Worker, lasting, wall_clock());
+        .issue(NodeId(3), Role::Worker, lifetime, wall_clock());
     let config = settings::client(&credential.unwrap(), &QuicSettings::default()).unwrap();
     let name = NodeName::any_of(pair.bob.cluster);
     let greedy = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
@@ -213,7 +213,7 @@ async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
         let request = "let me in".into();
         knock(address, pair.bob.cluster, authority, request, DEADLINE)
     };
-    for _ in 0..join_endpoint::STRANGERS_MAX {
+    for _ in 0..join_endpoint::JOINS_MAX {
         let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let forging = async {
             let mut packet = vec![0; 1 << 16];
@@ -234,13 +234,13 @@ async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
 #[tokio::test]
 async fn callers_leave_room_behind_a_relay() {
     let pair = Pair::new(&QuicSettings {
-        relay_lines_max: 2,
+        relay_attached_max: 2,
         ..QuicSettings::default()
     });
-    pair.gate.permits.add_permits(10);
+    pair.handler.permits.add_permits(10);
     let relay = pair.bob.local_address();
     let [first, second, caller, other] =
-        [3, 4, 5, 6].map(|node| pair.link(node, pair.gate.clone()));
+        [3, 4, 5, 6].map(|node| pair.link(node, pair.handler.clone()));
     let _attachment = first.attach(relay, DEADLINE).await.unwrap();
     let behind = Target {
         node: Some(first.node()),

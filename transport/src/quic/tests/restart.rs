@@ -5,27 +5,27 @@ use tokio::runtime::Runtime;
 use super::*;
 
 /// A node with its own runtime. Shutting the runtime down simulates a kill.
-struct Mortal {
+struct KillableNode {
     credential: NodeCredential,
     settings: QuicSettings,
     address: SocketAddr,
-    life: Runtime,
+    runtime: Runtime,
     datagrams: mpsc::Receiver<Bytes>,
 }
 
-impl Mortal {
+impl KillableNode {
     fn start(credential: NodeCredential, settings: QuicSettings, address: SocketAddr) -> Self {
-        let life = tokio::runtime::Builder::new_multi_thread()
+        let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()
             .unwrap();
         let (sender, datagrams) = mpsc::channel(16);
         let link = {
-            let _inside = life.enter();
+            let _inside = runtime.enter();
             QuicLink::bind(address, &credential, settings.clone()).unwrap()
         };
-        link.serve(Arc::new(Gate {
+        link.serve(Arc::new(BlockingHandler {
             entered: Semaphore::new(0),
             permits: Semaphore::new(0),
             datagrams: sender,
@@ -34,14 +34,14 @@ impl Mortal {
             credential,
             settings,
             address: link.local_address(),
-            life,
+            runtime,
             datagrams,
         }
     }
 
     /// Kills the node and restarts it at the same address.
-    async fn reborn(self) -> Self {
-        self.life.shutdown_background();
+    async fn restart(self) -> Self {
+        self.runtime.shutdown_background();
         // The port is free once the runtime has gone.
         while std::net::UdpSocket::bind(self.address).is_err() {
             sleep(Duration::from_millis(10)).await;
@@ -63,15 +63,18 @@ impl Mortal {
 }
 
 /// Runs a test with an ordinary node and a killable node.
-fn with_a_mortal(settings: &QuicSettings, scene: impl AsyncFnOnce(Arc<QuicLink>, Mortal)) {
+fn with_killable_node(
+    settings: &QuicSettings,
+    scene: impl AsyncFnOnce(Arc<QuicLink>, KillableNode),
+) {
     let authority = ClusterAuthority::create(ClusterId([9; 16]), wall_clock()).unwrap();
     let issue = |node| {
-        let lasting = Millis::from_secs(3_600);
-        let credential = authority.issue(NodeId(node), Role::Voter, lasting, wall_clock());
+        let lifetime = Millis::from_secs(3_600);
+        let credential = authority.issue(NodeId(node), Role::Voter, lifetime, wall_clock());
         credential.unwrap()
     };
     let anywhere = (Ipv4Addr::LOCALHOST, 0).into();
-    let bob = Mortal::start(issue(2), settings.clone(), anywhere);
+    let bob = KillableNode::start(issue(2), settings.clone(), anywhere);
     let ours = Runtime::new().unwrap();
     ours.block_on(async {
         let alice = QuicLink::bind(anywhere, &issue(1), settings.clone()).unwrap();
@@ -87,28 +90,28 @@ fn datagrams_reach_who_started_anew() {
         idle: Duration::from_millis(1),
         ..QuicSettings::default()
     };
-    with_a_mortal(&settings, async |alice, mut bob| {
+    with_killable_node(&settings, async |alice, mut bob| {
         let to_the_first = alice.datagram(bob.target(), "to the first".into());
         to_the_first.await.unwrap();
         assert_eq!(bob.received().await, "to the first");
-        let mut bob = bob.reborn().await;
+        let mut bob = bob.restart().await;
         let to_the_second = alice.datagram(bob.target(), "to the second".into());
         to_the_second.await.unwrap();
         assert_eq!(bob.received().await, "to the second");
-        bob.life.shutdown_background();
+        bob.runtime.shutdown_background();
     });
 }
 
 /// `prepare` and `identify` recover from a stale connection to a restarted peer.
 #[test]
 fn who_started_anew_is_within_reach() {
-    with_a_mortal(&QuicSettings::default(), async |alice, bob| {
+    with_killable_node(&QuicSettings::default(), async |alice, bob| {
         let (node, target) = (bob.credential.node(), bob.target());
         alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
         assert_eq!(alice.identify(target, DEADLINE).await, Ok(node));
-        let bob = bob.reborn().await;
+        let bob = bob.restart().await;
         alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
         assert_eq!(alice.identify(target, DEADLINE).await, Ok(node));
-        bob.life.shutdown_background();
+        bob.runtime.shutdown_background();
     });
 }
