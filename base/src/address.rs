@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
+    fn common_address_forms_parse() {
         let cases = [
             ("10.0.0.1:7700", "10.0.0.1:7700"),
             ("10.0.0.1", "10.0.0.1:7700"),

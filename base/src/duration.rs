@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_like_people_write_them() {
+    fn durations_parse_with_units() {
         assert_eq!(parse_duration("15m"), Ok(Duration::from_secs(900)));
         assert_eq!(parse_duration("90"), Ok(Duration::from_secs(90)));
         for wrong in ["", "m", "0s", "3d", "-1s", "1m30s"] {

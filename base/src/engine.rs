@@ -163,7 +163,7 @@ mod tests {
 
     /// Every name round-trips, and equal mixes are displayed identically.
     #[test]
-    fn engines_have_one_text_each() {
+    fn engine_mixes_have_a_canonical_text() {
         for engine in Engine::ALL {
             let mix: EngineMix = engine.as_str().parse().unwrap();
             assert_eq!(mix.sole(), Some(engine));

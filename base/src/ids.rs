@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_what_was_wrong() {
+    fn parse_errors_give_the_expected_format() {
         let error = "42".parse::<JobId>().unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn terminals_are_not_steered_by_names() {
+    fn control_characters_are_escaped() {
         for harmless in ["gpu-1", "計算機 一号", "Zoë's \\ 👩‍🔬", ""] {
             assert_eq!(printable(harmless), harmless);
         }

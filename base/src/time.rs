@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_read_naturally() {
+    fn durations_display_with_units() {
         let texts = [41, 8_200, 192_000, 7_500_000].map(|ms| Millis(ms).to_string());
         assert_eq!(texts, ["41ms", "8.2s", "3m12s", "2h05m"]);
     }

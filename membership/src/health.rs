@@ -46,7 +46,7 @@ mod tests {
 
     /// Stalls and suspicions lengthen timeouts and intervals up to a limit, and recovery restores them.
     #[test]
-    fn patience_follows_health() {
+    fn timeouts_scale_with_health() {
         let mut health = LocalHealth::default();
         assert_eq!(health.stretch(Millis(1_000)), Millis(1_000));
         health.stalled();

@@ -139,7 +139,7 @@ mod tests {
 
     /// A higher generation wins regardless of the address. Equal generations do not replace each other.
     #[test]
-    fn newer_lives_win() {
+    fn higher_generation_wins() {
         let identity = |generation, port| NodeIdentity {
             node: NodeId(1),
             generation,

@@ -353,7 +353,7 @@ mod tests {
 
     /// Only a newer announcement replaces the stored one. Invalid or malformed announcements are rejected.
     #[test]
-    fn only_news_is_kept() {
+    fn only_newer_valid_announcements_are_stored() {
         let mut store = Announcements::default();
         let mut receive = |a: &Announcement| store.receive_item(&encode(a), None);
         assert!(receive(&announcement(5, 1, "new")).unwrap().is_some());
@@ -388,7 +388,7 @@ mod tests {
 
     /// An announcement is dropped once its node is not a member at two consecutive prunings.
     #[test]
-    fn the_gone_make_room() {
+    fn announcements_of_non_members_are_pruned() {
         let announcements = Announcements::default();
         announcements.learn(announcement(1, 0, "gone")).unwrap();
         announcements.store().prune_non_members(|_| false);
@@ -402,7 +402,7 @@ mod tests {
 
     /// The largest announcement leaves room for member updates in a datagram.
     #[test]
-    fn digests_are_small() {
+    fn announcements_are_small() {
         let mut largest = announcement(u64::MAX, u32::MAX, &"x".repeat(NODE_NAME_BYTES_MAX));
         let address = "[ffff:ffff::1]:65535".parse().unwrap();
         largest.relay = Some(address);

@@ -211,7 +211,7 @@ mod tests {
 
     /// The file round-trips. An invalid file is ignored entirely, and the next write replaces it.
     #[test]
-    fn peers_come_back_whole_or_not_at_all() {
+    fn peer_file_round_trips_and_invalid_file_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("peers");
         let file = PeerFile::new(path.clone());
@@ -248,7 +248,7 @@ mod tests {
     /// Current peers come first and replace entries with the same node or address. Other entries stay while there is
     /// room.
     #[test]
-    fn nobody_is_forgotten_while_there_is_room() {
+    fn earlier_peers_are_kept_up_to_the_limit() {
         let before = [target(1, 1), target(2, 2), target(3, 3)];
         assert_eq!(remember(Vec::new(), &before), before);
         let present = vec![target(2, 9), target(4, 3)];

@@ -29,7 +29,7 @@ fn run(name: &str, input: &[u8]) {
 }
 
 #[test]
-fn what_was_found_stays_mended() {
+fn corpus_inputs_pass() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/members");
     for entry in fs::read_dir(&folder).unwrap() {
         let path = entry.unwrap().path();
@@ -39,7 +39,7 @@ fn what_was_found_stays_mended() {
 
 /// A faulty member can neither crash healthy members nor separate them permanently.
 #[test]
-fn members_survive_what_they_are_told() {
+fn members_survive_mutated_messages() {
     for seed in 0..COUNT {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut input = vec![0; rng.random_range(1..BYTES_MAX)];

@@ -210,7 +210,7 @@ mod tests {
     /// The last working address comes first while the node still has it, and only authenticated addresses count as
     /// verified.
     #[test]
-    fn what_worked_comes_first() {
+    fn last_working_address_is_tried_first() {
         let address_book = AddressBook::new(NodeId(1), at(1));
         assert_eq!(address_book.to(bob(2)), [at(2)]);
         assert_eq!(address_book.verified_address(bob(2)), None);

@@ -65,7 +65,7 @@ mod tests {
 
     /// Routes round-trip through addresses, and ordinary addresses do not decode as routes.
     #[test]
-    fn routes_survive_being_addresses() {
+    fn routes_round_trip() {
         let node = NodeId(0x0123_4567_89ab_cdef);
         let relay: SocketAddr = "10.1.2.3:7700".parse().unwrap();
         let address = through(relay, node).unwrap();

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_may_read_what_was_handed_out_so() {
+    fn group_read_is_allowed_only_if_the_mode_is_fixed() {
         for (mode, can_change, expected) in [
             (0o600, true, true),
             (0o400, false, true),

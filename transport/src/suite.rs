@@ -16,7 +16,9 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use self::addresses::{hosts_testify_where_a_node_was_met, the_address_that_answers_is_found};
+use self::addresses::{
+    closed_ports_count_only_at_verified_addresses, the_address_that_answers_is_found,
+};
 use crate::{
     BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, MemoryNetwork, NodeCredential,
     Peer, QuicLink, QuicSettings, Refused, SharedLink, Target, relayed,
@@ -247,7 +249,7 @@ async fn deadlines_hold(rig: &impl Rig) {
 }
 
 /// Oversized requests, responses and datagrams fail with an error that gives the limit.
-async fn bounds_hold(rig: &impl Rig) {
+async fn size_limits_are_enforced(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let huge = Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1]);
     let is_too_large = |error: &CallError, kind: &str, bound: usize| matches!(error, CallError::TooLarge { what, max, .. } if *what == kind && *max == bound as u64);
@@ -275,7 +277,7 @@ async fn bounds_hold(rig: &impl Rig) {
 }
 
 /// A refusal reaches the caller with its reason, whereas a handler's panic gives an unknown outcome.
-async fn refusals_and_panics_are_told_apart(rig: &impl Rig) {
+async fn refusals_and_panics_give_different_errors(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let error = alice
         .call(bob, Lane::Client, "refuse".into(), DEADLINE)
@@ -288,7 +290,7 @@ async fn refusals_and_panics_are_told_apart(rig: &impl Rig) {
 }
 
 /// A call to a closed port fails before its deadline. The port is no evidence about a node that was never seen there.
-async fn deserted_ports_fail_fast(rig: &impl Rig) {
+async fn closed_ports_fail_fast(rig: &impl Rig) {
     let (alice, _) = pair(rig, Script::default());
     let address = rig.closed_port();
     let nobody = Target {
@@ -488,7 +490,7 @@ async fn a_restarted_peer_is_reached_again(rig: &impl Rig) {
 
 /// The first `call_repeatable` after a peer's restart succeeds despite a stale connection. This matters because a lost
 /// vote request can cost an election.
-async fn what_may_be_repeated_survives_a_restart(rig: &impl Rig) {
+async fn repeatable_calls_survive_a_peer_restart(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let requests = [Bytes::from("hello"), vec![7; 100_000].into()];
     for request in requests {
@@ -525,7 +527,7 @@ fn blob_server(folder: &Path) -> (Vec<u8>, BlobHash, Script, mpsc::Receiver<(Pee
 }
 
 /// Peers and the relay itself reach a dial-out node with calls, datagrams and blob fetches. Its own calls go directly.
-async fn the_hidden_are_reached_through_a_relay(rig: &impl Rig) {
+async fn dial_out_nodes_are_reached_through_a_relay(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
     let (bytes, hash, script, mut datagrams) = blob_server(folder.path());
     let alice = rig.start(ALICE, None, Script::default());
@@ -556,7 +558,7 @@ async fn the_hidden_are_reached_through_a_relay(rig: &impl Rig) {
 }
 
 /// Two dial-out nodes reach each other, each through the other's relay.
-async fn the_hidden_reach_each_other(rig: &impl Rig) {
+async fn dial_out_nodes_reach_each_other(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());
     let carol = rig.start(CAROL, None, Script::default());
@@ -575,7 +577,7 @@ async fn the_hidden_reach_each_other(rig: &impl Rig) {
 }
 
 /// A call fails if the relay delivers it to the wrong node, or if the node is not attached.
-async fn a_relay_cannot_pass_off_one_for_another(rig: &impl Rig) {
+async fn a_relay_cannot_substitute_another_node(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let carol = rig.start(CAROL, None, Script::default());
     let dave = rig.start(DAVE, None, Script::default());
@@ -645,10 +647,10 @@ macro_rules! conformance {
 conformance!(
     calls_are_answered,
     deadlines_hold,
-    bounds_hold,
-    refusals_and_panics_are_told_apart,
-    deserted_ports_fail_fast,
-    hosts_testify_where_a_node_was_met,
+    size_limits_are_enforced,
+    refusals_and_panics_give_different_errors,
+    closed_ports_fail_fast,
+    closed_ports_count_only_at_verified_addresses,
     the_wrong_node_is_noticed,
     addresses_are_identified,
     datagrams_arrive,
@@ -657,10 +659,10 @@ conformance!(
     closing_is_final,
     a_killed_peer_is_noticed,
     a_restarted_peer_is_reached_again,
-    what_may_be_repeated_survives_a_restart,
-    the_hidden_are_reached_through_a_relay,
-    the_hidden_reach_each_other,
-    a_relay_cannot_pass_off_one_for_another,
+    repeatable_calls_survive_a_peer_restart,
+    dial_out_nodes_are_reached_through_a_relay,
+    dial_out_nodes_reach_each_other,
+    a_relay_cannot_substitute_another_node,
     a_lost_relay_is_replaced,
     the_address_that_answers_is_found,
 );

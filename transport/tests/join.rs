@@ -108,7 +108,7 @@ mod cases {
     /// A node that knows only the authority's fingerprint obtains a working certificate. The certificate cannot be used
     /// with another key, or renewed with another role or id.
     #[tokio::test]
-    async fn a_stranger_becomes_a_node() {
+    async fn joining_node_obtains_a_certificate() {
         let authority = authority();
         let voter = Node::start(&credential(&authority, 1, Role::Voter), Some(&authority));
         let key = NodeKey::generate().unwrap();
@@ -141,7 +141,7 @@ mod cases {
     /// A joining node sends no request to another cluster, another authority with the same cluster id, a worker, or a
     /// node that accepts no joins. Servers with the wrong authority count the failure.
     #[tokio::test]
-    async fn a_stranger_trusts_nobody_else() {
+    async fn joining_node_trusts_only_the_pinned_authority() {
         let (ours, theirs) = (authority(), authority());
         let elsewhere = ClusterAuthority::create(ClusterId([2; 16]), wall_clock()).unwrap();
         let elsewhere = Arc::new(elsewhere);
@@ -207,7 +207,7 @@ mod cases {
 
     /// A worker cannot call on the Raft lane, and cannot serve the Raft or client lane.
     #[tokio::test]
-    async fn roles_are_kept_apart() {
+    async fn lanes_are_restricted_by_role() {
         let authority = authority();
         let voter = Node::start(&credential(&authority, 1, Role::Voter), None);
         let worker = Node::start(&credential(&authority, 2, Role::Worker), None);

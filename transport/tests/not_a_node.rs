@@ -173,7 +173,7 @@ mod cases {
     /// Client certificates with invalid names or without the client usage are rejected with a reason and counted. No
     /// message reaches the handler.
     #[tokio::test]
-    async fn who_dials_with_another_certificate_is_sent_away() {
+    async fn non_node_client_certificates_are_rejected() {
         let authority = authority();
         let (link, heard) = node(&authority);
         let (whose, any) = (
@@ -209,7 +209,7 @@ mod cases {
 
     /// A node sends no request to a server with an invalid certificate, and both sides get the reason.
     #[tokio::test]
-    async fn nobody_calls_those_who_show_another_certificate() {
+    async fn non_node_server_certificates_are_rejected() {
         let authority = authority();
         let (link, _) = node(&authority);
         let (whose, any) = (

@@ -72,7 +72,7 @@ mod cases {
     /// Nodes from the old and new authorities connect while both sides trust both. A node that knows only the old one
     /// gets a clear error. Retiring the old authority closes its existing connections.
     #[tokio::test]
-    async fn both_are_trusted_for_a_while() {
+    async fn both_authorities_are_trusted_during_rotation() {
         let (old, next) = (authority(), authority());
         let both = der(&[&old, &next]);
         let early = issue(&old, 1).trusting(&both).unwrap();
@@ -122,7 +122,7 @@ mod cases {
     /// The join endpoint presents a certificate from whichever of the two authorities the token pins. Other tokens
     /// fail.
     #[tokio::test]
-    async fn tokens_of_both_open_the_door() {
+    async fn tokens_of_both_authorities_can_join() {
         let (old, next) = (authority(), authority());
         let both = der(&[&old, &next]);
         let present = issue(&next, 1).trusting(&both).unwrap();
@@ -146,7 +146,7 @@ mod cases {
 
     /// The trusted authorities survive saving and renewal. Unknown, foreign and excess authorities are rejected.
     #[test]
-    fn trust_is_kept() {
+    fn trusted_authorities_are_persisted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("node.credential");
         let (old, next) = (authority(), authority());

@@ -33,7 +33,7 @@ mod cases {
 
     /// Every truncation and changed character is rejected, and no error message includes the secret.
     #[test]
-    fn damage_is_noticed_and_not_repeated() {
+    fn damaged_tokens_are_rejected_without_leaking() {
         let changed = (0..PINNED.len()).map(|at| {
             let other = if PINNED.as_bytes()[at] == b'x' {
                 "y"
@@ -56,7 +56,7 @@ mod cases {
 
     /// A token from a newer build fails with a version error.
     #[test]
-    fn later_versions_are_refused_by_name() {
+    fn newer_token_versions_are_rejected() {
         let text = |sealed: &[u8]| {
             let body = data_encoding::BASE64URL_NOPAD.encode(sealed);
             format!("{PREFIX}{body}")

@@ -32,7 +32,7 @@ mod cases {
     /// Authorities and credentials round-trip through files with mode 0600. A key that others can read is rejected with
     /// its path and mode.
     #[test]
-    fn secrets_stay_secret() {
+    fn key_files_must_be_private() {
         let folder = tempfile::tempdir().unwrap();
         let (ca, node) = (folder.path().join("ca.pem"), folder.path().join("node.pem"));
         authority(1).write(&ca).unwrap();
@@ -62,7 +62,7 @@ mod cases {
 
     /// Each kind of invalid credential fails with its own error variant.
     #[test]
-    fn bad_credentials_are_blamed() {
+    fn invalid_credentials_give_specific_errors() {
         let (ours, theirs) = (authority(1), authority(2));
         let pem = issue(&ours, NODE).to_pem();
         let later = wall_clock() + HOUR + HOUR;

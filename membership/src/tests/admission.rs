@@ -61,7 +61,7 @@ fn known(agent: &Agent) -> usize {
 
 /// Neither views nor datagrams can add nodes beyond the limit.
 #[test]
-fn a_full_mesh_lets_nobody_in() {
+fn full_mesh_rejects_new_nodes() {
     let mut full = agent(1);
     full.step(Millis(0), view_of(100..12_100));
     assert_eq!(known(&full), 12_001);
@@ -88,7 +88,7 @@ fn a_full_mesh_lets_nobody_in() {
 /// A full mesh still acks probes that mention unknown nodes. A new node that makes contact directly replaces the member
 /// that has been down longest.
 #[test]
-fn a_full_mesh_forgets_the_gone() {
+fn full_mesh_evicts_down_members() {
     let mut full = agent(1);
     for (now, gone) in [(1, 50), (2, 51)] {
         let gone = Member::new(identity_of(gone), 0, State::Down);
@@ -126,7 +126,7 @@ fn a_full_mesh_forgets_the_gone() {
 
 /// An indirect probe is sent only to the target's known address.
 #[test]
-fn members_call_nobody_but_members() {
+fn indirect_probes_go_only_to_known_addresses() {
     let mut agent = agent(1);
     let (known, stranger) = (identity_of(3), identity_of(4));
     let renewed = NodeIdentity {

@@ -106,7 +106,7 @@ impl IsolatedAgent {
 
 /// A body that does not match an announced hash is ignored, and the request is retried.
 #[test]
-fn a_body_is_believed_by_its_hash() {
+fn bodies_are_verified_by_hash() {
     let mut one = IsolatedAgent::new(agent(1));
     one.step(view(1, BlobHash::of(b"busy"), 0..0));
     one.run(Millis(501));
@@ -191,7 +191,7 @@ fn bodies_are_passed_on() {
 
 /// If the owner does not respond, requests back off and also go to other members. They stop once the owner is down.
 #[test]
-fn a_silent_peer_is_not_pressed() {
+fn body_requests_back_off() {
     let mut one = IsolatedAgent::new(agent(1));
     one.step(view(1, BlobHash::of(b"busy"), 3..6));
     one.run(Millis::from_secs(10));

@@ -30,7 +30,7 @@ fn answered(answerer: &mut Agent, asker: &Agent, effects: &[MeshEffect]) -> Byte
 
 /// Two agents with different views compare digests, exchange views, and then have the same digest.
 #[test]
-fn a_difference_leads_to_an_exchange_and_no_difference_to_none() {
+fn views_are_exchanged_only_if_digests_differ() {
     let (mut one, mut two) = (agent(1), agent(2));
     let body = encode(&MeshRequest::Compare {
         digest: one.digest(),

@@ -293,7 +293,7 @@ async fn member_lifecycle(network: impl TestNetwork) {
 /// Two processes started from copies of one data directory detect each other and agree on which started later. An
 /// ordinary restart is not reported as a duplicate.
 #[tokio::test]
-async fn copies_of_one_directory_meet() {
+async fn duplicate_processes_detect_each_other() {
     let cluster = ClusterId([1; 16]);
     let network = Quic(ClusterAuthority::create(cluster, wall_clock()).unwrap());
     let (folder, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -446,29 +446,29 @@ async fn rejoin_without_seeds(network: impl TestNetwork, hidden: bool) {
 }
 
 #[tokio::test]
-async fn back_without_seeds_over_the_memory_network() {
+async fn rejoin_without_seeds_in_memory() {
     rejoin_without_seeds(Memory(MemoryNetwork::new(Seed(3))), false).await;
 }
 
 #[tokio::test]
-async fn back_without_seeds_behind_a_relay() {
+async fn rejoin_without_seeds_through_a_relay() {
     rejoin_without_seeds(Memory(MemoryNetwork::new(Seed(4))), true).await;
 }
 
 #[tokio::test]
-async fn back_without_seeds_over_quic() {
+async fn rejoin_without_seeds_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([5; 16]), wall_clock()).unwrap();
     rejoin_without_seeds(Quic(authority), false).await;
 }
 
 #[tokio::test]
-async fn at_a_second_address_over_the_memory_network() {
+async fn second_address_is_used_in_memory() {
     let nowhere = ([10, 99, 0, 1], 7_000).into();
     reach_second_address(Memory(MemoryNetwork::new(Seed(5))), nowhere).await;
 }
 
 #[tokio::test]
-async fn at_a_second_address_over_quic() {
+async fn second_address_is_used_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([6; 16]), wall_clock()).unwrap();
     // This socket neither responds nor causes "port unreachable" errors.
     let silent = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -477,23 +477,23 @@ async fn at_a_second_address_over_quic() {
 }
 
 #[tokio::test]
-async fn behind_a_relay_over_the_memory_network() {
+async fn relayed_lifecycle_in_memory() {
     relayed_lifecycle(Memory(MemoryNetwork::new(Seed(2)))).await;
 }
 
 #[tokio::test]
-async fn behind_a_relay_over_quic() {
+async fn relayed_lifecycle_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([4; 16]), wall_clock()).unwrap();
     relayed_lifecycle(Quic(authority)).await;
 }
 
 #[tokio::test]
-async fn over_the_memory_network() {
+async fn member_lifecycle_in_memory() {
     member_lifecycle(Memory(MemoryNetwork::new(Seed(1)))).await;
 }
 
 #[tokio::test]
-async fn over_quic() {
+async fn member_lifecycle_over_quic() {
     let authority = ClusterAuthority::create(ClusterId([3; 16]), wall_clock()).unwrap();
     member_lifecycle(Quic(authority)).await;
 }

@@ -298,7 +298,7 @@ impl ChaosMesh {
 }
 
 #[test]
-fn the_view_is_that_of_everything_known() {
+fn incremental_view_matches_recomputed_view() {
     let mut seen = BTreeMap::new();
     for seed in 0..4 {
         let mut mesh = ChaosMesh::new(seed);

@@ -77,7 +77,7 @@ fn announcement_of(agent: &mut Agent) -> Announcement {
 
 /// However forged announcements arrive, the node publishes a correct one that supersedes them.
 #[test]
-fn a_node_has_the_last_word() {
+fn forged_announcements_are_superseded() {
     for seed in 0..200 {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut node = agent(NODE);
@@ -144,7 +144,7 @@ fn a_node_has_the_last_word() {
 
 /// A node does not refute its own or older announcements, and refutes nothing after leaving.
 #[test]
-fn echoes_are_left_alone() {
+fn own_and_older_announcements_are_not_refuted() {
     let mut node = agent(NODE);
     let own = announcement_of(&mut node);
     let older = forgery(own.generation - 1, u32::MAX);
@@ -162,7 +162,7 @@ fn echoes_are_left_alone() {
 
 /// A node does not jump to a generation that could exhaust its counter.
 #[test]
-fn absurd_lives_are_not_outdone() {
+fn implausible_generations_are_ignored() {
     let mut node = agent(NODE);
     let own = announcement_of(&mut node);
     for generation in [u64::MAX, u64::MAX - 1, own.generation + (1 << 40)] {

@@ -51,7 +51,7 @@ fn deliver_requests(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEf
 
 /// The suspect's response alone refutes the suspicion, and the request stays small in a large mesh.
 #[test]
-fn a_suspect_that_is_told_objects_at_once() {
+fn notified_suspect_refutes_in_its_response() {
     let (mut one, mut two) = (agent(1), agent(2));
     let crowd: Vec<_> = (3..200).map(agent).collect();
     let all: Acquaintances = crowd.iter().chain([&one, &two]).collect();

@@ -82,7 +82,7 @@ async fn cuts_have_a_direction() {
 
 /// Loss delays calls and drops about the configured fraction of datagrams.
 #[tokio::test]
-async fn loss_delays_calls_and_takes_datagrams() {
+async fn loss_delays_calls_and_drops_datagrams() {
     let pair = pair(2);
     pair.network.set_loss(0.5);
     for _ in 0..200 {
@@ -103,7 +103,7 @@ async fn loss_delays_calls_and_takes_datagrams() {
 
 /// Restarting a node stops its previous endpoint, so its old address becomes unreachable.
 #[tokio::test]
-async fn a_node_lives_once() {
+async fn restart_stops_the_previous_endpoint() {
     let pair = pair(3);
     let elsewhere = ([10, 0, 9, 9], 1).into();
     let link = pair.network.link(NODES[1], elsewhere);

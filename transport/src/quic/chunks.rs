@@ -173,7 +173,7 @@ mod tests {
 
     /// Chunks round-trip even if they arrive one byte at a time.
     #[test]
-    fn pieces_come_back() {
+    fn chunks_round_trip() {
         let mut bytes = BytesMut::new();
         let rest = put_chunk(message(1, CHUNK_BYTES_MAX + 1), &mut bytes).unwrap();
         assert!(put_chunk(message(2, 0), &mut bytes).is_none());
@@ -197,7 +197,7 @@ mod tests {
 
     /// An oversized length is rejected before any data is buffered.
     #[test]
-    fn long_pieces_are_refused() {
+    fn oversized_chunks_are_rejected() {
         let mut unread = BytesMut::new();
         unread.put_u8(2);
         unread.put_u32(1);

@@ -175,7 +175,7 @@ mod tests {
 
     /// With fast dials, the limit grows to its maximum.
     #[tokio::test(start_paused = true)]
-    async fn places_grow_while_dials_are_quick() {
+    async fn limit_grows_while_dials_are_fast() {
         let peak_concurrency = peak_concurrency(16, |_| QUICK).await;
         assert!(peak_concurrency.is_sorted(), "{peak_concurrency:?}");
         assert_eq!(peak_concurrency.last(), Some(&32));
@@ -183,7 +183,7 @@ mod tests {
 
     /// If more than ten concurrent dials are slow, the limit settles near ten.
     #[tokio::test(start_paused = true)]
-    async fn places_follow_what_the_machine_can_do() {
+    async fn limit_settles_at_machine_capacity() {
         let peak_concurrency =
             peak_concurrency(32, |others| if others > 10 { SLOW } else { QUICK }).await;
         let settled = &peak_concurrency[8..];
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_place_always_stays() {
+    async fn limit_never_drops_below_one() {
         assert_eq!(peak_concurrency(4, |_| SLOW).await.last(), Some(&1));
     }
 
     /// A dial to a live node does not wait for dials to dead nodes to time out.
     #[tokio::test(start_paused = true)]
-    async fn the_silent_do_not_hold_up_the_living() {
+    async fn dead_peers_do_not_block_dials() {
         let dials = Arc::new(DialLimiter::new(32));
         for _ in 0..20 {
             let dials = Arc::clone(&dials);
@@ -221,7 +221,7 @@ mod tests {
 
     /// Dials beyond `WAITING_MAX` are rejected until the queue drains.
     #[tokio::test(start_paused = true)]
-    async fn the_queue_has_an_end() {
+    async fn dial_queue_is_bounded() {
         let dials = DialLimiter::new(1);
         let dialling = dials.permit().await.unwrap();
         let mut crowd: Vec<_> = (0..WAITING_MAX).map(|_| Box::pin(dials.permit())).collect();

@@ -294,7 +294,7 @@ mod tests {
 
     /// Peers beyond the limit share one entry until another peer disconnects. No counts are lost.
     #[test]
-    fn accounts_are_bounded() {
+    fn tracked_peers_are_bounded() {
         let peer_stats = EndpointStats::default();
         let max = PEERS_MAX as u64;
         let mut here: Vec<_> = (0..max).map(|node| peer_stats.of(NodeId(node))).collect();

@@ -352,7 +352,7 @@ async fn connections_are_shared_and_bounded() {
 
 /// Gossip connections do not use the short keep-alive interval of other connections.
 #[tokio::test]
-async fn gossip_is_not_kept_alive_as_calls_are() {
+async fn gossip_connections_send_fewer_keep_alives() {
     let pair = Pair::new(&QuicSettings {
         keep_alive: Duration::from_millis(20),
         ..QuicSettings::default()
@@ -374,7 +374,7 @@ async fn gossip_is_not_kept_alive_as_calls_are() {
 
 /// A client without a certificate cannot make a call with any combination of ALPN protocol and connection id prefix.
 #[tokio::test]
-async fn strangers_get_no_further_than_the_door() {
+async fn clients_without_a_certificate_cannot_call() {
     let pair = Pair::new(&QuicSettings::default());
     let mut roots = rustls::RootCertStore::empty();
     roots
@@ -453,7 +453,7 @@ async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>
 
 /// Replaying recorded packets, from the same or another address, does not repeat the call.
 #[tokio::test]
-async fn recorded_packets_do_nothing() {
+async fn replayed_packets_are_ignored() {
     let pair = Pair::new(&QuicSettings::default());
     pair.handler.permits.add_permits(10);
     let server = pair.bob.local_address();
@@ -490,7 +490,7 @@ async fn recorded_packets_do_nothing() {
 
 /// A relay drops packets over a sender's rate limit and counts malformed ones, without affecting other nodes.
 #[tokio::test]
-async fn relays_keep_to_their_budget() {
+async fn relays_enforce_their_rate_limit() {
     let settings = QuicSettings {
         relay_bytes_per_second: 64 << 10,
         ..QuicSettings::default()
@@ -538,7 +538,7 @@ async fn relays_keep_to_their_budget() {
 
 /// Attaching fails if the relay is full, has no IPv4 address, or is the node itself.
 #[tokio::test]
-async fn relays_have_an_end() {
+async fn attaching_to_a_full_or_invalid_relay_fails() {
     let pair = Pair::new(&QuicSettings {
         relay_attached_max: 0,
         ..QuicSettings::default()

@@ -309,7 +309,7 @@ mod tests {
     /// Unconnected IPv4 and dual-stack sockets detect a closed port, and lose no outgoing or incoming packets to the
     /// error.
     #[tokio::test]
-    async fn refusals_are_heard_and_harm_nothing() {
+    async fn closed_ports_are_detected_without_packet_loss() {
         for own in ["127.0.0.1:0", "[::]:0"] {
             let (one, ports) = open(own);
             let (other, _) = open("127.0.0.1:0");
@@ -347,7 +347,7 @@ mod tests {
     /// A constant stream of errors from a dead peer causes no loss of packets to another peer, even while another
     /// thread drains the error queue.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-    async fn refusals_cost_nobody_else_a_packet() {
+    async fn icmp_errors_drop_no_packets_to_other_peers() {
         let (one, _) = open("127.0.0.1:0");
         let (one, (other, _)) = (Arc::new(one), open("127.0.0.1:0"));
         let closed = {

@@ -4,7 +4,7 @@ use super::*;
 
 /// A closed port counts only at an address where the node was authenticated, whichever side dialled. A private address
 /// from another network may belong to a different machine here.
-pub(super) async fn hosts_testify_where_a_node_was_met(rig: &impl Rig) {
+pub(super) async fn closed_ports_count_only_at_verified_addresses(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let carol = rig.start(CAROL, None, Script::default());
     let to_carol = at(CAROL, &carol);

@@ -99,7 +99,7 @@ mod tests {
 
     /// The bucket starts full, refills at its rate, and holds at most one second's worth.
     #[test]
-    fn a_budget_is_a_rate_with_a_burst() {
+    fn rate_limit_allows_a_one_second_burst() {
         let mut now = Instant::now();
         let mut rate_limit = RateLimit::new(1_000, now);
         assert!(rate_limit.spend(1_000, now));

@@ -4,7 +4,7 @@ use super::*;
 
 /// Gossip switches to another address when the current one silently stops working.
 #[tokio::test]
-async fn gossip_leaves_a_way_that_has_ended() {
+async fn gossip_fails_over_to_another_address() {
     let mut pair = Pair::new(&QuicSettings {
         // Treat every connection as having been idle for a long time.
         idle: Duration::from_millis(1),
@@ -43,7 +43,7 @@ async fn gossip_leaves_a_way_that_has_ended() {
 
 /// Nodes attached to different addresses of one relay are reachable through a single tunnel, and from the relay itself.
 #[tokio::test]
-async fn a_relay_is_one_under_all_its_addresses() {
+async fn one_tunnel_serves_all_addresses_of_a_relay() {
     let pair = Pair::new(&QuicSettings::default());
     pair.handler.permits.add_permits(100);
     let anywhere = (Ipv4Addr::UNSPECIFIED, 0).into();

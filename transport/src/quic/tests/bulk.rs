@@ -143,7 +143,7 @@ async fn a_blob_leaves_room_for_calls_and_gossip() {
 
 /// The blob comes from a dial-out node, all of whose traffic shares one slow tunnel.
 #[tokio::test]
-async fn a_blob_leaves_room_on_the_line_to_a_relay() {
+async fn a_blob_does_not_block_a_relay_tunnel() {
     let folder = tempfile::tempdir().unwrap();
     let blob_server = BlobServer::new(folder.path());
     let pair = Pair::new(&QuicSettings::default());
@@ -168,7 +168,7 @@ async fn a_blob_leaves_room_on_the_line_to_a_relay() {
 
 /// The response to a ping does not wait until a large view has been sent completely.
 #[tokio::test]
-async fn a_view_leaves_room_for_a_sign_of_life() {
+async fn a_large_view_does_not_block_pings() {
     let folder = tempfile::tempdir().unwrap();
     let pair = Pair::new(&QuicSettings::default());
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));

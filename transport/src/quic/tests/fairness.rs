@@ -14,7 +14,7 @@ async fn request_tunnel(dialled: &Dialled) -> Outcome {
 
 /// A retried tunnel request succeeds and creates no second tunnel.
 #[tokio::test]
-async fn a_line_asked_for_twice_is_one() {
+async fn tunnel_request_is_idempotent() {
     let pair = Pair::new(&QuicSettings::default());
     let relay = pair.bob.local_address();
     let _attachment = pair.alice.attach(relay, DEADLINE).await.unwrap();
@@ -26,7 +26,7 @@ async fn a_line_asked_for_twice_is_one() {
 
 /// A relay refuses a tunnel that runs through itself, which would deadlock it.
 #[test]
-fn a_relay_does_not_wait_for_itself() {
+fn relay_refuses_a_tunnel_through_itself() {
     // Give the relay its own runtime, so that a deadlock cannot block the test's timeouts.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -84,7 +84,7 @@ async fn one_peer_does_not_take_a_lane() {
 
 /// Under load, only clients with a validated source address get a connection slot.
 #[tokio::test]
-async fn senders_that_do_not_answer_take_no_place() {
+async fn unvalidated_addresses_cannot_fill_connection_slots() {
     let pair = Pair::new(&QuicSettings {
         connections_accepted_max: 2,
         ..QuicSettings::default()
@@ -132,7 +132,7 @@ async fn senders_that_do_not_answer_take_no_place() {
 /// A peer that does not read responses has further calls refused. Its permits are released when it drops the receive
 /// side, even if the send side stays open.
 #[tokio::test]
-async fn answers_that_nobody_reads_keep_their_places() {
+async fn unread_responses_hold_their_permits() {
     let pair = Pair::new(&QuicSettings {
         calls_per_peer_max: 8,
         permit_timeout: Duration::from_millis(200),
@@ -205,7 +205,7 @@ async fn one_peer_does_not_take_all_connections() {
 
 /// Initial packets with spoofed source addresses cannot fill the join endpoint's slots.
 #[tokio::test]
-async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
+async fn unvalidated_addresses_cannot_fill_join_slots() {
     let pair = Pair::new(&QuicSettings::default());
     let server = pair.bob.local_address();
     let knock_at = |address| {
@@ -232,7 +232,7 @@ async fn strangers_that_do_not_answer_take_no_place_at_the_door() {
 
 /// Tunnels of callers do not count towards the limit on attached nodes.
 #[tokio::test]
-async fn callers_leave_room_behind_a_relay() {
+async fn caller_tunnels_use_no_attachment_slots() {
     let pair = Pair::new(&QuicSettings {
         relay_attached_max: 2,
         ..QuicSettings::default()

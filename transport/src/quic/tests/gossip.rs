@@ -18,7 +18,7 @@ async fn greeted(pair: &Pair, class: Class, times: usize) -> (u64, u64) {
 
 /// Neither side runs MTU discovery on a gossip connection, unlike on other connections.
 #[tokio::test]
-async fn no_larger_packets_are_looked_for() {
+async fn gossip_connections_skip_mtu_discovery() {
     let pair = Pair::new(&QuicSettings::default());
     let searched = async { while greeted(&pair, Class::Consensus, 1).await.0 < BYTES {} };
     timeout(DEADLINE, searched).await.unwrap();

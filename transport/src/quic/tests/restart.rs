@@ -84,7 +84,7 @@ fn with_killable_node(
 
 /// A restarted peer receives the first datagram, even though the sender does not know about the restart.
 #[test]
-fn datagrams_reach_who_started_anew() {
+fn first_datagram_reaches_a_restarted_peer() {
     let settings = QuicSettings {
         // Treat every connection as having been idle for a long time.
         idle: Duration::from_millis(1),
@@ -104,7 +104,7 @@ fn datagrams_reach_who_started_anew() {
 
 /// `prepare` and `identify` recover from a stale connection to a restarted peer.
 #[test]
-fn who_started_anew_is_within_reach() {
+fn prepare_and_identify_survive_a_peer_restart() {
     with_killable_node(&QuicSettings::default(), async |alice, bob| {
         let (node, target) = (bob.credential.node(), bob.target());
         alice.prepare(target, Lane::Raft, DEADLINE).await.unwrap();
