@@ -57,14 +57,16 @@ pub enum HostAddressError {
         port: u16,
     },
     /// The port is invalid.
-    #[error("`{0}` is no port: expected a number up to 65535, such as node-a:7700")]
+    #[error("`{0}` is not a port: expected a number up to 65535, such as node-a:7700")]
     Port(String),
     /// The host looks like an IP address but is not a valid one.
-    #[error("`{0}` is no IP address: expected one such as 10.0.0.1 or [fd00::1], or a host name")]
+    #[error(
+        "`{0}` is not an IP address: expected one such as 10.0.0.1 or [fd00::1], or a host name"
+    )]
     Ip(String),
     /// The host name has an invalid character or length.
     #[error(
-        "`{0}` is no host name: expected letters, digits, `-`, `_` and dots, such as node-a or gpu-1.example.org"
+        "`{0}` is not a host name: expected letters, digits, `-`, `_` and dots, such as node-a or gpu-1.example.org"
     )]
     Name(String),
 }
@@ -184,19 +186,19 @@ mod tests {
             ("", "is missing"),
             ("http://node-a:7700", "is a URL"),
             ("::1:7700", "write [::1]:7700"),
-            ("node-a:http", "`http` is no port"),
-            ("node-a:", "`` is no port"),
-            ("node-a:+1", "`+1` is no port"),
-            ("node-a:70000", "`70000` is no port"),
-            ("10.0.0.256:7700", "`10.0.0.256` is no IP address"),
-            ("7700", "`7700` is no IP address"),
-            ("a:b:c", "`a:b:c` is no IP address"),
-            ("[::1", "`[::1` is no IP address"),
-            ("node a", "`node a` is no host name"),
-            ("knoten-ä", "is no host name"),
-            ("node..a", "is no host name"),
-            ("-a", "is no host name"),
-            (":7700", "`` is no host name"),
+            ("node-a:http", "`http` is not a port"),
+            ("node-a:", "`` is not a port"),
+            ("node-a:+1", "`+1` is not a port"),
+            ("node-a:70000", "`70000` is not a port"),
+            ("10.0.0.256:7700", "`10.0.0.256` is not an IP address"),
+            ("7700", "`7700` is not an IP address"),
+            ("a:b:c", "`a:b:c` is not an IP address"),
+            ("[::1", "`[::1` is not an IP address"),
+            ("node a", "`node a` is not a host name"),
+            ("knoten-ä", "is not a host name"),
+            ("node..a", "is not a host name"),
+            ("-a", "is not a host name"),
+            (":7700", "`` is not a host name"),
         ];
         for (text, expected) in cases {
             let error = match text.parse::<HostAddress>() {

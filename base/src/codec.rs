@@ -13,7 +13,7 @@ pub enum DecodeError {
     #[error("malformed value: {0}")]
     Malformed(String),
     /// A value was read and bytes were left over.
-    #[error("{0} bytes left over behind the value")]
+    #[error("{0} bytes left over after the value")]
     Trailing(usize),
     /// A sealed record starts with the wrong magic bytes.
     #[error("not a {expected} file: it starts with {found:?}")]

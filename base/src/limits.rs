@@ -69,7 +69,7 @@ const _: () = assert!(
 );
 const _: () = assert!(
     CALLS_PER_LANE_MAX >= 2 * NODES_MAX + 1_024,
-    "every worker may wait for work and say that it is there, and others are heard too"
+    "a lane fits every worker's long poll and keep-alive, with room for other calls"
 );
 const _: () = assert!(
     BATCH_BYTES_MAX * 2 <= MESSAGE_BYTES_MAX,

@@ -51,7 +51,7 @@ const GOODBYE_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The generation could not be made durable.
-    #[error("cannot keep this node's generation: {0}")]
+    #[error("cannot save this node's generation: {0}")]
     Generation(#[from] io::Error),
     /// The metadata or the advertised address is invalid.
     #[error(transparent)]
@@ -256,7 +256,7 @@ impl Membership {
                 self.inputs.try_send(Command::Twin(from.address)).ok();
             });
         }
-        let gone = || Refused("membership has ended here".to_owned());
+        let gone = || Refused("membership has stopped on this node".to_owned());
         let (reply, answer) = oneshot::channel();
         let command = Command::Call(from.node, request, reply);
         self.inputs.send(command).await.map_err(|_| gone())?;
@@ -476,7 +476,7 @@ impl Driver {
             match call.await {
                 // The driver ends before this task only when it leaves.
                 Ok(body) => drop(results.send(Input::Exchanged { body }).await),
-                Err(error) => tracing::debug!(%error, "a call of the mesh was not answered"),
+                Err(error) => tracing::debug!(%error, "a mesh call failed"),
             }
         });
     }
@@ -537,7 +537,7 @@ impl Driver {
         match self.generations.advance(floor.saturating_add(1)) {
             Ok(generation) => self.step(Input::Renewed { generation }),
             Err(error) => {
-                tracing::error!(%error, "this node stays out of the mesh: no new generation")
+                tracing::error!(%error, "cannot rejoin the mesh: saving a new generation failed")
             }
         }
     }
@@ -550,7 +550,7 @@ impl Driver {
     async fn flush_goodbyes(&mut self) {
         let sent = async { while self.in_flight.join_next().await.is_some() {} };
         if timeout(GOODBYE_WITHIN, sent).await.is_err() {
-            tracing::warn!("not everybody could be told goodbye");
+            tracing::warn!("timed out sending goodbye messages");
         }
     }
 }

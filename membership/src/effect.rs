@@ -210,8 +210,8 @@ impl fmt::Display for MeshEvent {
                  --pause-tolerance"
             ),
             Self::Unreached => f.write_str(
-                "others answer this node, but none of them reaches it, and they will give it up: behind NAT or a firewall it wants \
-                 --dial-out, and where it has another address outside, --advertise",
+                "others answer this node, but none of them reaches it, so they will declare it down: behind NAT or a firewall use \
+                 --dial-out, and if its external address differs, use --advertise",
             ),
         }
     }

@@ -22,7 +22,7 @@ pub const NODES_MAX: usize = 16_384;
 
 const _: () = assert!(
     NODES_MAX * 256 <= MESSAGE_BYTES_MAX,
-    "all that a node knows of the mesh fits one message"
+    "a full view fits one message"
 );
 
 /// The role that a node claims in gossip. The roster in the log is authoritative.
@@ -359,7 +359,7 @@ mod tests {
         assert!(receive(&announcement(5, 1, "new")).unwrap().is_some());
         assert!(receive(&announcement(5, 1, "same")).unwrap().is_none());
         assert!(
-            receive(&announcement(4, 9, "older life"))
+            receive(&announcement(4, 9, "older generation"))
                 .unwrap()
                 .is_none()
         );
@@ -378,7 +378,7 @@ mod tests {
             .into_iter()
             .chain(nowhere)
         {
-            let mut announced = announcement(6, 0, "astray");
+            let mut announced = announcement(6, 0, "invalid address");
             Arc::make_mut(&mut announced.metadata).advertised = addresses;
             assert!(receive(&announced).is_err(), "{announced:?}");
         }

@@ -81,7 +81,7 @@ impl PeerFile {
     pub fn read(&self) -> Vec<Target> {
         read(&self.path).unwrap_or_else(|error| {
             let path = self.path.display();
-            tracing::warn!(%path, %error, "the peers met before are not known; the file is ignored");
+            tracing::warn!(%path, %error, "ignoring the unreadable peer file");
             Vec::new()
         })
     }
@@ -100,7 +100,7 @@ impl PeerFile {
                     Ok(Ok(())) => known = now,
                     Ok(Err(error)) => {
                         let path = self.path.display();
-                        tracing::warn!(%path, %error, "the peers met are not written down");
+                        tracing::warn!(%path, %error, "cannot write the peer file");
                     }
                     // The runtime is shutting down.
                     Err(_) => return,

@@ -34,7 +34,8 @@ pub(crate) fn reach(identity: &NodeIdentity, relay: Option<SocketAddr>) -> Targe
     }
 }
 
-/// A member's identity and state according to foca, and the time of the last change. Metadata is in [`AnnouncementStore`].
+/// A member's identity and state according to foca, and the time of the last change. Metadata is in
+/// [`AnnouncementStore`].
 #[derive(Debug, Clone)]
 struct Record {
     /// In an `Arc` so that thousands of simulated agents can share it.
@@ -119,7 +120,8 @@ impl Tracker {
         self.nodes.get(&node).map(|record| record.identity.address)
     }
 
-    /// Shrinks the map after a bulk insert, and shares the identities in `identities` with other agents of this process.
+    /// Shrinks the map after a bulk insert, and shares the identities in `identities` with other agents of this
+    /// process.
     pub(crate) fn pack(&mut self, identities: &[Arc<NodeIdentity>]) {
         self.nodes = std::mem::take(&mut self.nodes).into_iter().collect();
         for identity in identities {

@@ -87,7 +87,8 @@ async fn ask(link: &SharedLink, address: SocketAddr, own: Option<Twin>) -> Optio
     let target = Target::anybody_at(address);
     let call = link.call_repeatable(target, Lane::Mesh, request.into(), ANSWER_WITHIN);
     let answer = call.await;
-    let answer = answer.inspect_err(|error| tracing::debug!(%error, "no other process of this id"));
+    let answer = answer
+        .inspect_err(|error| tracing::debug!(%error, "found no other process with this node's id"));
     decode(&answer.ok()?).ok()
 }
 

@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(
             address_book.verified_address(bob(7)),
             None,
-            "somebody else may live there"
+            "the address is unverified"
         );
         address_book.dialled_from(BOB, at(7));
         assert_eq!(address_book.verified_address(bob(7)), Some(at(7)));

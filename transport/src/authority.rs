@@ -193,7 +193,7 @@ pub(crate) fn authority_cluster(certificate: &[u8]) -> Result<ClusterId, Credent
     let cluster = name
         .strip_prefix(AUTHORITY_NAME)
         .and_then(|id| id.parse().ok());
-    let reason = || CredentialError::Malformed(format!("`{name}` is no cluster authority"));
+    let reason = || CredentialError::Malformed(format!("`{name}` is not a cluster authority"));
     cluster.ok_or_else(reason)
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
     }
     if mode & OTHERS != 0 {
         let path = path.display();
-        tracing::info!(%path, "the group may read this credential; it was handed out so, and cannot be changed here");
+        tracing::info!(%path, "accepting a group-readable credential because this process cannot change its mode");
     }
     if metadata.len() > SECRET_BYTES_MAX {
         return Err(CredentialError::Malformed(format!(

@@ -129,7 +129,7 @@ impl FromStr for JoinToken {
             other => TokenError::Damaged(other.to_string()),
         })?;
         if !rest.is_empty() {
-            return Err(TokenError::Damaged("more behind its end".to_owned()));
+            return Err(TokenError::Damaged("trailing data".to_owned()));
         }
         decode(payload).map_err(|error| TokenError::Damaged(error.to_string()))
     }

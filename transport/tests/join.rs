@@ -174,7 +174,7 @@ mod cases {
         );
         let shut = Node::start(&credential(&ours, 1, Role::Voter), None);
         let error = shut.knock(pin, "secret".into()).await.unwrap_err();
-        assert!(error.to_string().contains("lets nobody in"), "{error}");
+        assert!(error.to_string().contains("accepts no joins"), "{error}");
     }
 
     /// Invalid, truncated and oversized certificate requests are rejected.

@@ -198,7 +198,11 @@ mod cases {
             assert!(close_reason(&ended).contains(reason), "{names:?}: {ended}");
             assert_eq!(link.refusals()["not-a-node"], at, "{names:?}");
         }
-        assert_eq!(heard.times.load(Ordering::SeqCst), 0, "somebody was heard");
+        assert_eq!(
+            heard.times.load(Ordering::SeqCst),
+            0,
+            "a message reached the handler"
+        );
         // Control case: a complete node certificate made in the same way is accepted.
         let whole = CustomCertificate::new(&authority, &[&whose, &any, &voter], &BOTH);
         tokio::select! {

@@ -95,7 +95,7 @@ mod cases {
         assert_eq!(
             call(&behind, &first).await.unwrap(),
             "hello",
-            "on the standing connection"
+            "on the existing connection"
         );
         for (link, node) in [(&first, 1), (&second, 2)] {
             link.renew(&issue(&next, node)).unwrap();
@@ -132,7 +132,10 @@ mod cases {
             knock(address, CLUSTER, pin, "let me in".into(), DEADLINE).await
         };
         assert!(shown(&next).await.is_ok());
-        assert!(shown(&old).await.is_err(), "nothing of it is there yet");
+        assert!(
+            shown(&old).await.is_err(),
+            "no old certificate is installed yet"
+        );
         voter
             .renew_with_others(&present, vec![issue(&old, 1)])
             .unwrap();
@@ -141,7 +144,10 @@ mod cases {
         }
         assert!(shown(&self::authority()).await.is_err());
         voter.renew_with_others(&present, Vec::new()).unwrap();
-        assert!(shown(&old).await.is_err(), "its time is over");
+        assert!(
+            shown(&old).await.is_err(),
+            "the old certificate was removed"
+        );
     }
 
     /// The trusted authorities survive saving and renewal. Unknown, foreign and excess authorities are rejected.
@@ -170,10 +176,7 @@ mod cases {
         let renewed = certify(&next).unwrap();
         assert_eq!(renewed.authority(), next.fingerprint());
         assert_eq!(renewed.authorities(), der(&[&next, &old]));
-        assert!(
-            certify(&authority()).is_err(),
-            "of an authority nobody named"
-        );
+        assert!(certify(&authority()).is_err(), "the issuer is untrusted");
 
         let elsewhere = ClusterAuthority::create(ClusterId([2; 16]), wall_clock()).unwrap();
         let error = credential.trusting(&der(&[&elsewhere])).unwrap_err();

@@ -216,7 +216,9 @@ impl Members {
                     }
                 }
                 MeshEffect::Renew { floor } => {
-                    let generation = floor.checked_add(1).expect("there is always another life");
+                    let generation = floor
+                        .checked_add(1)
+                        .expect("the generation does not overflow");
                     self.push(Millis(1), node, Input::Renewed { generation });
                 }
                 MeshEffect::Investigate { .. }

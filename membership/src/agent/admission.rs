@@ -18,7 +18,7 @@ enum DatagramError {
     Malformed(#[from] postcard::Error),
     #[error("it claims to be from {0}")]
     Forged(NodeId),
-    #[error("it names {0}, and no node has lived that often")]
+    #[error("the generation of {0} is implausibly high")]
     ImplausibleGeneration(NodeIdentity),
     #[error("the mesh is full with {NODES_MAX} nodes, and none of them is known to be gone")]
     Full,

@@ -224,7 +224,7 @@ impl Agent {
                 incarnation,
                 widely,
             } => Ok(self.refute_suspicion(now, generation, incarnation, widely)),
-            MeshRequest::Twin(_) => Err("another node lives here".to_owned()),
+            MeshRequest::Twin(_) => Err("a different node is at this address".to_owned()),
             MeshRequest::Tolerance => {
                 let own = (self.identity().node, self.settings.pause_tolerance);
                 Ok(encode(&MeshReply::Tolerance(own.0, own.1)).into())
@@ -312,7 +312,7 @@ impl Agent {
         self.note_suspicion(now, self.suspected_in(&view));
         for member in [Member::alive(view.sender)].into_iter().chain(view.members) {
             if self.is_implausible(member.id()) {
-                tracing::warn!(node = %member.id(), "no node has lived that often; it was refused");
+                tracing::warn!(node = %member.id(), "ignored a member with an implausibly high generation");
                 continue;
             }
             // Nodes forget down members at different times, and would keep reintroducing them to each other. A node

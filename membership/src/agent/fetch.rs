@@ -88,7 +88,7 @@ impl Agent {
         let asked = hashes.len();
         if asked > BODIES_PER_CALL {
             return Err(format!(
-                "{asked} bodies were asked for; one call is for {BODIES_PER_CALL}"
+                "{asked} bodies were requested; the limit per call is {BODIES_PER_CALL}"
             ));
         }
         Ok(encode(&MeshReply::Bodies(self.bodies.select(hashes))).into())

@@ -27,7 +27,7 @@ impl Agent {
     /// Records that a message arrived from another member.
     pub(super) fn record_contact(&mut self, now: Millis) {
         if self.is_cut_off(now) {
-            tracing::info!(silence = %now.since(self.heard), "this node was cut off; verdicts are put off");
+            tracing::info!(silence = %now.since(self.heard), "this node was cut off; delaying failure detection");
             // Wait to see whether the partition has healed or only one message got through.
             self.grace_until = self.grace_until.max(now + CUT_OFF_AFTER);
         }
@@ -38,7 +38,7 @@ impl Agent {
     /// views with a few of them to refute the suspicion before it times out.
     pub(super) fn handle_stall(&mut self, now: Millis, late: Millis) {
         if now >= self.grace_until {
-            tracing::warn!(%late, "this process was frozen; verdicts are put off");
+            tracing::warn!(%late, "this process was frozen; delaying failure detection");
             for _ in 0..EXCHANGES_AFTER_STALL {
                 if let Some(member) = self.random_member() {
                     self.exchange(member);

@@ -234,7 +234,7 @@ impl Agent {
                 Ok(MeshReply::Bodies(bodies)) => self.learn_bodies(now, bodies),
                 Ok(MeshReply::Here(identity)) => self.neighbour_acked(identity),
                 Ok(MeshReply::Tolerance(node, theirs)) => self.compare_tolerance(node, theirs),
-                Err(error) => tracing::warn!(%error, "an answer was refused"),
+                Err(error) => tracing::warn!(%error, "ignored a malformed mesh response"),
             },
             Input::PortRefused { node, generation } => self.port_refused(now, node, generation),
             Input::Undelivered { to } => self.undelivered(to),
@@ -248,7 +248,7 @@ impl Agent {
                     self.own.version += 1;
                     self.publish(now);
                 }
-                Err(error) => tracing::error!(%error, "the description was not changed"),
+                Err(error) => tracing::error!(%error, "rejected a metadata update"),
             },
             Input::Publish(body) => self.publish_body(now, body),
             Input::Leave => self.leave(now),

@@ -40,7 +40,7 @@ impl Agent {
         tracing::warn!(
             generation,
             version,
-            "somebody else spoke in this node's name"
+            "received a conflicting announcement with this node's id"
         );
         let leap = generation.saturating_sub(self.own.generation);
         match version.checked_add(1) {
@@ -53,7 +53,7 @@ impl Agent {
             }
             _ => tracing::warn!(
                 generation,
-                "no node has lived that often; it is not outdone"
+                "not refuting an announcement with an implausibly high generation"
             ),
         }
     }

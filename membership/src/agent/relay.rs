@@ -78,7 +78,7 @@ impl Agent {
             && now >= self.grace_until
             && now.since(self.reached) >= USELESS_AFTER
         {
-            tracing::warn!(%relay, "nobody reaches this node through its relay; looking for another one");
+            tracing::warn!(%relay, "no member reaches this node through its relay; looking for another relay");
             self.useless_relays.insert(relay);
             self.own.relay = None;
             self.seek_relay();

@@ -156,7 +156,7 @@ fn sizes_are_bounded() {
             body: encode(&MeshRequest::Bodies { hashes }).into(),
         },
     );
-    let refused = "65 bodies were asked for; one call is for 64".to_owned();
+    let refused = "65 bodies were requested; the limit per call is 64".to_owned();
     let refusal = MeshEffect::Reply {
         ticket: 9,
         body: Err(refused),

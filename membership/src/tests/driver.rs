@@ -234,7 +234,7 @@ async fn member_lifecycle(network: impl TestNetwork) {
     two.membership.publish(body.clone()).await.unwrap();
     for process in [&one, &two, &three] {
         process
-            .sees("what two says at length", |view| {
+            .sees("two's metadata body", |view| {
                 let known = &view.get(NodeId(2)).unwrap().body;
                 known.as_ref().is_some_and(|known| known.bytes == body)
             })
@@ -266,7 +266,7 @@ async fn member_lifecycle(network: impl TestNetwork) {
     let three = Process::start(&network, &folder, 3, elsewhere, &seeds);
     for process in [&one, &two] {
         process
-            .sees("three's second life", |view| {
+            .sees("three's new generation", |view| {
                 let seen = view.get(NodeId(3)).unwrap();
                 seen.state == NodeState::Alive
                     && seen.generation > first_generation
@@ -318,7 +318,7 @@ async fn duplicate_processes_detect_each_other() {
     let (first, second) = (&first.membership, &second.membership);
     assert!(second.own_process().is_later_than(&first.own_process()));
     let met = twin_at(&one.link, second.own_process().address).await;
-    assert_eq!(met, None, "another node is told nothing");
+    assert_eq!(met, None, "a node with another id gets no response");
 }
 
 /// A node whose first address is unreachable is reached at its second address.
@@ -397,12 +397,12 @@ async fn relayed_lifecycle(network: impl TestNetwork) {
         .get(NodeId(4))
         .unwrap()
         .generation;
-    assert_eq!(still, generation, "it was never given up");
+    assert_eq!(still, generation, "the node was never declared down");
     drop(four);
     network.stop(NodeId(4));
     for process in &living {
         process
-            .sees("its end", |view| is(view, 4, NodeState::Down))
+            .sees("the node as down", |view| is(view, 4, NodeState::Down))
             .await;
     }
 }
@@ -435,7 +435,7 @@ async fn rejoin_without_seeds(network: impl TestNetwork, hidden: bool) {
         drop(process);
         network.stop(node);
         other
-            .sees("its end", |view| is(view, node.0, NodeState::Down))
+            .sees("the node as down", |view| is(view, node.0, NodeState::Down))
             .await;
     }
     let after = start();

@@ -168,7 +168,10 @@ impl ChaosMesh {
             };
             *self.seen.entry(kind(event)).or_default() += 1;
             if !matches!(event, MeshEvent::Joined | MeshEvent::Alone) {
-                assert!(notified.insert(event.to_string()), "{event} was told twice");
+                assert!(
+                    notified.insert(event.to_string()),
+                    "{event} was emitted twice"
+                );
             }
         }
         assert_eq!(notified, differences(&checked.last_seen, &expected));

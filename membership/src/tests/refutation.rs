@@ -112,7 +112,7 @@ fn forged_announcements_are_superseded() {
                 2 => {
                     // Deliver the forgery by gossip.
                     let heard = node.receive_announcement(&encode(&forgery));
-                    assert!(!heard, "a lie is passed on");
+                    assert!(!heard, "a forgery was rebroadcast");
                     step(
                         &mut node,
                         Input::PortRefused {

@@ -70,7 +70,7 @@ fn notified_suspect_refutes_in_its_response() {
         let is_notified = requests(&effects).any(|r| matches!(r, MeshRequest::Suspected { .. }));
         is_notified.then_some(effects)
     });
-    let notified = notified.expect("it is told in six of two hundred cases");
+    let notified = notified.expect("each round notifies the suspect with probability 6/200");
     let bytes = notified.iter().filter_map(|effect| match effect {
         MeshEffect::Exchange { body, .. } => Some(body.len()),
         _ => None,

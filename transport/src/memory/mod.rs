@@ -278,7 +278,7 @@ impl MemoryLink {
             });
         };
         let Some(address) = route.relay else {
-            let reason = "nobody can dial it, and its relay is not known".to_owned();
+            let reason = "it is a dial-out node whose relay is not known".to_owned();
             return Err(CallError::Unreachable { target: to, reason });
         };
         let relay = self.dial(Target::anybody_at(address));
@@ -299,7 +299,7 @@ impl MemoryLink {
         match to.node {
             Some(node) if node != endpoint.node => Err(CallError::Untrusted {
                 target: to,
-                reason: format!("node {} lives there", endpoint.node),
+                reason: format!("the address belongs to node {}", endpoint.node),
             }),
             _ => Ok(()),
         }

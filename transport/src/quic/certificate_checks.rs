@@ -124,14 +124,14 @@ impl CertificateChecks {
     pub(super) fn note_failed_join(&self, address: SocketAddr, error: &ConnectionError) {
         let label = dial_errors::refused_there(error).or_else(|| dial_errors::refused_here(error));
         let Some(label) = label else {
-            return tracing::debug!(%address, %error, "a stranger's handshake failed");
+            return tracing::debug!(%address, %error, "a join handshake failed");
         };
         self.refusals.note(label);
         let reason = match label {
             "wrong-cluster" => "its join token is of another cluster",
             other => other,
         };
-        tracing::warn!(%address, reason, "a stranger did not get in");
+        tracing::warn!(%address, reason, "a join attempt was rejected");
     }
 
     /// Waits until the certificate expires or is revoked, or its authority is no longer trusted.
@@ -170,7 +170,7 @@ fn peer_certificate(connection: &Connection) -> Result<CertificateFacts, Reason>
     let identity = identity.ok_or_else(|| because("no-certificate", "no certificate was shown"))?;
     let chain = identity
         .downcast::<Vec<CertificateDer<'static>>>()
-        .map_err(|_| because("not-a-node", "what was shown is no certificate"))?;
+        .map_err(|_| because("not-a-node", "the peer's identity is not a certificate"))?;
     let leaf = chain.first();
     let leaf = leaf.ok_or_else(|| because("no-certificate", "the certificate shown is empty"))?;
     CertificateFacts::read(leaf).map_err(|error: CredentialError| Reason {

@@ -80,7 +80,7 @@ pub(super) async fn refused(address: SocketAddr) {
         std::future::pending::<()>().await;
     }
     if let Err(error) = probe(address).await {
-        tracing::debug!(%address, %error, "cannot look for a refusal");
+        tracing::debug!(%address, %error, "cannot probe for a closed port");
         std::future::pending::<()>().await;
     }
 }

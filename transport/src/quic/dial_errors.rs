@@ -27,7 +27,7 @@ pub(super) fn classify(error: &ConnectionError) -> DialFailure {
         },
         ConnectionError::ApplicationClosed(close) if close.error_code == REJECTED => {
             let reason = String::from_utf8_lossy(&close.reason);
-            DialFailure::Untrusted(format!("the peer turned us away: {reason}"))
+            DialFailure::Untrusted(format!("the peer rejected this node: {reason}"))
         }
         ConnectionError::VersionMismatch => DialFailure::Untrusted(error.to_string()),
         ConnectionError::ApplicationClosed(_)

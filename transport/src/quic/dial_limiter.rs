@@ -226,9 +226,9 @@ mod tests {
         let dialling = dials.permit().await.unwrap();
         let mut crowd: Vec<_> = (0..WAITING_MAX).map(|_| Box::pin(dials.permit())).collect();
         for waiting in &mut crowd {
-            assert!(waiting.now_or_never().is_none(), "it has a place");
+            assert!(waiting.now_or_never().is_none(), "a dial got a slot");
         }
-        assert!(dials.permit().await.is_none(), "one too many waits");
+        assert!(dials.permit().await.is_none(), "the queue is unbounded");
         drop((crowd, dialling));
         assert!(dials.permit().await.is_some());
     }

@@ -73,7 +73,7 @@ impl JoinEndpoint {
     ) {
         let from = canonical(incoming.remote_address());
         let Ok(_permit) = self.permits.try_acquire() else {
-            tracing::warn!(%from, "a stranger was sent away: too many at the door");
+            tracing::warn!(%from, "refused a join connection: too many in progress");
             return incoming.refuse();
         };
         let config = Arc::clone(&lock(&self.config));
@@ -81,12 +81,12 @@ impl JoinEndpoint {
         let connection = match timeout(STEP_TIMEOUT, handshake).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => return checks.note_failed_join(from, &error),
-            Err(_) => return tracing::debug!(%from, "a stranger's handshake took too long"),
+            Err(_) => return tracing::debug!(%from, "a join handshake timed out"),
         };
         match listen(&connection, from, join_handler).await {
             // Give the client a limited time to read the response and close the connection.
             Ok(()) => drop(timeout(STEP_TIMEOUT, connection.closed()).await),
-            Err(error) => tracing::debug!(%from, %error, "a stranger's request was dropped"),
+            Err(error) => tracing::debug!(%from, %error, "a join request was dropped"),
         }
         connection.close(CLOSED, b"goodbye");
     }
@@ -107,7 +107,7 @@ async fn listen(
         let (send, mut recv) = connection.accept_bi().await.map_err(lost)?;
         let (kind, length) = frame::read_kind(&mut recv).await?;
         if kind != Kind::Join {
-            return Err(FrameError::Lost(format!("{kind:?} at the door")));
+            return Err(FrameError::Lost(format!("{kind:?} is not a join request")));
         }
         if length as usize > JOIN_BYTES_MAX {
             return Err(FrameError::TooLarge(u64::from(length)));
@@ -181,7 +181,7 @@ fn classify_join_error(error: &quinn::ConnectionError) -> DialFailure {
         quinn::ConnectionError::ConnectionClosed(close)
             if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED =>
         {
-            let reason = "it lets nobody in: no voter with the cluster's credential, or too busy";
+            let reason = "it accepts no joins: it is not a voter with the cluster's credential, or is too busy";
             DialFailure::Unreachable(reason.to_owned())
         }
         other => dial_errors::classify(other),

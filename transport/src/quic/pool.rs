@@ -296,7 +296,7 @@ impl Pool {
         let dialled = self.entry(address, class).await?;
         match expected {
             Some(node) if node != dialled.node() => {
-                let reason = format!("node {} lives there", dialled.node());
+                let reason = format!("the address belongs to node {}", dialled.node());
                 Err(DialFailure::Untrusted(reason))
             }
             _ => Ok(dialled),
@@ -343,7 +343,7 @@ impl Pool {
         let task = self.runtime.spawn(async move {
             let mut permit = match &limiter {
                 Some(limiter) => {
-                    let too_many = || DialFailure::Unreachable("too many are being dialled".to_owned());
+                    let too_many = || DialFailure::Unreachable("too many dials are pending".to_owned());
                     Some(limiter.permit().await.ok_or_else(too_many)?)
                 }
                 None => None,
@@ -435,7 +435,7 @@ fn can_dial(endpoint: &Endpoint, address: SocketAddr) -> Result<(), DialFailure>
     let own = endpoint.local_addr().map(canonical);
     match relayed::route(address) {
         Some(route) if route.relay.is_none() => {
-            unreachable("nobody can dial it, and its relay is not known")
+            unreachable("it is a dial-out node whose relay is not known")
         }
         None if canonical(address).is_ipv6() && own.is_ok_and(|own| own.is_ipv4()) => {
             unreachable("it has an IPv6 address, and this node listens on an IPv4 one")

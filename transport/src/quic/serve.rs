@@ -263,7 +263,7 @@ impl Server {
                 self.blob(from, length, send, recv).await
             }
             Kind::Relay if relayed::route(from.address).is_some() => {
-                let reason = "a line leads straight to its relay";
+                let reason = "a relay tunnel cannot itself be relayed";
                 reply(send, Outcome::Refused, reason.into()).await
             }
             Kind::Relay => {
@@ -275,7 +275,7 @@ impl Server {
                 }
             }
             Kind::Join => Err(FrameError::Lost(
-                "a knock on a node's connection".to_owned(),
+                "a join request on an authenticated connection".to_owned(),
             )),
         }
     }
@@ -449,7 +449,7 @@ impl Server {
 
     fn overloaded(&self, what: impl std::fmt::Display) -> Bytes {
         format!(
-            "overloaded: no place on lane {what} within {:?}; try again later",
+            "overloaded: no capacity on lane {what} within {:?}; try again later",
             self.permit_timeout
         )
         .into()
@@ -521,7 +521,7 @@ async fn send_blob(mut file: tokio::fs::File, mut send: SendStream) -> Result<()
         }
         timeout(CHUNK_TIMEOUT, send.write_chunk(chunk.freeze()))
             .await
-            .map_err(|_| FrameError::Lost("the peer stopped taking the blob".to_owned()))??;
+            .map_err(|_| FrameError::Lost("the peer stopped reading the blob".to_owned()))??;
     }
 }
 

@@ -140,7 +140,7 @@ async fn full_lanes_refuse() {
         let entered = timeout(DEADLINE, pair.handler.entered.acquire_many(2)).await;
         entered.unwrap().unwrap().forget();
         let Err(CallError::Refused(reason)) = call(Lane::Client).await else {
-            panic!("a third call found a place");
+            panic!("a third call was accepted");
         };
         assert!(
             reason.contains("overloaded") && reason.contains("client"),
@@ -415,7 +415,7 @@ async fn clients_without_a_certificate_cannot_call() {
         (b"riftmesh-join/1", true),
     ] {
         let ended = timeout(DEADLINE, dial(protocol, marked)).await;
-        ended.expect("the stranger is still there").unwrap_err();
+        ended.expect("the connection stayed open").unwrap_err();
     }
     assert_eq!(
         pair.handler.entered.available_permits(),
@@ -424,7 +424,10 @@ async fn clients_without_a_certificate_cannot_call() {
     );
     let refusals = pair.bob.refusals();
     assert_eq!(refusals["no-certificate"], 1);
-    assert_eq!(refusals["other-protocol"], 2, "also at the door");
+    assert_eq!(
+        refusals["other-protocol"], 2,
+        "including on the join endpoint"
+    );
 }
 
 /// Proxies packets between a client and `server` until `stop` fires. Returns the client's packets.

@@ -327,7 +327,7 @@ mod tests {
                 assert_eq!(receive(&one).await, 6);
             }
             let heard = timeout(DEADLINE, ports.reported(closed, begin)).await;
-            heard.expect("nothing was heard");
+            heard.expect("the closed port was not detected");
             let never = ports.reported(other.local_addr().unwrap(), begin);
             assert!(timeout(Duration::from_millis(20), never).await.is_err());
         }

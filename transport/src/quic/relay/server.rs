@@ -91,7 +91,7 @@ impl RelayServer {
         connection: &Connection,
     ) -> Result<TunnelEnd, &'static str> {
         if relayed::through(self.address_book.home(), from).is_none() {
-            return Err("this node relays for nobody: it has no IPv4 address");
+            return Err("this node cannot relay: it has no IPv4 address");
         }
         let mut tunnels = self.tunnels();
         let held = tunnels
@@ -102,7 +102,7 @@ impl RelayServer {
         // It is not yet known whether the new tunnel will be attached, so reject it if either limit is reached.
         let is_full = held >= self.attached_max || callers >= CALLERS_PER_SLOT * self.attached_max;
         if is_full && !tunnels.contains_key(&from) {
-            return Err("this node relays for as many as it can; choose another");
+            return Err("this relay is full; choose another");
         }
         let tunnel = Tunnel {
             connection: connection.clone(),

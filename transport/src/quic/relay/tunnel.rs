@@ -111,10 +111,10 @@ impl Tunnels {
             reason: reason.to_owned(),
         };
         if !relay.ip().to_canonical().is_ipv4() {
-            return Err(unreachable("a relay has an IPv4 address"));
+            return Err(unreachable("a relay must have an IPv4 address"));
         }
         if self.relay_server.address_book.is_own(relay) {
-            return Err(unreachable("a node is no relay for itself"));
+            return Err(unreachable("a node cannot relay for itself"));
         }
         let tunnel = self.tunnel(relay);
         let tunnel = tunnel.ok_or_else(|| unreachable("too many relays at a time"))?;
@@ -122,7 +122,7 @@ impl Tunnels {
         let settled = state.wait_for(|state| !matches!(state, TunnelState::Opening));
         let settled = match timeout(within, settled).await {
             Ok(settled) => settled.map(|state| state.clone()),
-            Err(_) => return Err(unreachable(&format!("no line within {within:?}"))),
+            Err(_) => return Err(unreachable(&format!("no relay tunnel within {within:?}"))),
         };
         match settled {
             Ok(TunnelState::Open {
@@ -212,7 +212,7 @@ impl Task {
             }
             Err(error) => error,
         };
-        tracing::debug!(relay = %self.to, %ended, "a line to a relay ended");
+        tracing::debug!(relay = %self.to, %ended, "a relay tunnel closed");
         // Remove the entry before reporting, so that a retry opens a new tunnel.
         lock(&self.tunnels.tunnels).remove(&self.to.address);
         self.report.send_replace(TunnelState::Closed(ended));

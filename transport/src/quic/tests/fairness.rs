@@ -9,7 +9,7 @@ async fn request_tunnel(dialled: &Dialled) -> Outcome {
         .await
         .unwrap();
     let answer = timeout(DEADLINE, frame::read_reply(&mut recv)).await;
-    answer.expect("the relay says nothing").unwrap().0
+    answer.expect("the relay did not respond").unwrap().0
 }
 
 /// A retried tunnel request succeeds and creates no second tunnel.
@@ -165,11 +165,11 @@ async fn unread_responses_hold_their_permits() {
         while !matches!(call().await, Err(CallError::Refused(reason)) if is_refusal(&reason)) {}
     };
     let refused = timeout(DEADLINE, refused).await;
-    refused.expect("nothing holds it back");
+    refused.expect("the peer was never throttled");
     drop(unread);
     let answered = async { while call().await.is_err() {} };
     let answered = timeout(DEADLINE, answered).await;
-    answered.expect("its places are lost");
+    answered.expect("the peer's permits leaked");
     drop(queue);
     asking.abort();
 }
@@ -196,7 +196,7 @@ async fn one_peer_does_not_take_all_connections() {
         connections.push(connecting.unwrap().await.unwrap());
     }
     let ended = timeout(DEADLINE, connections[7].closed()).await;
-    ended.expect("it has them all");
+    ended.expect("the oldest connections stayed open");
     let call = pair
         .alice
         .call(pair.target(), Lane::Client, "x".into(), DEADLINE);
