@@ -146,12 +146,12 @@ mod cases {
         let elsewhere = ClusterAuthority::create(ClusterId([2; 16]), wall_clock()).unwrap();
         let elsewhere = Arc::new(elsewhere);
         let pin = ours.fingerprint();
-        let doors = [
+        let servers = [
             (credential(&theirs, 1, Role::Voter), Some(&theirs)),
             (credential(&elsewhere, 1, Role::Voter), Some(&elsewhere)),
             (credential(&ours, 1, Role::Worker), Some(&ours)),
         ];
-        for (credential, door) in doors {
+        for (credential, door) in servers {
             let is_elsewhere = credential.authority() != pin;
             let node = Node::start(&credential, door);
             let error = node.knock(pin, "secret".into()).await.unwrap_err();

@@ -167,10 +167,10 @@ impl Process {
         )
         .unwrap();
         tokio::spawn(peers.follow(membership.clone()));
-        let door = MeshHandler::default();
-        door.0.set(membership.clone()).ok();
+        let handler = MeshHandler::default();
+        handler.0.set(membership.clone()).ok();
         let address = link.local_address();
-        link.serve(Arc::new(door));
+        link.serve(Arc::new(handler));
         Self {
             runtime: Some(runtime),
             membership,

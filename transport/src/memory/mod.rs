@@ -580,8 +580,8 @@ impl Link for MemoryLink {
             let Some(address) = self.endpoint.address_book.verified_address(of) else {
                 return false;
             };
-            let knock = timeout(within, self.reach_at(Target::anybody_at(address))).await;
-            self.endpoint.is_running() && matches!(knock, Ok(Err(CallError::Unreachable { .. })))
+            let probe = timeout(within, self.reach_at(Target::anybody_at(address))).await;
+            self.endpoint.is_running() && matches!(probe, Ok(Err(CallError::Unreachable { .. })))
         })
     }
 
