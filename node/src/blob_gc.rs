@@ -1,8 +1,7 @@
-//! Removes from this node's disk what the cluster has no use for any more: segments that fell out of the ledger, models that
-//! fell out of the registry, checkpoints of jobs that are over.
+//! Garbage collection of local blobs: segments and models that the state has dropped, and checkpoints of finished jobs.
 //!
-//! Whenever a blob is seen to be named, its file is touched; one that nobody has named for long enough goes. So the time
-//! survives a restart, and a node that comes back after days asks before it removes anything.
+//! Each sweep touches the files of referenced blobs and removes blobs that have been unreferenced for the retention
+//! period. File times survive a restart, and a node that was down for days asks the leader before it removes anything.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,18 +20,18 @@ use super::client::{Client, deadlines};
 use super::protocol::{LOCATE_BLOBS_MAX, Request, Response};
 use riftmesh_base::duration::parse_duration;
 
-/// How long a blob stays that nothing names.
+/// The setting for the retention period of unreferenced blobs.
 const KEEP_UNNAMED: &str = "blobs.keep-unnamed";
-/// Long enough to put an older snapshot of the state back, whose blobs are then all still here.
+/// The default retention: long enough to restore an older snapshot and still find all of its blobs.
 const KEEP_DEFAULT: Millis = Millis::from_secs(24 * 3_600);
-/// Time between two looks: a quarter of what a blob is kept for, within these bounds.
+/// The sweep interval is a quarter of the retention period, clamped to these bounds.
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(600);
 
-/// What the settings say about how long to keep what nothing names.
+/// Returns the configured retention period of unreferenced blobs.
 ///
 /// # Errors
-/// The setting makes no sense; the text names it.
+/// Fails if the setting is not a valid duration.
 pub fn keep_unnamed(state: &State) -> Result<Millis, String> {
     let Some(setting) = state.setting(KEEP_UNNAMED) else {
         return Ok(KEEP_DEFAULT);
@@ -42,13 +41,13 @@ pub fn keep_unnamed(state: &State) -> Result<Millis, String> {
         .map_err(|reason| format!("setting {KEEP_UNNAMED} is `{}`: {reason}", setting.value))
 }
 
-/// The sweeper of one node.
+/// A node's blob garbage collector.
 pub struct Sweeper {
     pub store: Arc<BlobStore>,
     pub client: Client,
 }
 
-/// What a look found.
+/// The local blobs, split into referenced and unreferenced, and the retention period.
 struct Found {
     named: Vec<BlobHash>,
     unnamed: BTreeSet<BlobHash>,
@@ -60,7 +59,7 @@ impl Sweeper {
     pub async fn run(self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
             () = self.rounds() => {}
-            // An error means that the node is gone, which is a stop as well.
+            // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -82,8 +81,8 @@ impl Sweeper {
         }
     }
 
-    /// One round. Only what was not named in the round `before` either is removed, so that a wall clock that jumps takes
-    /// nothing away that is just about to be named.
+    /// Runs one sweep. A blob is removed only if it was also unreferenced in the previous sweep (`before`), so that a
+    /// clock jump cannot remove a new blob that is about to be referenced.
     async fn sweep(&self, before: &BTreeSet<BlobHash>) -> anyhow::Result<Found> {
         let store = Arc::clone(&self.store);
         let here = tokio::task::spawn_blocking(move || store.list()).await??;
@@ -105,7 +104,7 @@ impl Sweeper {
             unnamed: here.iter().copied().collect(),
             keep: KEEP_DEFAULT,
         };
-        // Asked with nothing to ask for too: the answer says how often to look.
+        // Send a request even without blobs, because the response determines the sweep interval.
         let nothing = here.is_empty().then_some(here);
         for blobs in here.chunks(LOCATE_BLOBS_MAX).chain(nothing) {
             let blobs = blobs.to_vec();
@@ -126,8 +125,8 @@ impl Sweeper {
     }
 }
 
-/// Touches what is named, and removes what is doubtful, has not been named for `keep`, and is no part of the archive. Gives
-/// how many were removed.
+/// Touches the `named` blobs, and removes the `doubtful` blobs that are older than `keep` and not part of the job
+/// archive. Returns the number removed.
 fn settle(
     store: &BlobStore,
     named: &[BlobHash],
@@ -161,7 +160,7 @@ mod tests {
     const NOW: Millis = Millis(2_000_000_000_000);
     const KEEP: Millis = Millis::from_secs(60);
 
-    /// A blob that was last of use so long before now.
+    /// Stores a blob that was last used `age` before `NOW`.
     fn put(store: &BlobStore, bytes: &[u8], age: Millis) -> BlobHash {
         let hash = store.put(bytes).unwrap();
         let file = File::open(store.path(&hash)).unwrap();
@@ -170,7 +169,7 @@ mod tests {
         hash
     }
 
-    /// Only what is doubtful and old goes; what is named becomes young; an archive of jobs stays whole for ever.
+    /// Referenced blobs are touched, and archive batches are never removed.
     #[test]
     fn only_what_is_of_no_use_goes() {
         let dir = tempfile::tempdir().unwrap();
@@ -196,7 +195,7 @@ mod tests {
             .map(|(hash, _)| hash)
             .collect();
         assert_eq!(here, BTreeSet::from([archived, named, young, news]));
-        // The clock of this machine is not `NOW`, but it is not that long ago either.
+        // Touching uses the real clock, so only check that the time has changed.
         assert_ne!(store.last_use(&named).unwrap(), NOW.since(old));
         let head = ArchiveLink {
             number: 1,
@@ -206,7 +205,6 @@ mod tests {
         assert_eq!(walk(Some(head), 2, read).broken, None);
     }
 
-    /// What was removed may come again under its name, and counts as young then.
     #[test]
     fn a_blob_that_is_put_again_is_young() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,4 @@
-//! The node's blobs, and other nodes' when this one lacks them: fetched by hash over QUIC and verified before they
-//! are believed.
+//! Access to local blobs. Missing blobs are fetched from other nodes over QUIC and verified against their hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -18,14 +17,14 @@ use super::client::{Client, deadlines};
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located};
 use crate::job::fault::MachineFault;
 
-/// One download.
+/// The timeout for one download.
 const FETCH_MAX: Duration = Duration::from_secs(120);
-/// A holder that is restarting comes back within this time.
+/// The total time for retrying downloads: long enough for a holder to restart.
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
-/// Wait before asking again who has a blob.
+/// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A blob of which its holder has said less than there is.
+/// A blob is larger than its declared or permitted size.
 #[derive(Debug, thiserror::Error)]
 #[error("it has {bytes} bytes, and no more than {max} are wanted of it")]
 pub struct TooLarge {
@@ -33,12 +32,12 @@ pub struct TooLarge {
     max: u64,
 }
 
-/// A blob that no node gives now.
+/// No node can currently serve a blob.
 #[derive(Debug, thiserror::Error)]
 #[error("blob {}: {reason}", .hash.short())]
 pub struct MissingBlob {
     hash: BlobHash,
-    /// Whether another node is known to have it, which may give it later.
+    /// True if another node is known to hold the blob, so a retry may succeed.
     pub is_held: bool,
     reason: String,
 }
@@ -50,13 +49,13 @@ pub struct Obtained {
     pub files: BTreeMap<BlobHash, PathBuf>,
     /// Manifests, by the model they belong to.
     pub manifests: BTreeMap<BlobHash, PathBuf>,
-    /// Segments that no node gave.
+    /// Segments that no node could serve.
     pub missing: BTreeSet<BlobHash>,
-    /// Segments that are here, and of which the cluster does not know that.
+    /// Local segments for which the state does not list this node as a holder.
     pub unlisted: BTreeSet<BlobHash>,
 }
 
-/// Blobs of this node and how to get others.
+/// The local blob store, plus downloads from other nodes.
 pub struct BlobAccess {
     store: Arc<BlobStore>,
     link: SharedLink,
@@ -64,17 +63,17 @@ pub struct BlobAccess {
 }
 
 impl BlobAccess {
-    /// Access for the node `node`.
+    /// Creates the blob access of the local node `node`.
     pub fn new(store: Arc<BlobStore>, link: SharedLink, node: NodeId) -> Self {
         Self { store, link, node }
     }
 
-    /// The file of a blob, if it is here.
+    /// Returns the path of a blob, if it is stored locally.
     pub fn local(&self, hash: &BlobHash) -> Option<PathBuf> {
         self.store.contains(hash).then(|| self.store.path(hash))
     }
 
-    /// The bytes of a small blob, if it is here and whole and no larger than `bytes_max`.
+    /// Reads a local blob. Returns `None` if it is missing, corrupt or larger than `bytes_max`.
     pub fn read(&self, hash: &BlobHash, bytes_max: u64) -> Option<Vec<u8>> {
         let file = std::fs::metadata(self.local(hash)?).ok()?;
         if file.len() > bytes_max {
@@ -86,25 +85,25 @@ impl BlobAccess {
             .ok()
     }
 
-    /// Takes a file into the store; durable on return.
+    /// Stores a file durably and returns its hash and size.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on disk errors.
     pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
         let store = Arc::clone(&self.store);
         Ok(tokio::task::spawn_blocking(move || store.put_file(&file)).await??)
     }
 
-    /// Takes bytes into the store; durable on return.
+    /// Stores bytes durably and returns their hash.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on disk errors.
     pub async fn keep_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
         let store = Arc::clone(&self.store);
         Ok(tokio::task::spawn_blocking(move || store.put(&bytes)).await??)
     }
 
-    /// Takes a blob that nothing names any more off this disk at once. One that stays is swept up later.
+    /// Removes an unreferenced blob immediately. If that fails, garbage collection removes it later.
     pub async fn discard(&self, hash: BlobHash) {
         let store = Arc::clone(&self.store);
         let removed = tokio::task::spawn_blocking(move || store.remove(&hash)).await;
@@ -113,8 +112,8 @@ impl BlobAccess {
         }
     }
 
-    /// Removes those of these files that are not what their names say, so that the next who wants them gets them anew; gives how many
-    /// there were.
+    /// Removes the files whose content does not match their hash, so that they are downloaded again. Returns the number
+    /// removed.
     pub async fn drop_damaged(&self, files: Vec<PathBuf>) -> usize {
         let store = Arc::clone(&self.store);
         let looked = tokio::task::spawn_blocking(move || {
@@ -136,10 +135,10 @@ impl BlobAccess {
         looked.await.unwrap_or_default()
     }
 
-    /// The bytes of a blob, or why they are not to be had from this disk.
+    /// Reads a local blob of any size.
     ///
     /// # Errors
-    /// In words: it is not here, or damaged.
+    /// Fails if the blob is missing or corrupt.
     pub fn read_whole(&self, hash: &BlobHash) -> Result<Vec<u8>, String> {
         if !self.store.contains(hash) {
             return Err("it is not on this node".to_owned());
@@ -147,10 +146,10 @@ impl BlobAccess {
         self.store.read(hash).map_err(|error| error.to_string())
     }
 
-    /// Brings segments and models onto this disk, asking the cluster who has them.
+    /// Locates segments and models, and downloads the ones that are missing locally.
     ///
     /// # Errors
-    /// A blob could not be had in time; the text names it and why.
+    /// Fails if a blob cannot be downloaded in time.
     pub async fn obtain(
         &self,
         client: &Client,
@@ -160,10 +159,10 @@ impl BlobAccess {
         self.gather(client, configuration, wanted, &[]).await
     }
 
-    /// Like [`Self::obtain`], but goes without those of the `spare` ones that no node gives in time: [`Obtained::missing`].
+    /// Like [`Self::obtain`], but the `spare` blobs are optional: unavailable ones are listed in [`Obtained::missing`].
     ///
     /// # Errors
-    /// As [`Self::obtain`], for what is not spare.
+    /// Fails if a `needed` blob cannot be downloaded in time.
     pub async fn gather(
         &self,
         client: &Client,
@@ -189,7 +188,7 @@ impl BlobAccess {
                     }
                     lacking.or_else(|| refused.into_values().next())
                 }
-                // Waiting mends no disk.
+                // Retrying does not help if the disk is full.
                 Err(error) if MachineFault::of(&error) == Some(MachineFault::NoSpace) => {
                     return Err(error);
                 }
@@ -205,7 +204,7 @@ impl BlobAccess {
         }
     }
 
-    /// Tries once to get each of these; gives the reasons for those that could not be had.
+    /// Tries once to fetch each blob. Returns the errors by blob.
     async fn try_each(
         &self,
         client: &Client,
@@ -232,7 +231,7 @@ impl BlobAccess {
         Ok(refused)
     }
 
-    /// Gets a segment, or a model with its manifest, from where the cluster says that it is.
+    /// Fetches a segment, or a model with its manifest, from the holders in `place`.
     async fn get(
         &self,
         hash: BlobHash,
@@ -252,10 +251,10 @@ impl BlobAccess {
         Ok(())
     }
 
-    /// As [`Self::fetch_within`], for what tells where a network comes from.
+    /// Fetches a model's manifest, within the size limit for manifests.
     ///
     /// # Errors
-    /// The same.
+    /// See [`Self::fetch_within`].
     pub async fn fetch_manifest(
         &self,
         hash: BlobHash,
@@ -265,11 +264,11 @@ impl BlobAccess {
         self.fetch_within(hash, bytes_max, holders).await
     }
 
-    /// As [`Self::fetch`], but a blob of more than `bytes_max` does not stay on this disk: whoever named it to the cluster may be another
-    /// one's machine.
+    /// Like [`Self::fetch`], but discards a download larger than `bytes_max`, because an untrusted worker may have
+    /// registered the blob.
     ///
     /// # Errors
-    /// As [`Self::fetch`], and [`TooLarge`].
+    /// Fails like [`Self::fetch`], or with [`TooLarge`].
     pub async fn fetch_within(
         &self,
         hash: BlobHash,
@@ -282,7 +281,7 @@ impl BlobAccess {
         if bytes <= bytes_max {
             return Ok(path);
         }
-        // What was here before is here for another reason.
+        // Keep a blob that was already stored, because something else may need it.
         if !was_here {
             self.discard(hash).await;
         }
@@ -290,16 +289,16 @@ impl BlobAccess {
         Err(TooLarge { bytes, max }).with_context(|| format!("blob {}", hash.short()))
     }
 
-    /// The file of a blob, fetched from whichever holder gives it if it is not here.
+    /// Returns the path of a blob, first downloading it from one of `holders` if necessary.
     ///
     /// # Errors
-    /// This disk's, or [`MissingBlob`].
+    /// Fails on local disk errors, or with [`MissingBlob`].
     pub async fn fetch(&self, hash: BlobHash, holders: &[Holder]) -> anyhow::Result<PathBuf> {
         self.fetch_from(hash, holders, &mut BTreeSet::new()).await
     }
 
-    /// As [`Self::fetch`], but nodes that are `silent` are not asked, and those that are found silent are added to them: with a
-    /// hundred blobs on a machine that is gone one of them is worth the wait.
+    /// Like [`Self::fetch`], but skips the nodes in `silent` and adds unresponsive nodes to it. A dead node then costs
+    /// one timeout instead of one per blob.
     async fn fetch_from(
         &self,
         hash: BlobHash,
@@ -362,7 +361,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives whoever asks what it has.
+    /// Serves blobs to any peer.
     struct Giver(Arc<BlobStore>);
 
     impl Handler for Giver {
@@ -375,8 +374,8 @@ mod tests {
         }
     }
 
-    /// A worker registers models with files of any size, and every voter takes copies. What is larger than it should be does not
-    /// stay; what was there before does, whoever names it.
+    /// A worker can register files of any size, and every voter copies them. An oversized download is discarded, but a
+    /// blob that was already stored is kept.
     #[tokio::test]
     async fn a_blob_that_is_too_large_does_not_stay() {
         let folders = [1, 2].map(|_| tempfile::tempdir().unwrap());

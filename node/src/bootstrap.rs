@@ -1,4 +1,4 @@
-//! How a voter comes to belong to a cluster: it introduces itself to the seeds until all agree, and one begins.
+//! Cluster bootstrap. Voters poll the seeds until all agree on the initial voters, then one of them initializes Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,29 +18,29 @@ use crate::reach::Reach;
 
 /// Time between two rounds of introductions.
 const ROUND: Duration = Duration::from_millis(300);
-/// Longest wait for one seed.
+/// The timeout for a request to one seed.
 const CALL: Duration = Duration::from_millis(1_000);
-/// What was heard longer ago is forgotten.
+/// Introductions expire after this time.
 const FRESH: Duration = Duration::from_secs(3);
-/// A disagreement that lasts this long ends the node: people have to sort it out.
+/// The node exits if a disagreement lasts this long, because an operator has to resolve it.
 const DISAGREE_MAX: Duration = Duration::from_secs(10);
 
-/// What a voter knows of itself and has heard of the others while a cluster is being formed.
+/// A voter's own bootstrap settings and the introductions it has received.
 pub struct Introductions {
     node: NodeId,
     address: String,
     expect: Option<u16>,
     seeds: BTreeSet<String>,
-    /// The same, with the addresses behind names.
+    /// The seeds, with their resolved addresses.
     hosts: HostList,
-    /// Where this node itself answers, as far as it knows.
+    /// The addresses that are known to reach this node.
     own_addresses: Mutex<Vec<SocketAddr>>,
     cluster: ClusterId,
     heard: Mutex<BTreeMap<NodeId, (Instant, SeedFact)>>,
 }
 
 impl Introductions {
-    /// Of this node, before it has heard anybody.
+    /// Creates the bootstrap state, with no introductions received.
     pub fn new(node: NodeId, config: &NodeConfig, reach: &Reach, cluster: ClusterId) -> Self {
         let seeds = config.seeds.hosts().iter();
         Self {
@@ -55,7 +55,7 @@ impl Introductions {
         }
     }
 
-    /// What this node says about itself now.
+    /// Returns this node's current introduction.
     pub fn own(&self, raft: &RaftNode) -> SeedFact {
         let status = raft.status();
         let heard = self
@@ -99,10 +99,10 @@ impl Introductions {
     }
 }
 
-/// Introduces this node to the seeds until it belongs to a cluster.
+/// Exchanges introductions with the seeds until this node belongs to a cluster.
 ///
 /// # Errors
-/// The nodes disagree about the cluster that is to be; the text names the disagreement.
+/// Fails if the nodes keep disagreeing about the cluster to form.
 pub async fn join(
     raft: &RaftNode,
     link: &SharedLink,
@@ -148,7 +148,7 @@ async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
     for (seed, answer) in others.into_iter().zip(answers) {
         let Ok(answer) = answer else { continue };
         match riftmesh_base::decode(&answer) {
-            // A machine may have this address without the node's knowledge, as behind `--listen 0.0.0.0`.
+            // The seed is this node. It may not know all of its own addresses, for example with `--listen 0.0.0.0`.
             Ok(Response::Introduction(fact))
                 if fact.node == known.node && raft.answers_at(seed).await =>
             {

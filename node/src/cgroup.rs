@@ -1,4 +1,4 @@
-//! The part of its machine that a container or a service may use: Linux sets it for a control group of processes.
+//! Memory and CPU usage within the Linux control group of a container or service.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use sysinfo::{CGroupLimits, Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-/// Where control groups are mounted.
+/// The mount point of the cgroup file system.
 const MOUNTED_AT: &str = "/sys/fs/cgroup";
 
 /// Total and used memory in bytes: of the control group of this process if that is limited, otherwise of the machine.
@@ -21,7 +21,8 @@ pub fn memory(system: &mut System) -> (u64, u64) {
     limited((total, used), limits.as_ref())
 }
 
-/// Files that the kernel has cached count as free, as they do for a machine: it drops them before it ends a process.
+/// Applies the cgroup's memory limit. The page cache counts as free, because the kernel drops it before killing a
+/// process.
 fn limited(machine: (u64, u64), limits: Option<&CGroupLimits>) -> (u64, u64) {
     match limits {
         Some(limits) if limits.total_memory < machine.0 => {
@@ -31,15 +32,15 @@ fn limited(machine: (u64, u64), limits: Option<&CGroupLimits>) -> (u64, u64) {
     }
 }
 
-/// How busy the processors are that this process may use, where those are not all of the machine's.
+/// Measures CPU utilization for a process that is limited to some of the machine's cores.
 #[derive(Debug, Default)]
 pub struct CpuShare {
     before: Option<(Instant, Duration)>,
 }
 
 impl CpuShare {
-    /// The share of `cores` processors that the control group has used since the last call. None at the first, and
-    /// where the system does not tell.
+    /// Returns the fraction of `cores` that the cgroup has used since the last call. Returns `None` on the first call,
+    /// or if the system does not report it.
     pub fn since_last(&mut self, cores: u16) -> Option<f64> {
         let own = fs::read_to_string("/proc/self/cgroup").ok()?;
         let now = (Instant::now(), cpu_time(Path::new(MOUNTED_AT), &own)?);
@@ -50,13 +51,13 @@ impl CpuShare {
     }
 }
 
-/// The processor time that a control group has used, if `own` is the `/proc/self/cgroup` of a process in it.
+/// Returns the CPU time used by a cgroup. `own` is the content of `/proc/self/cgroup`.
 fn cpu_time(mounted_at: &Path, own: &str) -> Option<Duration> {
     own.lines().find_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         let (controllers, group) = (fields.next()?, fields.next()?.trim_start_matches('/'));
         let read = |folder: &Path, file: &str| {
-            // A container may see its own group as the root, and be told the name that it has outside.
+            // A container may have its cgroup mounted as the root while `/proc` shows the host's path.
             let inside = |_| fs::read_to_string(folder.join(file));
             fs::read_to_string(folder.join(group).join(file))
                 .or_else(inside)
@@ -95,7 +96,7 @@ mod tests {
         assert_eq!(limited(machine, None), machine);
         assert_eq!(limited(machine, Some(&group(300, 100))), (300, 100));
         assert_eq!(limited(machine, Some(&group(300, 310))), (300, 300));
-        // Some systems say "no limit" with a very large one.
+        // Some systems report "no limit" as a very large limit.
         assert_eq!(limited(machine, Some(&group(u64::MAX, 100))), machine);
     }
 

@@ -1,4 +1,4 @@
-//! Puts a node together: opens what is on its disk, starts each part on its runtime, and stops them in order.
+//! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,12 +42,12 @@ use crate::http::models::ModelDesk;
 use crate::queries::forward::Relay;
 use crate::reach::Reach;
 
-/// In the data directory: which life of the node this is.
+/// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
-/// In the data directory: members that it met.
+/// The file in the data directory that lists known members.
 pub(super) const PEERS_FILE: &str = "peers";
 
-/// Time between two looks whether the blobs can still be kept.
+/// The interval for checking whether the blob store has failed.
 const BLOBS_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 
 /// A running node.
@@ -55,7 +55,7 @@ pub struct Node {
     link: SharedLink,
     membership: Membership,
     raft: Option<RaftNode>,
-    /// Tasks that end by themselves once told to stop.
+    /// Tasks that exit on the stop signal.
     tasks: Vec<Task>,
     leaving: watch::Receiver<bool>,
     failures: watch::Receiver<Option<String>>,
@@ -63,16 +63,16 @@ pub struct Node {
     _data: DataDir,
 }
 
-/// Where the parts of a node run that do not belong to its network.
+/// The runtimes of a node, apart from the network runtime.
 #[derive(Clone)]
 pub struct Runtimes {
-    /// Consensus and nothing else: a leader whose threads are busy with something else loses its office.
+    /// Runs only Raft, because a leader whose threads are busy with other work loses leadership.
     pub consensus: Handle,
-    /// Everything that others ask for, and the worker agent.
+    /// Runs request handlers and the worker agent.
     pub work: Handle,
 }
 
-/// What every part is made from.
+/// The dependencies shared by all components.
 pub(super) struct Parts {
     pub config: NodeConfig,
     pub reach: Reach,
@@ -80,14 +80,14 @@ pub(super) struct Parts {
     pub cluster: ClusterId,
     pub link: SharedLink,
     pub quic: Arc<QuicLink>,
-    /// The cluster's, if this node was given it.
+    /// The certificate authority, if this node has the credential.
     pub authority: Option<AuthorityRing>,
     pub keeper: Arc<CertificateKeeper>,
     pub membership: Membership,
     pub mesh: SharedMesh,
     pub desk: Arc<MeshDesk>,
     pub blobs: Arc<BlobAccess>,
-    /// What its jobs run on.
+    /// The devices that run this node's jobs.
     pub devices: Arc<WorkerDevices>,
     pub consensus: Handle,
     pub work: Handle,
@@ -96,10 +96,10 @@ pub(super) struct Parts {
     pub data: DataDir,
 }
 
-/// Starts a node. Must be called on the runtime for the network: gossip and the QUIC endpoint stay on it.
+/// Starts a node. Must be called on the network runtime, where gossip and the QUIC endpoint will run.
 ///
 /// # Errors
-/// A directory, credential or address cannot be used; the text says what to do.
+/// Fails if a directory, credential or address is unusable.
 pub async fn start(
     config: NodeConfig,
     runtimes: Runtimes,
@@ -119,7 +119,7 @@ pub async fn start(
     let (failed, failures) = watch::channel(None);
     twins::give_way_again(data.path(), &link, node, reach.address).await?;
     let membership = start_membership(&config, &reach, &data, &link)?;
-    // Sessions name this life of the node, which it finds in its own view with the first step of the mesh.
+    // Sessions need this node's generation, which appears in the view after the mesh's first step.
     let mut views = membership.subscribe();
     views
         .wait_for(|view| view.get(node).is_some())
@@ -287,10 +287,10 @@ fn start_membership(
     Ok(membership)
 }
 
-/// A task that ends by itself once the node is told to stop.
+/// A task that exits on the node's stop signal.
 pub(super) type Task = JoinHandle<anyhow::Result<()>>;
 
-/// What differs between a voter and a worker, once started.
+/// The running components that differ between a voter and a worker.
 pub(super) struct Started {
     pub raft: Option<RaftNode>,
     pub clients: ClientFactory,
@@ -329,7 +329,7 @@ impl Parts {
         }
     }
 
-    /// Begins to answer peers.
+    /// Starts serving requests from peers.
     pub(super) fn serve(
         &self,
         raft: Option<RaftNode>,
@@ -347,7 +347,7 @@ impl Parts {
         self.link.serve(Arc::new(handler));
     }
 
-    /// What HTTP needs.
+    /// Builds the HTTP handlers.
     pub(super) fn edge(&self, answerer: Arc<dyn Answerer>, clients: &ClientFactory) -> Edge {
         let desk = Desk {
             node: self.node,
@@ -384,7 +384,7 @@ impl Parts {
         }
     }
 
-    /// Makes clients; `own` are this node's service and consensus if it votes.
+    /// Returns a client factory. On a voter, `own` is the local service and Raft node.
     pub(super) fn clients(&self, own: Option<(Arc<dyn LocalService>, RaftNode)>) -> ClientFactory {
         ClientFactory {
             node: self.node,
@@ -395,7 +395,7 @@ impl Parts {
         }
     }
 
-    /// The node as it is entered in the roster.
+    /// Returns this node's roster record.
     pub(super) fn record(&self) -> NodeRecord {
         NodeRecord {
             id: self.node,
@@ -409,7 +409,7 @@ impl Parts {
         }
     }
 
-    /// What the node says about itself at length, but for its machine.
+    /// Returns this node's metadata body, without the hardware report.
     fn body(&self) -> NodeBody {
         NodeBody {
             zone: self.config.zone.clone(),
@@ -423,7 +423,7 @@ impl Parts {
         }
     }
 
-    /// The worker agent, if the node offers slots.
+    /// Starts the worker agent, if the node offers slots.
     fn agent(&self, clients: ClientFactory) -> anyhow::Result<Option<Task>> {
         if self.config.slots == 0 {
             return Ok(None);
@@ -464,7 +464,7 @@ impl Parts {
 }
 
 impl Node {
-    /// Pends until a part of the node dies; gives the reason.
+    /// Waits until a component fails, and returns the reason.
     pub async fn failure(&self) -> String {
         let mut failures = self.failures.clone();
         match failures.wait_for(Option::is_some).await {
@@ -473,7 +473,7 @@ impl Node {
         }
     }
 
-    /// Ends when somebody has asked the node to leave.
+    /// Waits until the node is asked to leave.
     pub async fn told_to_leave(&self) {
         let mut leaving = self.leaving.clone();
         if leaving.wait_for(|leaving| *leaving).await.is_err() {
@@ -481,7 +481,7 @@ impl Node {
         }
     }
 
-    /// Stops: jobs first, then leadership is handed over and goodbyes are said.
+    /// Stops jobs, then transfers leadership and leaves the mesh.
     pub async fn stop(self) {
         for task in self.tasks {
             if let Err(error) = task.await {

@@ -1,5 +1,5 @@
-//! Evidence of death: whoever ran a node and saw its process end testifies, in the node's name and with its key, that this
-//! life of it is over. Its peers need not find out then.
+//! Lets a supervisor announce that a node's process has exited. It sends a goodbye with the node's own key, so peers
+//! need not wait for failure detection.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -20,33 +20,34 @@ use tokio::time::timeout;
 use super::compose::{GENERATION_FILE, PEERS_FILE};
 use super::trust;
 
-/// Members that have to hear it: one tells all the others, and may die itself.
+/// The number of members to notify. One would gossip it to the rest, but might crash first.
 const WITNESSES: usize = 2;
-/// Members that are told at a time.
+/// The number of concurrent notifications.
 const AT_A_TIME: usize = 8;
-/// Time to tell them. Whoever testifies is about to start the node again, which says the same.
+/// The total timeout. It is short because the supervisor is about to restart the node, which also ends the old
+/// generation.
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// What is known of a node by whoever runs it.
+/// A supervisor's description of the node that it runs.
 #[derive(Debug, Clone)]
 pub struct Supervision {
-    /// Its data directory.
+    /// The node's data directory.
     pub dir: PathBuf,
-    /// The cluster's credential, if it is started with that.
+    /// The cluster credential file, if the node is started with one.
     pub credential: Option<PathBuf>,
-    /// Its seeds.
+    /// The node's seed addresses.
     pub seeds: Vec<SocketAddr>,
 }
 
 impl Supervision {
-    /// Testifies that the last life of the node is over. Gives how many members heard it.
+    /// Announces that the node's last generation has exited. Returns the number of members that acknowledged.
     ///
     /// # Errors
-    /// The node lives: a process holds its directory. It never ran, or its directory cannot be used.
+    /// Fails if the node is still running, has never run, or has an unusable data directory.
     pub fn testify(&self) -> anyhow::Result<usize> {
         let path = self.dir.join(GENERATION_FILE);
         ensure!(path.exists(), "no node has run in {}", self.dir.display());
-        // Held until all is said: nobody starts the node meanwhile, and nobody has.
+        // The directory lock proves that the node is not running, and keeps it from starting meanwhile.
         let mut data = DataDir::open(&self.dir, || NodeId(rand::rng().random()))?;
         let generation = GenerationFile::new(path).last()?;
         let credential = trust::present(&mut data, self.credential.as_deref())?;
@@ -55,7 +56,7 @@ impl Supervision {
         runtime.block_on(tell(&credential, members, generation))
     }
 
-    /// Who may hear it: whom the node met, each with all its addresses, and the seeds among which there are others.
+    /// Returns the members to notify: known peers with all their addresses, then the remaining seeds.
     fn members(&self, dir: &Path, own: NodeId) -> Vec<Member> {
         let mut members: Vec<Member> = Vec::new();
         for peer in PeerFile::new(dir.join(PEERS_FILE)).read() {
@@ -74,10 +75,10 @@ impl Supervision {
     }
 }
 
-/// Somebody who may hear it.
+/// A member to notify.
 struct Member {
     node: Option<NodeId>,
-    /// At least one.
+    /// Never empty.
     addresses: Vec<SocketAddr>,
 }
 
@@ -95,7 +96,7 @@ async fn tell(
 ) -> anyhow::Result<usize> {
     let mut addresses = members.iter().flat_map(|member| &member.addresses);
     let any = match addresses.any(SocketAddr::is_ipv6) {
-        // Takes IPv4 addresses too.
+        // An IPv6 socket also reaches IPv4 addresses.
         true => Ipv6Addr::UNSPECIFIED.into(),
         false => Ipv4Addr::UNSPECIFIED.into(),
     };
@@ -124,7 +125,7 @@ async fn tell(
             witnesses += usize::from(heard.is_ok());
         }
     };
-    // What was heard until then counts.
+    // On timeout, return the acks received so far.
     timeout(WITHIN, enough).await.ok();
     link.close().await;
     Ok(witnesses)
@@ -134,7 +135,7 @@ async fn tell(
 mod tests {
     use super::*;
 
-    /// Nobody testifies to the death of a node that lives, or never lived.
+    /// No exit is announced for a node that is running or has never run.
     #[test]
     fn only_the_dead_are_testified_to() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What a node says about its machine: its GPUs, by the driver's own library if there is one, and how busy it is.
+//! Measures and publishes the machine's CPU and memory load, and its GPUs if NVML is available.
 
 use std::ffi::OsStr;
 use std::time::{Duration, Instant};
@@ -15,14 +15,13 @@ use crate::cgroup::{self, CpuShare};
 use crate::gossip::metadata::{NodeBody, is_news};
 use riftmesh_api::answers::{DEVICES_MAX, DeviceReport, LoadReport, NodeReport, REPORT_EVERY};
 
-/// The driver's library, under the name that comes with the driver itself; the one without a number comes with
-/// development files.
+/// The versioned library name, which ships with the driver. The unversioned name needs the development package.
 const NVML: &str = "libnvidia-ml.so.1";
-/// A driver that was not there is looked for again after this time: it may be installed, or a container be given it.
+/// The retry interval for loading NVML, because a driver may be installed while the node runs.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
-/// The machine a node runs on, or the part of it that its container may use.
+/// Measures the machine, or the part of it that the node's container may use.
 struct Gauges {
     system: System,
     share: CpuShare,
@@ -38,7 +37,7 @@ impl Gauges {
         })
     }
 
-    /// Measures. Takes milliseconds, some of them in the driver.
+    /// Takes a measurement. Blocks for a few milliseconds.
     fn read(&mut self) -> NodeReport {
         self.system.refresh_cpu_usage();
         if let Err(since) = self.nvml
@@ -67,7 +66,7 @@ impl Gauges {
     }
 }
 
-/// A machine without a driver is no error: it has no GPU that jobs could use.
+/// Loads NVML, or returns the time of the failure. A machine without a driver just reports no GPUs.
 fn open_nvml(again: bool) -> Result<Nvml, Instant> {
     let opened = Nvml::builder().lib_path(OsStr::new(NVML)).init();
     opened.map_err(|error| {
@@ -78,7 +77,7 @@ fn open_nvml(again: bool) -> Result<Nvml, Instant> {
     })
 }
 
-/// The GPU at a PCI address such as `0000:07:00.0`, as it is now; none if the driver's library does not know it.
+/// Returns a report on the GPU at a PCI address such as `0000:07:00.0`, or `None` if NVML does not know it.
 pub fn device_at(pci_address: &str) -> Option<DeviceReport> {
     let nvml = open_nvml(true).ok()?;
     let found = nvml.device_by_pci_bus_id(pci_address);
@@ -100,8 +99,7 @@ fn devices(nvml: &Nvml) -> Vec<DeviceReport> {
 }
 
 fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> {
-    // A GPU that is divided into instances (MIG) tells only administrators how full its memory is, and nobody how busy
-    // it is.
+    // A GPU partitioned with MIG reports memory use only to administrators, and no utilization at all.
     let memory = device.memory_info().ok();
     let busy = device.utilization_rates().map(|busy| busy.gpu).ok();
     Ok(DeviceReport {
@@ -114,7 +112,7 @@ fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> 
     })
 }
 
-/// Short enough for a report.
+/// Truncates text to the limit for reports.
 fn cut(mut text: String) -> String {
     let end = text.floor_char_boundary(DeviceReport::TEXT_BYTES_MAX);
     text.truncate(end);
@@ -129,11 +127,10 @@ fn percent(value: f64) -> u8 {
     value.round().clamp(0.0, 100.0) as u8
 }
 
-/// Tells the mesh what this node is, at once, and how its machine is and why its worker rests, whenever that has changed, until
-/// the node stops.
+/// Publishes this node's metadata, and republishes it on changes of load or cooldown until the node stops.
 ///
 /// # Errors
-/// What the node says of itself is over a bound, or its machine cannot be looked at; others hear no more of it then.
+/// Fails if the metadata exceeds a limit or the machine cannot be measured. Peers then get no more updates.
 pub async fn tell(
     membership: Membership,
     body: NodeBody,
@@ -145,12 +142,12 @@ pub async fn tell(
     let mut gauges = Gauges::new()?;
     tokio::select! {
         told = keep_told(membership, body, resting, move || gauges.read()) => told,
-        // The sender ends with the node.
+        // The sender is dropped with the node.
         _ = stopping.changed() => Ok(()),
     }
 }
 
-/// Looks at the machine again and again, and tells what it sees if it is news.
+/// Measures periodically and publishes significant changes.
 async fn keep_told(
     membership: Membership,
     mut body: NodeBody,
@@ -191,7 +188,7 @@ mod tests {
     use super::*;
     use crate::gossip::metadata::PROTOCOLS;
 
-    /// Hands what arrives to the membership.
+    /// Routes incoming messages to the membership agent.
     #[derive(Default)]
     struct Door(OnceLock<Membership>);
 
@@ -246,8 +243,7 @@ mod tests {
         Some(report.load.cpu_percent)
     }
 
-    /// Any node tells within 15 s that another has become busy, and that it idles again, whoever leads: there is no
-    /// leader here. What does not matter is not told at all.
+    /// Load changes reach every node without a leader. Small changes are not published.
     #[tokio::test(start_paused = true)]
     async fn load_is_known_everywhere_within_15_seconds() {
         let folder = tempfile::tempdir().unwrap();
@@ -294,7 +290,7 @@ mod tests {
         }
     }
 
-    /// Whatever this machine has or lacks, its report is plausible and within the bounds that the leader checks.
+    /// The report is plausible and within its limits, with or without a GPU.
     #[test]
     fn any_machine_can_be_described() {
         let mut gauges = Gauges::new().unwrap();

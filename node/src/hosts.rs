@@ -1,6 +1,5 @@
-//! Hosts that a node was told of, and the addresses behind their names. Those change when a container or a machine is
-//! replaced, and may come later than the node: names are looked up when they are needed, and again while nobody
-//! answers.
+//! Resolves and caches configured host names. A name may appear after the node starts, or change its address when a
+//! container is replaced, so names are resolved on demand and again while no peer responds.
 
 use std::fmt;
 use std::io;
@@ -14,19 +13,19 @@ use riftmesh_membership::Membership;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A resolver that takes longer is not waited for; its answer counts once it is there.
+/// The time to wait for the resolver. A later answer still updates the cache.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Names are looked up again after this time while the node needs them.
+/// The cache lifetime while the node depends on the names.
 pub const NEEDED_AGE: Duration = Duration::from_secs(2);
-/// And after this time while it knows other members anyway.
+/// The cache lifetime while the node knows other members.
 const USUAL_AGE: Duration = Duration::from_secs(60);
-/// Time between two looks whether the mesh needs other addresses of the seeds.
+/// The interval for checking whether the seed addresses have changed.
 const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 
-/// Finds the addresses of a host; blocks for as long as that takes.
+/// A blocking DNS lookup.
 type Resolver = dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-/// Hosts in the order in which they were named. Clones share what was found.
+/// A list of hosts in configured order. Clones share the cache of resolved addresses.
 #[derive(Clone)]
 pub struct HostList(Arc<Shared>);
 
@@ -34,27 +33,26 @@ struct Shared {
     hosts: Vec<HostAddress>,
     resolver: Box<Resolver>,
     found: Mutex<Found>,
-    /// Held by whoever looks names up: a resolver that hangs is not asked a second time.
+    /// Held during a lookup, so that a hanging resolver is not called again.
     looking: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Found {
-    /// For each of the hosts.
+    /// One result per host, in the same order.
     hosts: Vec<FoundHost>,
-    /// When names were looked up last.
+    /// The time of the last lookup.
     looked: Option<Instant>,
 }
 
 #[derive(Clone, Default)]
 struct FoundHost {
     addresses: Vec<SocketAddr>,
-    /// Why the last look found nothing. Addresses that were found before are kept.
+    /// The error of the last lookup, if it failed. Earlier addresses are kept.
     failure: Option<String>,
 }
 
-/// The order in which the addresses of a name are used, whatever order the resolver gives them in. Many systems give
-/// their own name a loopback address, which nobody else reaches. Of the two families all nodes prefer the same, since
-/// each listens in one.
+/// The sort key for resolved addresses. Loopback comes last, because many systems resolve their own name to it. All
+/// nodes prefer IPv4, because each listens on only one family.
 fn preference(address: &SocketAddr) -> (bool, bool, SocketAddr) {
     (address.ip().is_loopback(), address.is_ipv6(), *address)
 }
@@ -99,12 +97,12 @@ impl HostList {
         }))
     }
 
-    /// The hosts as they were named.
+    /// Returns the hosts as configured.
     pub fn hosts(&self) -> &[HostAddress] {
         &self.0.hosts
     }
 
-    /// All addresses of all hosts, as far as they are known now; each once.
+    /// Returns the cached addresses of all hosts, without duplicates.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let mut all: Vec<SocketAddr> = Vec::new();
         for address in self.found().hosts.iter().flat_map(|host| &host.addresses) {
@@ -115,7 +113,7 @@ impl HostList {
         all
     }
 
-    /// The names that have no address yet, each with the reason.
+    /// Returns an error message for each unresolved name.
     pub fn missing(&self) -> Vec<String> {
         let found = self.found();
         let missing = found.hosts.iter().zip(&self.0.hosts);
@@ -128,7 +126,7 @@ impl HostList {
             .collect()
     }
 
-    /// As [`HostList::addresses`]. Names are looked up first if that was longer ago than `age`.
+    /// Like [`HostList::addresses`], but refreshes the cache first if it is older than `age`.
     pub async fn fresh(&self, age: Duration) -> Vec<SocketAddr> {
         if self.is_older(age)
             && let Ok(turn) = Arc::clone(&self.0.looking).try_lock_owned()
@@ -145,7 +143,7 @@ impl HostList {
         self.addresses()
     }
 
-    /// As [`HostList::addresses`], once each name has been looked up. Blocks for as long as the system's resolver does.
+    /// Like [`HostList::addresses`], but resolves every name first. Blocks on the system's resolver.
     pub fn look_up_now(&self) -> Vec<SocketAddr> {
         for index in 0..self.0.hosts.len() {
             let answer = self.ask(index);
@@ -154,7 +152,7 @@ impl HostList {
         self.addresses()
     }
 
-    /// Tells the mesh, which was started with the addresses `told`, where its seeds are, for as long as the node runs.
+    /// Keeps the mesh's seed addresses up to date. `told` are the addresses that it started with.
     pub async fn follow(self, mut told: Vec<SocketAddr>, membership: Membership) {
         while self.has_names() {
             let view = membership.view();
@@ -189,7 +187,7 @@ impl HostList {
             spawn_blocking(move || hosts.ask(index))
         });
         for (index, answer) in join_all(answers).await.into_iter().enumerate() {
-            // Otherwise the runtime is going down.
+            // An error means that the runtime is shutting down.
             if let Ok(answer) = answer {
                 self.note(index, answer);
             }
@@ -197,7 +195,7 @@ impl HostList {
         self.found().looked = Some(Instant::now());
     }
 
-    /// None for what is an address already.
+    /// Resolves the host at `index`. Returns `None` if it is an IP address.
     fn ask(&self, index: usize) -> Option<Result<Vec<SocketAddr>, String>> {
         let HostAddress::Name(name, port) = &self.0.hosts[index] else {
             return None;
@@ -264,8 +262,8 @@ mod tests {
         addresses.iter().map(ToString::to_string).collect()
     }
 
-    /// A container's name is there once it runs, and has another address when it was replaced. While the resolver
-    /// does not answer, the last address counts.
+    /// A container's name appears when it starts and changes address when it is replaced. A failed lookup keeps the
+    /// last address.
     #[tokio::test(start_paused = true)]
     async fn names_are_looked_up_again_while_they_are_needed() {
         let names = Names::default();
@@ -299,7 +297,7 @@ mod tests {
         assert_eq!(texts(seeds.look_up_now())[1], "10.0.0.9:7700");
     }
 
-    /// A resolver that hangs does not keep the node from the seeds whose addresses it knows, and is asked once.
+    /// A hanging resolver is called only once and does not block seeds with known addresses.
     #[tokio::test]
     async fn a_resolver_that_hangs_is_not_waited_for() {
         let (let_go, held) = std::sync::mpsc::sync_channel::<()>(0);

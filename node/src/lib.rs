@@ -1,8 +1,8 @@
-//! One node: consensus, gossip, state, HTTP and worker agent, constructed and connected.
+//! A riftmesh node: Raft, gossip, the scheduler, the HTTP API and the worker agent.
 //!
-//! Three runtimes keep what must be punctual apart from what is merely busy. Consensus has one to itself. Gossip and the QUIC
-//! endpoint, which carries the heartbeats, have the second one. Whatever others ask for runs on the third: client calls, queries,
-//! HTTP, the worker agent and blobs. Jobs run in processes of their own.
+//! Three runtimes isolate latency-sensitive work. The first runs only Raft. The second runs gossip and the QUIC
+//! endpoint, which carries the heartbeats. The third runs client requests, queries, HTTP, the worker agent and blob
+//! transfers. Jobs run in child processes.
 
 mod blob_gc;
 mod blobs;
@@ -51,60 +51,60 @@ use crate::leader::settings::LoopSettings;
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
 
-/// How long a node's runtimes may take to end once everything was told to stop.
+/// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
 
-/// Everything a node is told when it starts.
+/// A node's startup settings.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Data directory.
+    /// The node's data directory.
     pub dir: PathBuf,
-    /// Name for people.
+    /// The node's display name.
     pub name: String,
-    /// Where to listen for other nodes (QUIC). Default: the address from which this machine reaches a seed.
+    /// The QUIC listen address. Defaults to the local address that routes to a seed.
     pub listen: Option<HostAddress>,
-    /// Where else other nodes reach it.
+    /// Additional addresses at which peers can reach the node.
     pub advertise: Vec<HostAddress>,
-    /// Nobody can dial that: the node is reached through a relay.
+    /// True if the node cannot be dialled and must be reached through a relay.
     pub dial_out: bool,
-    /// How long a machine may be frozen before the others give its node up.
+    /// The time that a member may be unresponsive before it is declared down.
     pub pause_tolerance: Millis,
-    /// HTTP address.
+    /// The listen address of the HTTP API.
     pub http: SocketAddr,
-    /// Whether somebody guards it, so that others may reach it, and ask for it by any name.
+    /// True if a proxy or firewall protects the HTTP API, so it may accept remote clients and any host name.
     pub http_open: bool,
-    /// What it is for.
+    /// Voter or worker.
     pub role: Role,
-    /// Nodes to meet.
+    /// The nodes to contact first.
     pub seeds: HostList,
     /// Form a cluster of exactly this many voters.
     pub bootstrap_expect: Option<u16>,
     /// The cluster's credential, on machines that are trusted with it.
     pub credential: Option<PathBuf>,
-    /// A join token, for a first start without it.
+    /// A join token, for a first start without the credential.
     pub join: Option<JoinToken>,
-    /// Jobs at once.
+    /// The number of jobs to run at a time.
     pub slots: u16,
     /// CUDA devices for jobs.
     pub cuda: Vec<String>,
-    /// Memory in MiB that jobs may be promised on each of them.
+    /// The memory in MiB that jobs may reserve on each CUDA device.
     pub gpu_memory_mib: u32,
     /// Labels for jobs that ask for them.
     pub labels: BTreeSet<String>,
-    /// How long a job may show no progress at least before it counts as hung.
+    /// The minimum time without progress before a job counts as hung.
     pub job_silence: Millis,
-    /// What a voter keeps its log in; none leaves it where it is.
+    /// The storage engine for a voter's log. `None` keeps the current engine.
     pub log_engine: Option<LogKind>,
-    /// Where the machine stands.
+    /// The operator's name for the machine's location.
     pub zone: Option<String>,
-    /// What the leader keeps going.
+    /// The learning loops to schedule while this node leads.
     pub loops: Vec<LoopSettings>,
 }
 
-/// Runs a node until it is interrupted, told to leave, or its consensus dies.
+/// Runs a node until it is signalled, is asked to leave, or fails. With `lifeline`, it also stops when stdin closes.
 ///
 /// # Errors
-/// The node could not start, or died; the text says why. A supervisor starts it again.
+/// Fails if the node cannot start or a component fails. A supervisor should restart it.
 pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
     logging::LogSettings::from_environment()?.start();
     open_files::raise_limit();
@@ -119,8 +119,7 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
     let (stop, stopping) = watch::channel(false);
     let mut end_within = RUNTIME_END;
     let outcome = network.block_on(async {
-        // Before anything that takes time: nothing ends the first process of a container by a signal that it does not
-        // handle.
+        // Install signal handlers before slow work, because PID 1 in a container ignores unhandled signals.
         let mut ending = pin!(asked_to_end(lifeline)?);
         let runtimes = compose::Runtimes {
             consensus: consensus.handle().clone(),
@@ -164,8 +163,8 @@ fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
     runtime.with_context(|| format!("cannot start the {name} threads"))
 }
 
-/// A node that lost one of its tasks is worse than a node that is gone: peers see a clean crash, and the supervisor
-/// starts it again (`docs/consensus.md`).
+/// Aborts on uncaught panics. A clean crash and restart is safer than running without one of the tasks
+/// (`docs/consensus.md`).
 fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -176,7 +175,7 @@ fn abort_on_panic() {
     }));
 }
 
-/// Waits until somebody wants the node to end, and says who. Signals are handled from this call on.
+/// Installs signal handlers now, and returns a future that yields the reason for a shutdown request.
 fn asked_to_end(lifeline: bool) -> anyhow::Result<impl Future<Output = &'static str>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -197,7 +196,7 @@ fn asked_to_end(lifeline: bool) -> anyhow::Result<impl Future<Output = &'static 
     })
 }
 
-/// Ends when stdin does. A thread of its own reads it, because tokio's would keep the runtime from ending.
+/// Waits until stdin closes. Uses its own thread, because tokio's stdin would block runtime shutdown.
 async fn stdin_closed() {
     let (closed, told) = tokio::sync::oneshot::channel();
     let reader = std::thread::Builder::new()

@@ -1,17 +1,17 @@
-//! What a node writes to stderr, as the environment wants it.
+//! Logging to stderr, configured by environment variables.
 
 use anyhow::{Context, ensure};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};
 
-/// How much is logged.
+/// The variable for the log filter.
 const LOG: &str = "RIFTMESH_LOG";
-/// In which form.
+/// The variable for the log format.
 const FORMAT: &str = "RIFTMESH_LOG_FORMAT";
-/// What is logged unless somebody says otherwise.
+/// The default filter.
 const USUAL: &str = "info,openraft=warn";
 
-/// How much a node logs, and in which form.
+/// A node's log filter and format.
 #[derive(Debug)]
 pub struct LogSettings {
     filter: EnvFilter,
@@ -19,10 +19,10 @@ pub struct LogSettings {
 }
 
 impl LogSettings {
-    /// What the environment says. A variable that is empty says nothing.
+    /// Reads the settings from the environment. An empty variable counts as unset.
     ///
     /// # Errors
-    /// Which variable makes no sense, which part of it, and what belongs there.
+    /// Fails if a variable is invalid.
     pub fn from_environment() -> anyhow::Result<Self> {
         let said = |name| {
             let text = std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());
@@ -49,7 +49,7 @@ impl LogSettings {
         Ok(Self { filter, as_json })
     }
 
-    /// Starts the log, unless there is one.
+    /// Installs the global logger, unless one is already installed.
     pub fn start(self) {
         let log = tracing_subscriber::fmt()
             .with_env_filter(self.filter)
@@ -65,8 +65,8 @@ impl LogSettings {
     }
 }
 
-/// A word alone that is no level would be taken for a part of the program of which everything is wanted, and of all others nothing: after
-/// a slip of the finger the log would be empty.
+/// True if `part` is a valid directive. A bare word must be a level, because `EnvFilter` would treat a misspelt level
+/// as a target and log nothing.
 fn means_something(part: &str) -> bool {
     let is_about_a_part = part.contains(['=', '[']);
     match is_about_a_part {
@@ -79,7 +79,6 @@ fn means_something(part: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// What is misspelt is named: it was passed over in silence, and the log said nothing or the usual.
     #[test]
     fn a_slip_of_the_finger_is_named() {
         for good in [

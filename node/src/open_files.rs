@@ -1,9 +1,9 @@
-//! How many files and connections this process may have open at a time.
+//! The process's limit on open file descriptors.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit to the highest that this process may set for itself. Shells give 1,024 and allow more, and a voter
-/// whose disk cannot be written for want of a free file has to end.
+/// Raises the soft limit to the hard limit. Shells default to 1,024, and a voter must exit if it cannot open a file to
+/// write its data.
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let highest = Rlimit {
@@ -15,7 +15,7 @@ pub fn raise_limit() {
     }
 }
 
-/// The limit now; none if there is none.
+/// Returns the soft limit, or `None` if it is unlimited.
 pub fn limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }

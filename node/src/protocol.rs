@@ -1,5 +1,4 @@
-//! What nodes say to each other on the client lane: worker verbs, lookups and queries, in postcard. And what is said at
-//! the door by those who are no nodes yet.
+//! The postcard-encoded messages of the client lane (commands, lookups and queries) and of the join endpoint.
 
 use std::net::SocketAddr;
 
@@ -18,89 +17,85 @@ use zeroize::Zeroizing;
 
 use riftmesh_api::answers::Query;
 
-/// A request to a voter. What is not marked otherwise is answered by the leader only.
+/// A request to a voter. Only the leader answers, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Puts a command through the log. The command carries its origin, so repeating the request is safe.
+    /// Proposes a command. Retries are safe, because they are deduplicated by the command's origin.
     Propose(Command),
-    /// A worker's sign of life. Lives in the leader's memory, never in the log.
+    /// A worker's heartbeat. The leader records it in memory, never in the log.
     KeepAlive {
         /// The worker's session.
         session: SessionId,
-        /// What it believes to hold.
+        /// The leases that the worker believes it holds.
         held: Vec<(JobId, Token)>,
     },
     /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing.
     WaitWork {
         /// Kinds the worker can run now.
         kinds: Vec<JobKind>,
-        /// Slots it has free.
+        /// The worker's free slots.
         slots: u16,
-        /// Whether it has a CUDA device.
+        /// True if the worker has a CUDA device.
         cuda: bool,
     },
-    /// Which model plays for a configuration now.
-    Champion {
-        /// The configuration.
-        configuration: ConfigurationName,
-    },
-    /// Which nodes have these segments and models. Answered by any voter.
+    /// Asks for the model that self-play should use now.
+    Champion { configuration: ConfigurationName },
+    /// Asks for the holders of segments and models. Answered by any voter.
     Locate {
-        /// Of this configuration.
+        /// The configuration that the blobs belong to.
         configuration: ConfigurationName,
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
     },
-    /// A question for people, answered as JSON by any voter.
+    /// A forwarded HTTP query, answered as JSON by any voter.
     Query(Query),
-    /// What a voter says about itself while a cluster is being formed. Answered before there is any leader.
+    /// Asks for a voter's bootstrap state. Answered even before there is a leader.
     Introduce,
-    /// Which level of behaviour the voter that is asked knows. Answered by any voter.
+    /// Asks for the voter's feature level. Answered by any voter.
     Level,
-    /// Changes who belongs to the group of voters, or who leads it, by one step. Repeating it is safe.
+    /// Takes one step of a membership change or leadership transfer. Retries are safe.
     Members {
-        /// What to do.
+        /// The requested change.
         order: MemberOrder,
-        /// Log index of the members that the operator saw; none for whoever they are.
+        /// The log index of the membership that the operator saw. `None` skips the check.
         expected: Option<LogIndex>,
     },
-    /// Certifies the asking node's key anew. Answered by any voter that holds the cluster's authority.
+    /// Renews the caller's certificate. Answered by any voter that holds the certificate authority.
     Renew {
-        /// As `NodeCredential::renewal_request` makes it.
+        /// The output of `NodeCredential::renewal_request`.
         request: Vec<u8>,
     },
-    /// Which nodes are trusted no more. Answered by any voter.
+    /// Asks for the revoked nodes. Answered by any voter.
     Revoked,
-    /// Which authorities are trusted, and which is to certify. Answered by any voter.
+    /// Asks for the trusted certificate authorities and the rotation state. Answered by any voter.
     Authorities,
     /// The key of an authority, for another voter. Answered by any voter that has it.
     AuthorityKey {
         /// The hash of its certificate.
         authority: BlobHash,
     },
-    /// Which of these blobs the cluster has a use for.
+    /// Asks which of these blobs the state references.
     Named {
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
     },
 }
 
-/// Whom nodes are to trust, and by whom to be certified.
+/// The trusted certificate authorities and the state of their rotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityNews {
-    /// Certificates of the authorities that are trusted, as DER, the one in force first; none as long as there never was
-    /// another than the one that nodes were given.
+    /// The DER certificates of the trusted authorities, the current one first. Empty until the first rotation.
     pub trusted: Vec<Vec<u8>>,
-    /// Which is to replace it, and how far that is.
+    /// The fingerprint of the next authority and the rotation's phase.
     pub rotation: Option<(BlobHash, RotationPhase)>,
 }
 
-/// A text that is kept out of whatever is printed, and wiped from memory when dropped.
+/// A string that is redacted in debug output and zeroed on drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
-    /// The text itself.
+    /// Exposes the secret.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -132,73 +127,67 @@ impl<'de> Deserialize<'de> for SecretText {
 
 /// Longest wait of one [`Request::WaitWork`].
 pub const WORK_WAIT_MAX: Millis = Millis(2_000);
-/// Blobs asked for in one [`Request::Locate`] or [`Request::Named`].
+/// The maximum number of blobs per [`Request::Locate`] or [`Request::Named`].
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
 
 /// The answer to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The command was applied at `index`; a refusal by the state machine is an answer too.
+    /// The command was applied at `index`. The reply may be a refusal.
     Applied {
         /// Log index of the entry.
         index: LogIndex,
-        /// What the state machine said.
+        /// The state machine's reply.
         reply: Reply,
     },
-    /// The sign of life was noted.
+    /// The keep-alive was recorded.
     KeptAlive {
-        /// Grants that are over (fenced or being cancelled): stop them.
+        /// Jobs that the worker must stop, because they are fenced or being cancelled.
         stop: Vec<JobId>,
     },
     /// The session is not in the state: open a new one.
     SessionOver,
-    /// Whether work is ready.
+    /// The answer to [`Request::WaitWork`].
     Work {
         /// A claim would probably be granted.
         ready: bool,
     },
-    /// The network that plays for itself, none while there is no champion.
+    /// The answer to [`Request::Champion`].
     Champion {
-        /// Its id.
+        /// The model's hash, or `None` while there is no champion.
         model: Option<BlobHash>,
     },
-    /// Where blobs are; a blob nobody has is not listed.
+    /// The answer to [`Request::Locate`].
     Located {
-        /// Those that are known.
+        /// One location per requested blob. An unknown blob has no holders.
         blobs: Vec<Located>,
     },
     /// The answer to [`Request::Introduce`].
     Introduction(SeedFact),
     /// The answer to a query, as JSON text.
     Answer {
-        /// An `answers::Envelope`.
+        /// A serialized `answers::Envelope`.
         json: String,
     },
     /// Not the leader. Nothing was done.
     NotLeader {
-        /// Who is, if quorum confirms one.
+        /// The current leader, if a quorum confirms one.
         hint: Option<Holder>,
         /// Term of the node that answers.
         term: Term,
     },
     /// Nothing was done; try again later.
     Overloaded {
-        /// When.
+        /// The time to wait before retrying.
         retry_after: Millis,
     },
-    /// The outcome is not known: it may still be applied. Repeat with the same origin.
-    Unknown {
-        /// Why.
-        reason: String,
-    },
-    /// The request breaks a rule; repeating it will not help. Nothing was done.
-    Invalid {
-        /// Which.
-        reason: String,
-    },
+    /// The command may or may not be applied. Retry with the same origin.
+    Unknown { reason: String },
+    /// The request is invalid and had no effect. Retrying will not help.
+    Invalid { reason: String },
     /// The answer to [`Request::Level`].
     Level {
-        /// Who answers.
+        /// The responding voter.
         node: NodeId,
         /// The highest level its build knows.
         known: u32,
@@ -207,14 +196,14 @@ pub enum Response {
     },
     /// The answer to [`Request::Members`].
     Members {
-        /// How far the order has come.
+        /// The progress of the change.
         progress: MemberProgress,
-        /// Log index of the members as they are now.
+        /// The log index of the current membership.
         members_index: Option<LogIndex>,
     },
     /// The answer to [`Request::Renew`].
     Renewed {
-        /// As DER.
+        /// The new certificate, as DER.
         certificate: Vec<u8>,
     },
     /// The answer to [`Request::Revoked`].
@@ -224,7 +213,7 @@ pub enum Response {
     },
     /// The answer to [`Request::Authorities`].
     Authorities {
-        /// As the voter's state has them.
+        /// The authorities according to this voter's state.
         news: AuthorityNews,
     },
     /// The answer to [`Request::AuthorityKey`].
@@ -234,9 +223,9 @@ pub enum Response {
     },
     /// The answer to [`Request::Named`].
     Named {
-        /// Those that something names.
+        /// The requested blobs that are referenced.
         blobs: Vec<BlobHash>,
-        /// How long to keep the others.
+        /// The retention period for unreferenced blobs.
         keep: Millis,
     },
 }
@@ -244,31 +233,31 @@ pub enum Response {
 /// The only version of [`JoinRequest`] so far.
 const JOIN_VERSION: u16 = 1;
 
-/// What a machine without a certificate says at a voter's door.
+/// A request for a first certificate, sent to a voter's join endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// The cluster it wants to be in.
+    /// The cluster to join.
     pub cluster: ClusterId,
-    /// With this token.
+    /// The join token's id.
     pub token: JoinTokenId,
-    /// And its secret.
+    /// The join token's secret.
     pub secret: TokenSecret,
-    /// As this node.
+    /// The joining node's id.
     pub node: NodeId,
-    /// With this key, as `NodeKey::request` makes it.
+    /// The certificate signing request, from `NodeKey::request`.
     pub request: Vec<u8>,
 }
 
 impl JoinRequest {
-    /// Its bytes, behind the version.
+    /// Encodes the request with a version prefix.
     pub fn to_bytes(&self) -> Vec<u8> {
         riftmesh_base::encode(&(JOIN_VERSION, self))
     }
 
-    /// Reads what [`JoinRequest::to_bytes`] wrote; the version before anything else.
+    /// Decodes the output of [`JoinRequest::to_bytes`], checking the version first.
     ///
     /// # Errors
-    /// The reason, for both sides.
+    /// Fails if the request is malformed or has another version. The message is logged and sent to the caller.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         let malformed = |error: &dyn std::fmt::Display| format!("malformed request: {error}");
         let (version, rest) =
@@ -285,40 +274,32 @@ impl JoinRequest {
 /// The answer to a [`JoinRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinReply {
-    /// Welcome.
+    /// The node was admitted.
     Certified {
         /// The node's certificate, as DER.
         certificate: Vec<u8>,
-        /// That of the authority that issued it.
+        /// The issuing authority's certificate, as DER.
         authority: Vec<u8>,
     },
-    /// No, and asking again will not help.
-    No {
-        /// Why.
-        reason: String,
-    },
-    /// Not now; ask again, or another voter.
-    Later {
-        /// Why.
-        reason: String,
-    },
+    /// The request was rejected. Retrying will not help.
+    No { reason: String },
+    /// A temporary failure. Retry, possibly at another voter.
+    Later { reason: String },
 }
 
-/// A segment or the weights of a model, and who has them.
+/// The location of a segment or of a model's weights.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Located {
-    /// The blob.
     pub blob: BlobHash,
-    /// The manifest that belongs to it, if it is a model; the same nodes have it.
+    /// The manifest, if the blob is a model. It has the same holders.
     pub manifest: Option<BlobHash>,
-    /// Nodes that have it.
+    /// The nodes that store the blob.
     pub holders: Vec<Holder>,
 }
 
-/// A node and where it can be reached.
+/// A node's id and address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Holder {
-    /// The node.
     pub node: NodeId,
     /// Its QUIC endpoint.
     pub address: SocketAddr,
@@ -328,7 +309,7 @@ pub struct Holder {
 mod tests {
     use super::*;
 
-    /// What a stranger says is read whole or refused with the reason, and a newer build's is refused by its version.
+    /// A request round-trips. Truncated requests and newer versions are rejected with a reason.
     #[test]
     fn join_requests_are_read_with_care() {
         let request = JoinRequest {

@@ -1,4 +1,4 @@
-//! Where a node listens, and where the others reach it.
+//! Determines a node's listen address and advertised addresses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -13,25 +13,25 @@ use crate::NodeConfig;
 use crate::gossip::address_watch::is_here;
 use crate::hosts::{HostList, NEEDED_AGE};
 
-/// Names that a node needs to begin may be unknown for this long. Then it ends, and whatever runs it starts it again.
+/// The timeout for resolving names at startup. The node then exits, and its supervisor restarts it.
 const FIND_MAX: Duration = Duration::from_secs(60);
 
 /// A node's own addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reach {
-    /// Where it listens, maybe at an address that stands for all of this machine's.
+    /// The listen address, which may be a wildcard.
     pub listen: SocketAddr,
-    /// Where other nodes reach it.
+    /// The primary address for peers.
     pub address: SocketAddr,
-    /// Where else.
+    /// Additional addresses for peers.
     pub advertised: Vec<SocketAddr>,
 }
 
 impl Reach {
-    /// Finds out from what the node was told. Names are waited for: a resolver may start later than the node.
+    /// Derives the addresses from `config`. Retries name lookups, because the resolver may start after the node.
     ///
     /// # Errors
-    /// A name that is needed stays unknown, or others cannot reach the node at an address; the text says which.
+    /// Fails if a required name does not resolve in time, or an address cannot be advertised.
     pub async fn find(config: &NodeConfig) -> anyhow::Result<Self> {
         let listen = match &config.listen {
             Some(HostAddress::Ip(address)) => *address,
@@ -50,8 +50,7 @@ impl Reach {
         }
         let advertise = config.advertise.iter().cloned().collect();
         let mut addresses = complete(&advertise).await.context("--advertise")?;
-        // An address that stands for all of the machine's is none of them. Without a better one its place takes that
-        // by which the machine reaches a seed.
+        // A wildcard cannot be advertised. Without `--advertise`, use the local address that routes to a seed.
         if !listen.ip().is_unspecified() {
             addresses.retain(|address| *address != listen);
             addresses.insert(0, listen);
@@ -82,10 +81,10 @@ impl Reach {
     }
 }
 
-/// The address of a host that is to be this machine. Blocks for as long as the system's resolver does.
+/// Resolves a host that should be this machine. Blocks on the system's resolver.
 ///
 /// # Errors
-/// The host has no address, or several of which none is this machine's.
+/// Fails if the name does not resolve to a local address.
 pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
     let hosts: HostList = [host.clone()].into_iter().collect();
     match (host, &hosts.look_up_now()[..]) {
@@ -95,7 +94,7 @@ pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
     }
 }
 
-/// Which of a host's addresses is this machine's.
+/// Returns the first local address in `found`.
 fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     let here = found.iter().copied().find(|address| is_here(*address));
     here.with_context(|| {
@@ -110,7 +109,7 @@ fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     })
 }
 
-/// The addresses of hosts once each name has one.
+/// Waits until all names resolve, and returns their addresses.
 async fn complete(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
     let end = Instant::now() + FIND_MAX;
     loop {
@@ -124,7 +123,7 @@ async fn complete(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
     }
 }
 
-/// The address from which this machine reaches the others, as its routes say. Nothing is sent.
+/// Returns the local address that routes to the seeds. Sends no packets to them.
 async fn towards(seeds: &HostList) -> anyhow::Result<IpAddr> {
     let end = Instant::now() + FIND_MAX;
     loop {

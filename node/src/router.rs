@@ -1,4 +1,4 @@
-//! Sorts what arrives at a node onto its parts.
+//! Routes incoming messages to the node's components.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,22 +29,21 @@ impl LocalService for NoVoter {
     }
 }
 
-/// Sorts what arrives onto the parts.
+/// The node's transport handler, which dispatches by lane.
 pub struct NodeHandler {
     pub raft: Option<RaftNode>,
     pub service: Arc<dyn LocalService>,
     pub membership: Membership,
     pub blobs: Arc<BlobAccess>,
-    /// Lets strangers in, on nodes that can.
+    /// Handles join requests, if this node holds the certificate authority.
     pub issuer: Option<Arc<Issuer>>,
-    /// Where client calls are answered. What arrives comes on the threads that carry heartbeats and gossip, and an answer may take
-    /// long.
+    /// The runtime for client requests. They can be slow, and arrive on the threads that carry heartbeats and gossip.
     pub work: Handle,
 }
 
 impl NodeHandler {
     async fn answer(&self, from: Peer, request: Bytes) -> Result<Bytes, Refused> {
-        // In a set of its own the answer is given up with the call.
+        // The `JoinSet` aborts the task if the call is dropped.
         let mut answering = JoinSet::new();
         answering.spawn_on(
             respond(Arc::clone(&self.service), from, request),

@@ -1,4 +1,4 @@
-//! A state that has seen much, made by commands in a group of one that keeps nothing on a disk.
+//! Builds a large replicated state by proposing commands to a single in-memory voter.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,12 +20,12 @@ pub const CONFIGURATIONS: [&str; 3] = ["hex8_2p", "square8_2p", "hexagonal_2p"];
 const NETWORKS: u32 = 500;
 const JOBS: usize = 100_000;
 const SIMULATIONS: u32 = 16;
-/// How long a command may take here, and the snapshot.
+/// The timeout for each command and for the snapshot.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Commands under way at a time.
+/// The number of commands in flight at a time.
 const TOGETHER: usize = 200;
 
-/// The state as a snapshot that a cluster can begin with.
+/// Returns the state as a snapshot that a cluster can be restored from.
 pub fn saved() -> anyhow::Result<SavedFile> {
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
@@ -52,7 +52,7 @@ pub fn saved() -> anyhow::Result<SavedFile> {
             let matches = (0..NETWORKS).flat_map(|number| matches(&name, number));
             enter(&raft, matches.collect()).await?;
             enter(&raft, vec![promote(&name)]).await?;
-            // Beside the champion and the latest, so that nobody waits for a verdict.
+            // Reject all networks but the champion, so that the scheduler has no candidates to evaluate.
             let judged = (1..NETWORKS).map(|number| Body::RejectModel {
                 configuration: name.clone(),
                 model: network_of(&name, number),
@@ -114,7 +114,8 @@ fn register(name: &ConfigurationName, number: u32) -> Body {
     }
 }
 
-/// Against the untrained network, random play, the one that it was trained from, and an older one; later networks are better.
+/// Returns match results against the untrained network, random play, the parent and an older network. Later networks
+/// win more often.
 fn matches(name: &ConfigurationName, number: u32) -> Vec<Body> {
     let untrained = Player::Untrained {
         simulations: SIMULATIONS,
@@ -141,7 +142,7 @@ fn matches(name: &ConfigurationName, number: u32) -> Vec<Body> {
     played.collect()
 }
 
-/// The first network has beaten the untrained one.
+/// Promotes the first network, which has beaten the untrained one.
 fn promote(name: &ConfigurationName) -> Body {
     Body::Promote {
         configuration: name.clone(),

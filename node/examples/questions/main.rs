@@ -1,13 +1,12 @@
-//! How much questions cost the voters: commits and elections of a cluster with a long history and a long queue, while
-//! clients ask for its status all the time.
+//! Measures the effect of constant status queries on commit latency and elections, in a cluster with a large state.
 //!
-//! The state has 500 networks in each of three configurations, and 100,000 jobs that nobody takes. One caller writes
-//! settings, one after the other; for half of the time 20 others ask for the status as often as they get an answer.
-//! The three voters are processes of the program that is named, so that two builds can be compared. Their logs are synced to the
-//! disk below the current directory, and the callers are threads of this process on the same machine.
+//! The state has 500 networks in each of three configurations, and 100,000 unclaimed jobs. One client writes settings
+//! sequentially; for half of the time, 20 others query the status in a closed loop. The three voters are processes of
+//! the given binary, so that two builds can be compared. Their logs are fsynced below the current directory. The
+//! clients are threads of this process.
 //!
-//! `cargo run -p riftmesh-node --example questions -- target/debug/riftmesh [ROUNDS]`; a round takes six seconds, and five are
-//! usual.
+//! `cargo run -p riftmesh-node --example questions -- target/debug/riftmesh [ROUNDS]`. A round takes six seconds, and
+//! the default is five rounds.
 
 mod history;
 mod voters;
@@ -27,9 +26,9 @@ use self::voters::Voters;
 
 /// Clients that ask for the status.
 const ASKERS: usize = 20;
-/// How long is written without questions, and then with them, in each round.
+/// The length of each half of a round: first without queries, then with them.
 const TURN: Duration = Duration::from_secs(3);
-/// Longest status that is read.
+/// The size limit for a status response.
 const STATUS_BYTES_MAX: u64 = 64 << 20;
 
 fn main() -> anyhow::Result<()> {
@@ -65,7 +64,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How long writes took, and how many failed.
+/// Write latencies and the number of failed writes.
 #[derive(Default)]
 struct Writes {
     took: Vec<Duration>,
@@ -73,7 +72,7 @@ struct Writes {
 }
 
 impl Writes {
-    /// Writes settings, one after the other, for so long.
+    /// Writes settings sequentially for `length`.
     fn write(&mut self, address: &str, length: Duration) {
         let asker = Asker::new(&[address.to_owned()]);
         let begin = Instant::now();
@@ -110,7 +109,7 @@ impl Writes {
     }
 }
 
-/// A client that asks for the status as often as it gets an answer.
+/// A client that queries the status in a closed loop.
 struct Questions {
     stop: Arc<AtomicBool>,
     asking: JoinHandle<(u32, Duration)>,
@@ -137,7 +136,7 @@ impl Questions {
         Self { stop, asking }
     }
 
-    /// How many answers it got, and how long it waited for the slowest.
+    /// Returns the number of responses and the highest latency.
     fn stop(self) -> anyhow::Result<(u32, Duration)> {
         self.stop.store(true, Ordering::Relaxed);
         self.asking.join().ok().context("a client has panicked")

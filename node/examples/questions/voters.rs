@@ -1,4 +1,4 @@
-//! Three whole nodes that vote, as processes.
+//! Runs three voters as child processes.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -18,18 +18,18 @@ use riftmesh_transport::ClusterAuthority;
 
 use crate::history::{CLUSTER, CONFIGURATIONS};
 
-/// How long the cluster may take to stand: each further voter is looked at for ten seconds before it gets its vote.
+/// The timeout for forming the cluster. A new node must be healthy for ten seconds before it becomes a voter.
 const SOON: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub struct Voters {
-    /// Where they answer HTTP.
+    /// The voters' HTTP addresses.
     http: Vec<String>,
     processes: Vec<Child>,
 }
 
 impl Voters {
-    /// Three voters below `folder`, each a process of `program`. The first begins with what was saved, the others follow it.
+    /// Starts three processes of `program` below `folder`. The first is restored from `saved`, and the others join it.
     pub fn start(program: &Path, folder: &Path, saved: &SavedFile) -> anyhow::Result<Self> {
         let credential = folder.join("credential");
         ClusterAuthority::create(CLUSTER, wall_clock())?.write(&credential)?;
@@ -75,7 +75,7 @@ impl Voters {
         Ok(voters)
     }
 
-    /// Gives a vote to a node that runs.
+    /// Makes a running node a voter.
     fn add(&self, node: NodeId, address: SocketAddr) -> anyhow::Result<()> {
         let asker = Asker::new(&self.http[..1]);
         let address = address.to_string();
@@ -89,7 +89,7 @@ impl Voters {
         })
     }
 
-    /// Where the leader answers HTTP, and its term.
+    /// Returns the leader's HTTP address and its term.
     pub fn leader(&self) -> anyhow::Result<(String, u64)> {
         until("a leader", || {
             let asker = Asker::new(&self.http);

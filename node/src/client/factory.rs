@@ -1,4 +1,4 @@
-//! Clients of the cluster, for the parts of a node that need one.
+//! Creates [`Client`]s for the components of a node.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use super::{Client, LocalService, VoterDirectory};
 use crate::gossip::SharedMesh;
 use crate::hosts::HostList;
 
-/// Makes clients, each with a number of its own, so that they do not queue behind one another.
+/// Creates clients with distinct ids, so that their commands do not queue behind one another.
 #[derive(Clone)]
 pub struct ClientFactory {
     pub node: NodeId,
     pub mesh: SharedMesh,
     pub link: SharedLink,
     pub seeds: HostList,
-    /// This node's own service and consensus, if it votes.
+    /// The local service and Raft node, if this node is a voter.
     pub own: Option<(Arc<dyn LocalService>, RaftNode)>,
 }
 
 impl ClientFactory {
-    /// A new client.
+    /// Creates a client with a random id.
     pub fn make(&self) -> Client {
         let directory = Directory {
             mesh: Arc::clone(&self.mesh),
@@ -44,7 +44,7 @@ impl ClientFactory {
     }
 }
 
-/// The voters as consensus, gossip and the command line know them, in that order.
+/// Lists the voters known from gossip and from Raft, falling back to the seeds.
 struct Directory {
     mesh: SharedMesh,
     raft: Option<RaftNode>,

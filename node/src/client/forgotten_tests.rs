@@ -1,4 +1,4 @@
-//! Clients of a cluster that remembers only two of them.
+//! Tests of eviction from the deduplication table, which holds only two clients here.
 
 use std::future::ready;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,7 +18,7 @@ const NODE: NodeId = NodeId(1);
 /// A cluster of one, in this process.
 struct Cluster {
     state: Shared<State>,
-    /// The next answer is lost, and others write before the command comes again.
+    /// If true, the next response is lost, and other clients write before the retry arrives.
     lose: Shared<bool>,
 }
 
@@ -58,7 +58,7 @@ impl Cluster {
         (index, replies.remove(0))
     }
 
-    /// Everybody else is forgotten.
+    /// Writes as two other clients, which evicts all earlier clients.
     fn others_write(&self) {
         for client in [8, 9] {
             let heard = self.state.lock().unwrap().applied();
@@ -119,7 +119,7 @@ fn submission() -> Body {
     }
 }
 
-/// Who was forgotten, or never known, is heard all the same with what it has never said before.
+/// An evicted or unknown client can still propose new commands.
 #[tokio::test(start_paused = true)]
 async fn a_forgotten_client_is_heard() {
     let cluster = Cluster::new();
@@ -140,8 +140,8 @@ async fn a_forgotten_client_is_heard() {
     assert_eq!(refused, Err(CallFailure::Refused(over)));
 }
 
-/// A command whose answer was lost, and whose client is forgotten when it comes again, is not carried out twice; nor does
-/// its client hear that it was not done.
+/// If a response is lost and the client is evicted before its retry, the command is neither applied twice nor reported
+/// as failed.
 #[tokio::test(start_paused = true)]
 async fn a_forgotten_repeat_has_an_unknown_outcome() {
     let cluster = Cluster::new();

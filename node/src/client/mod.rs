@@ -1,4 +1,4 @@
-//! A client among nodes: calls the voters themselves, with the certificate of its node.
+//! The node-to-node client. It calls voters over QUIC, authenticated by this node's certificate.
 
 pub mod factory;
 mod rounds;
@@ -22,31 +22,32 @@ use super::protocol::{Holder, Located, Request, Response};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::orders::Levels;
 
-/// Answers requests in this very process, when this node is a voter itself.
+/// Handles requests in this process, if this node is a voter.
 pub trait LocalService: Send + Sync + 'static {
-    /// Answers this node itself, or another over the network.
+    /// Handles a request from this node or from a peer.
     fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response>;
 }
 
-/// Who asks a [`LocalService`].
+/// The sender of a request to a [`LocalService`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
-    /// The node that answers.
+    /// The local node.
     Own,
-    /// Another node, as its certificate names it.
+    /// Another node, identified by its certificate.
     Peer(Peer),
 }
 
-/// Knows which voters there are.
+/// A source of voter addresses.
 pub trait VoterDirectory: Send + Sync + 'static {
-    /// Every voter it knows of, and seeds while it knows none.
+    /// Returns all known voters, or the seeds if no voter is known.
     fn voters(&self) -> Vec<Target>;
 }
 
-/// Time in which voters may say which levels they know.
+/// The timeout for voters to report their feature levels.
 const LEVELS_WAIT: Duration = Duration::from_millis(500);
 
-/// One client: at most one command outstanding, each with its own sequence number.
+/// Sends requests to the voters, with leader discovery and retries. At most one command is outstanding, and each has
+/// its own sequence number.
 pub struct Client {
     link: SharedLink,
     directory: Arc<dyn VoterDirectory>,
@@ -57,7 +58,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client named `id`, which must be random and new.
+    /// Creates a client. `id` must be random and never used before.
     pub fn new(
         link: SharedLink,
         directory: Arc<dyn VoterDirectory>,
@@ -74,15 +75,16 @@ impl Client {
         }
     }
 
-    /// What is proposed from now on comes after the entry at `index`. The cluster can then tell it from what it has forgotten.
+    /// Marks all later proposals as newer than the entry at `index`, so that the state machine can tell them from
+    /// retries whose deduplication record it has evicted.
     pub async fn hear(&self, index: LogIndex) {
         self.sequence.lock().await.hear(index);
     }
 
-    /// Puts a command through the log, exactly once however often it has to be sent.
+    /// Proposes a command. It is applied at most once, however often it is retried.
     ///
     /// # Errors
-    /// See [`CallFailure`]; after `Unknown` the command may still take effect.
+    /// See [`CallFailure`]. After `Unknown` the command may still take effect.
     pub async fn propose(&self, body: Body, deadline: Duration) -> Result<Reply, CallFailure> {
         let end = Instant::now() + deadline;
         // Held across the call on purpose: the state machine remembers one command per client.
@@ -103,8 +105,8 @@ impl Client {
             };
             sequence.hear(index);
             match (reply, request) {
-                // The state has forgotten this client or never knew it, and this client has heard nothing of the log for
-                // long. No attempt was lost, or there would be a doubt: the command is new, and can say so now.
+                // The client is not in the deduplication table, and its last seen index is too old. No attempt was
+                // lost, so the command was not applied. Retry with a new sequence number and the current index.
                 (Reply::Refused(Refusal::Forgotten { .. }), Request::Propose(again)) => {
                     command = again;
                 }
@@ -114,7 +116,7 @@ impl Client {
         }
     }
 
-    /// Asks the leader, following hints and repeating until `deadline`.
+    /// Sends a request to the leader, following redirects and retrying until `deadline`.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -126,8 +128,8 @@ impl Client {
         self.ask(&request, deadline, true).await
     }
 
-    /// Asks any voter, starting with the leader. A question of a person is put to another voter if the answer was not
-    /// confirmed; if none can confirm its answer, the first one counts.
+    /// Sends a request to any voter, preferring the leader. If a query's answer is not confirmed by a quorum, tries the
+    /// other voters and falls back to the first answer.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -139,7 +141,7 @@ impl Client {
         self.ask(&request, deadline, false).await
     }
 
-    /// Where segments and models are.
+    /// Returns the holders of segments and models.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -161,7 +163,7 @@ impl Client {
         }
     }
 
-    /// Which levels of behaviour the voters know, as far as they say so soon.
+    /// Returns the feature levels supported by the voters that respond in time.
     pub async fn levels(&self) -> Levels {
         let mut levels = Levels::default();
         for answer in self.ask_each(&Request::Level, LEVELS_WAIT).await {
@@ -173,7 +175,7 @@ impl Client {
         levels
     }
 
-    /// Asks every voter for itself, all at once; those that do not answer in time are left out.
+    /// Sends a request to all voters concurrently and returns the responses that arrive in time.
     pub async fn ask_each(&self, request: &Request, deadline: Duration) -> Vec<Response> {
         let targets = self.targets().await;
         let calls = targets
@@ -228,7 +230,7 @@ impl Client {
                 continue;
             }
             let Ok(Some((target, attempt))) = timeout_at(until, attempts.next()).await else {
-                // The next call begins with somebody else.
+                // Do not start the next call with an unresponsive voter.
                 for silent in rounds.silent() {
                     self.forget(*silent).await;
                 }
@@ -245,7 +247,7 @@ impl Client {
         }
     }
 
-    /// Keeps in mind who leads, or does not.
+    /// Updates the cached leader from the outcome of an attempt.
     async fn learn(&self, target: Target, attempt: &Attempt) {
         match attempt {
             Attempt::Answer(Response::NotLeader { hint, .. }) => {
@@ -294,7 +296,7 @@ impl Client {
         }
     }
 
-    /// Voters in the order to pop them: this node itself last, before it the remembered leader, the others rotated.
+    /// Returns the voters as a stack: this node on top, then the cached leader, then the others in rotation.
     async fn targets(&self) -> Vec<Target> {
         let mut targets = self.directory.voters();
         if !targets.is_empty() {
@@ -309,7 +311,7 @@ impl Client {
             targets.retain(|t| t.address != leader.address);
             targets.push(leader);
         }
-        // A voter hears who leads before any client of it could remember, and asking it costs nothing.
+        // Ask the local voter first, because that is free and it learns of a new leader before the cache does.
         let own = self.local.as_ref().map(|(node, _)| *node);
         if let Some(place) = targets.iter().position(|t| own.is_some() && t.node == own) {
             let own = targets.remove(place);
@@ -336,14 +338,14 @@ pub mod deadlines {
 
     use super::{Duration, Millis};
 
-    /// Of a keep-alive: shorter than the time between two.
+    /// For a keep-alive. Shorter than the keep-alive interval.
     pub const KEEPALIVE: Duration = Duration::from_millis(1_800);
     const _: () = assert!(KEEPALIVE.as_millis() < KEEPALIVE_EVERY.0 as u128);
-    /// Of a command whose loss costs only time.
+    /// For a command whose loss costs only time.
     pub const COMMAND: Duration = Duration::from_secs(10);
-    /// Of a completion: the work of minutes is worth waiting out an election and a lost session's grace for.
+    /// For a job completion. Minutes of work justify waiting through an election and the session grace period.
     pub const COMPLETE: Duration = Millis::from_secs(60).duration();
-    /// Of a query on behalf of a person, who is promised an answer in 2 s.
+    /// For a user's query, which must be answered within 2 s.
     pub const QUERY: Duration = Duration::from_millis(1_500);
 }
 

@@ -1,8 +1,8 @@
-//! Whom a client asks next, and what the answers come to. Sends nothing; time comes in as an argument.
+//! The client's retry policy. It does no I/O and takes the time as an argument.
 //!
-//! Voters are asked one after the other, the one that is thought to lead first. Whoever is silent holds nobody up: soon the
-//! next is asked as well, with the same command under the same origin, so that nothing is done twice. If that one says that
-//! the silent one leads, it is believed, and a leader that is merely slow is not asked again.
+//! Voters are tried in turn, the presumed leader first. If a voter does not respond soon, the request is also sent to
+//! the next voter (hedging), with the same origin so that it is deduplicated. A redirect to a voter with a request in
+//! flight is not followed, so a slow leader gets the request only once.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,72 +16,72 @@ use crate::protocol::{Request, Response};
 use riftmesh_api::answers::is_confirmed;
 use riftmesh_api::client::CallFailure;
 
-/// Longest wait for one answer of one voter. After that it may be asked again: the request may have been lost.
+/// The timeout for one attempt. Afterwards the same voter may be retried, because the request may have been lost.
 pub(super) const ATTEMPT_MAX: Duration = Duration::from_millis(2_500);
-/// After so much silence the next voter is asked as well: about as long as an election takes.
+/// The delay before the next voter is also tried: about the duration of an election.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// First wait between two rounds over the voters; doubled up to [`PAUSE_MAX`], or an eighth of the deadline if that is less:
-/// a leader that is elected shortly before the end is to be found.
+/// The initial backoff between rounds. It doubles up to [`PAUSE_MAX`] or an eighth of the deadline, whichever is less,
+/// so that a leader elected shortly before the deadline is still found.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Longest wait between two rounds.
 const PAUSE_MAX: Duration = Duration::from_millis(1_000);
-/// Hints followed in one round: two voters could point at each other.
+/// The limit on redirects per round, because two voters could point at each other.
 const HINTS_MAX: u8 = 2;
 
-/// What one attempt at one voter came to.
+/// The outcome of one attempt at one voter.
 #[derive(Debug)]
 pub(super) enum Attempt {
     Answer(Response),
-    /// Surely not done; ask somebody else.
+    /// The request had no effect. Try another voter.
     Elsewhere(String),
-    /// Perhaps done; a repeat with the same origin is safe.
+    /// The request may have taken effect. A retry with the same origin is safe.
     Lost(String),
 }
 
-/// What to do next.
+/// The client's next action.
 #[derive(Debug)]
 pub(super) enum Next {
     /// Ask this voter; its answer goes to [`Rounds::take`].
     Ask(Target),
-    /// Say with [`Rounds::begin`] which voters there are now.
+    /// Pass the current voters to [`Rounds::begin`].
     Look,
-    /// Wait for an answer, at most until then.
+    /// Wait for a response until this time at the latest.
     Wait(Instant),
-    /// That was it.
+    /// Return this final result.
     Over(Result<Response, CallFailure>),
 }
 
-/// One request on its way.
+/// The retry state of one request.
 #[derive(Debug)]
 pub(super) struct Rounds {
-    /// Whether a voter that was asked may have changed something.
+    /// True if the request has side effects.
     changes: bool,
     patience: Duration,
     end: Instant,
-    /// To be asked in this round, the next one last.
+    /// The voters left in this round, as a stack.
     queue: Vec<Target>,
-    /// Asked, and without an answer so far.
+    /// The voters with an attempt in flight.
     silent: Vec<Target>,
-    /// When the next one is asked although somebody is silent.
+    /// The time at which the next voter is tried even though an attempt is in flight.
     turn: Instant,
-    /// Left alone until then, whoever says that they lead.
+    /// Voters in backoff, with its end time. Redirects to them are ignored.
     resting: Vec<(SocketAddr, Instant)>,
     /// Hints that may still be followed in this round.
     hints: u8,
-    /// When the next round begins; none while this one goes on.
+    /// The start of the next round, or `None` during a round.
     next_round: Option<Instant>,
     pause: Duration,
     pause_max: Duration,
-    /// Why an earlier attempt may have had its effect.
+    /// The error of an earlier attempt that may have taken effect.
     doubt: Option<String>,
-    /// A voter said that the request breaks a rule.
+    /// The reason for which a voter rejected the request.
     refused: Option<String>,
-    /// An answer that no quorum confirmed: better than none.
+    /// An answer that no quorum confirmed, kept as a fallback.
     old: Option<Response>,
     why: String,
 }
 
-/// Whether a voter changes something on this request, so that it matters if its answer is lost.
+/// True if the request has side effects, so that a lost response leaves the outcome unknown.
 fn changes(request: &Request) -> bool {
     matches!(
         request,
@@ -91,8 +91,8 @@ fn changes(request: &Request) -> bool {
 
 fn patience(request: &Request) -> Duration {
     match request {
-        // The first is answered when there is something to tell, of the second each voter would issue a certificate, and a new leader
-        // would hand on what it has just been given.
+        // Do not hedge these: `WaitWork` is a long poll, each voter would issue a certificate for `Renew`, and a new
+        // leader would transfer leadership a second time.
         Request::WaitWork { .. }
         | Request::Renew { .. }
         | Request::Members {
@@ -108,7 +108,7 @@ fn is_same(one: &Target, other: &Target) -> bool {
 }
 
 impl Rounds {
-    /// Nobody has been asked yet.
+    /// Creates the retry state for a request that must finish by `end`.
     pub fn new(request: &Request, now: Instant, end: Instant) -> Self {
         Self {
             changes: changes(request),
@@ -136,19 +136,19 @@ impl Rounds {
         self.next_round = None;
     }
 
-    /// Those that were asked and say nothing.
+    /// Returns the voters with an attempt in flight.
     pub fn silent(&self) -> &[Target] {
         &self.silent
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn next(&mut self, now: Instant) -> Next {
         let waits = self.changes && !self.silent.is_empty();
         if now >= self.end || (self.refused.is_some() && !waits) {
             return Next::Over(self.outcome());
         }
         if self.refused.is_some() {
-            // Nobody else need be asked; those who were may yet say that they did it.
+            // Ask no more voters, but keep waiting: an attempt in flight may still report success.
             return Next::Wait(self.end);
         }
         if !self.silent.is_empty() && now < self.turn {
@@ -162,7 +162,7 @@ impl Rounds {
             }
         }
         if self.old.is_some() {
-            // Those that are silent may know better; the others have said what they know.
+            // Only an attempt in flight can still produce a confirmed answer.
             return match self.silent.is_empty() {
                 true => Next::Over(self.outcome()),
                 false => Next::Wait(self.end),
@@ -183,7 +183,7 @@ impl Rounds {
         }
     }
 
-    /// Takes in what became of the attempt at `target`; gives the answer to the request, if that was it.
+    /// Records the outcome of the attempt at `target`. Returns the response if it is final.
     pub fn take(&mut self, target: Target, attempt: Attempt, now: Instant) -> Option<Response> {
         self.silent.retain(|asked| !is_same(asked, &target));
         self.turn = now;
@@ -210,7 +210,7 @@ impl Rounds {
             Attempt::Answer(Response::Answer { json }) if !is_confirmed(&json) => {
                 self.old.get_or_insert(Response::Answer { json });
             }
-            // What is forgotten may be that an earlier attempt did it.
+            // The evicted deduplication record may have been that of an earlier, successful attempt.
             Attempt::Answer(Response::Applied {
                 reply: Reply::Refused(refusal @ Refusal::Forgotten { .. }),
                 ..
@@ -252,7 +252,7 @@ impl Rounds {
         !self.silent.iter().any(|asked| is_same(asked, target)) && !self.resting.iter().any(rests)
     }
 
-    /// What can be said when nobody is asked any more.
+    /// Returns the result when no more attempts will be made.
     fn outcome(&mut self) -> Result<Response, CallFailure> {
         if let Some(old) = self.old.take() {
             return Ok(old);
@@ -263,7 +263,7 @@ impl Rounds {
         Err(
             match (self.refused.take(), doubt.filter(|_| self.changes)) {
                 (Some(reason), None) => CallFailure::Refused(Refusal::Invalid(reason)),
-                // It may be refused because it was done.
+                // The retry may have been rejected because the first attempt succeeded.
                 (Some(reason), Some(doubt)) => {
                     CallFailure::Unknown(format!("{doubt}; who was asked again said: {reason}"))
                 }

@@ -1,5 +1,5 @@
-//! Whom a client asks when voters are silent, slow, overloaded or of another opinion, and what it concludes. The voters are
-//! played; time is tokio's, and paused.
+//! Tests of retries against scripted voters that are unresponsive, slow, overloaded or in disagreement. Tokio's time is
+//! paused.
 
 use std::path::PathBuf;
 use std::sync::Mutex as StdMutex;
@@ -15,10 +15,10 @@ use super::*;
 
 /// Longer than any attempt.
 const LONG: Duration = Duration::from_secs(10);
-/// Of an order that a person gives.
+/// A deadline like that of an operator's order.
 const ORDER: Duration = Duration::from_millis(1_400);
 
-/// What a voter says to the request of this number, counted from 0, and after how many milliseconds; none for silence.
+/// Maps the request number, from 0, to a delay in milliseconds and a response. `None` never responds.
 type Script = fn(usize) -> Option<(u64, Response)>;
 
 struct Voter {
@@ -96,7 +96,7 @@ impl World {
         }
     }
 
-    /// What was asked of a voter, and how long after the beginning.
+    /// Returns the requests that a voter received, with their times since the start.
     fn heard(&self, number: usize) -> Vec<(Duration, Bytes)> {
         let heard = self.voters[number - 1].heard.lock().unwrap();
         let since = |(at, request): &(Instant, Bytes)| (*at - self.begin, request.clone());
@@ -121,8 +121,8 @@ fn objects() -> Option<(u64, Response)> {
     Some((0, Response::Invalid { reason }))
 }
 
-/// The old leader may have done it before it fell silent. That the new one refuses to do it then, or again, says nothing about
-/// that; only where the first surely did nothing, or nothing was to be changed, a refusal is one.
+/// The old leader may have applied the command before it went silent. A later refusal is final only if the first
+/// attempt certainly had no effect or the request is read-only.
 #[tokio::test(start_paused = true)]
 async fn a_refusal_does_not_end_a_doubt() {
     let scripts: [Script; 3] = [|_| follows(2), |_| objects(), |_| None];
@@ -145,8 +145,7 @@ async fn a_refusal_does_not_end_a_doubt() {
     assert!(refused, "{outcome:?}");
 }
 
-/// A leader that died without a word costs a part of the deadline of an order, not all of it, and the new one is sent the very
-/// same command.
+/// A crashed leader costs only part of the deadline, and the new leader receives the identical command.
 #[tokio::test(start_paused = true)]
 async fn a_silent_leader_is_not_waited_for() {
     let elected: Script = |asked| match asked {
@@ -160,12 +159,12 @@ async fn a_silent_leader_is_not_waited_for() {
     assert!(took < Duration::from_millis(600), "{took:?}");
     assert_eq!(world.heard(3).len(), 1);
     assert_eq!(world.heard(3)[0].1, world.heard(2)[1].1);
-    // Who answered is asked first the next time.
+    // The next call starts with the voter that responded.
     world.client.propose(Body::Tick, ORDER).await.unwrap();
     assert_eq!(world.heard(3).len(), 1);
 }
 
-/// An order to hand leadership on is not given to the next leader because the first one is slow: it would hand it on, too.
+/// A slow leadership transfer is not hedged, because the new leader would transfer leadership again.
 #[tokio::test(start_paused = true)]
 async fn leadership_is_handed_on_once() {
     let world = World::new([|_| done(1), |_| done(1), |_| done(1_200)]);
@@ -177,7 +176,7 @@ async fn leadership_is_handed_on_once() {
     assert_eq!(world.heard(1).len() + world.heard(2).len(), 0);
 }
 
-/// An election that takes almost as long as the caller waits is noticed all the same.
+/// A leader elected just before the deadline is still found.
 #[tokio::test(start_paused = true)]
 async fn a_late_leader_is_found() {
     let late: Script = |asked| match asked {
@@ -189,7 +188,7 @@ async fn a_late_leader_is_found() {
     assert_eq!(reply, Ok(Reply::Done));
 }
 
-/// A leader that takes its time gets the command once: the others say that it leads, and that is that.
+/// Redirects to a slow leader do not cause duplicate requests.
 #[tokio::test(start_paused = true)]
 async fn a_slow_leader_is_asked_once() {
     let world = World::new([|_| follows(3), |_| follows(3), |_| done(1_200)]);
@@ -200,7 +199,7 @@ async fn a_slow_leader_is_asked_once() {
     assert!((2..=16).contains(&others), "{others} questions who leads");
 }
 
-/// A leader that has too much to do is left alone for as long as it asks for, whoever says that it leads.
+/// The client honours `retry_after`, even when other voters redirect it to the leader.
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_leader_is_left_alone() {
     let retry_after = Millis(300);
@@ -221,7 +220,7 @@ async fn an_overloaded_leader_is_left_alone() {
     assert!(asked[1] - asked[0] >= retry_after.duration(), "{asked:?}");
 }
 
-/// Nobody answers: what was to be changed may have been, and a question is just not answered.
+/// If no voter responds, a write has an unknown outcome and a read is unavailable.
 #[tokio::test(start_paused = true)]
 async fn silence_is_no_refusal() {
     let world = World::new([|_| None, |_| None, |_| None]);

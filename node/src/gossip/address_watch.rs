@@ -1,6 +1,5 @@
-//! Whether this machine still has the address by which others reach the node. Machines get other ones, by DHCP or
-//! when they move, and the process would live on where nobody finds it. It ends instead: whatever restarts it has it
-//! take the machine's new address, and it is the same node there.
+//! Detects that the machine has lost the node's address, for example through DHCP. The node then exits instead of
+//! staying unreachable. After a restart it keeps its id and uses the new address.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -13,10 +12,10 @@ use tokio::time::{Instant, interval};
 
 use crate::reach::Reach;
 
-/// How often the address is looked for.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Where others reach a node of this machine: the address it listens on, or those that it says in its place.
+/// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
 pub fn of(reach: &Reach) -> Vec<SocketAddr> {
     match reach.listen.ip().is_unspecified() {
         true => [&[reach.address], &reach.advertised[..]].concat(),
@@ -30,12 +29,12 @@ const NOBODYS: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// Whether an address is one of this machine's. What cannot be found out is taken for yes.
+/// True if the address belongs to this machine, or if that cannot be determined.
 pub fn is_here(address: SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
     let [v4, v6] = NOBODYS;
     let nobodys = if ip.is_ipv4() { v4 } else { v6 };
-    // Where `ip_nonlocal_bind` is set, a socket can have any address, and having one proves nothing.
+    // With `ip_nonlocal_bind`, any address can be bound, so check the interfaces too.
     can_bind(ip) && (!can_bind(nobodys) || is_of_interface(ip))
 }
 
@@ -44,7 +43,7 @@ fn can_bind(ip: IpAddr) -> bool {
     !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
-/// Whether an interface has the address. All of 127.0.0.0/8 is this machine's, although no interface lists it.
+/// True if an interface has the address. All of 127.0.0.0/8 counts, although no interface lists it.
 fn is_of_interface(ip: IpAddr) -> bool {
     let Ok(mut interfaces) = getifaddrs() else {
         return true;
@@ -58,8 +57,8 @@ fn is_of_interface(ip: IpAddr) -> bool {
     ip.is_loopback() || is_listed()
 }
 
-/// Ends when the machine has lost an address that it had: not sooner than jobs are lost with it, because a cable may be plugged in
-/// again. Never ends for one that it did not have, such as a router's.
+/// Completes when the address has been missing for the session TTL; a shorter outage loses no jobs. Never completes for
+/// an address that was not local at the start, such as a NAT router's.
 pub async fn lost(is_here: impl Fn() -> bool) {
     if !is_here() {
         return std::future::pending().await;
@@ -73,7 +72,7 @@ pub async fn lost(is_here: impl Fn() -> bool) {
     }
 }
 
-/// What to say then.
+/// Returns the exit message for a lost address.
 pub fn farewell(address: SocketAddr) -> String {
     format!(
         "this machine does not have the address {} any more, and nobody reaches the node; started again it takes the machine's new one, \
@@ -90,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// An address that is gone for good ends the node, one that comes back or was never there does not.
+    /// An address that comes back, or was never local, does not stop the node.
     #[tokio::test(start_paused = true)]
     async fn only_a_lasting_loss_counts() {
         let begin = Instant::now();
@@ -110,13 +109,13 @@ mod tests {
         assert!(timeout(hour, never).await.is_err());
     }
 
-    /// Addresses of this machine are told from others, also where `net.ipv4.ip_nonlocal_bind` is 1.
+    /// This must also hold where `net.ipv4.ip_nonlocal_bind` is 1.
     #[test]
     fn own_addresses_are_known() {
         assert!(is_here("127.0.0.1:7700".parse().unwrap()));
         assert!(is_of_interface(Ipv4Addr::LOCALHOST.into()));
         assert!(!is_of_interface(NOBODYS[0]) && !is_of_interface(NOBODYS[1]));
-        // Kept for documentation: nobody has it.
+        // This address is reserved for documentation.
         assert!(!is_here("192.0.2.1:7700".parse().unwrap()));
     }
 }

@@ -1,4 +1,4 @@
-//! What this node saw happen in the mesh: the last lines of it, and the next ones for whoever follows.
+//! A ring buffer of the membership events that this node has observed, which readers can follow.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,19 +10,19 @@ use tokio::sync::watch;
 
 use riftmesh_api::answers::{MeshHappening, MeshLine};
 
-/// Lines kept.
+/// The capacity of the buffer.
 const LINES_MAX: usize = 1_024;
 
-/// Nodes as gossip has them at one moment.
+/// The membership view at one moment.
 type Nodes = BTreeMap<NodeId, NodeView>;
 
-/// The last lines, shared by those who read them.
+/// A shared buffer of the most recent events.
 #[derive(Clone)]
 pub struct MeshLog(Arc<Shared>);
 
 struct Shared {
     lines: Mutex<VecDeque<MeshLine>>,
-    /// How many lines there ever were.
+    /// The total number of lines ever written.
     written: watch::Sender<u64>,
 }
 
@@ -36,7 +36,7 @@ impl Default for MeshLog {
 }
 
 impl MeshLog {
-    /// Notes what changes in the view of `membership` from now on, until the node has left the mesh.
+    /// Records changes of the membership view until the node leaves the mesh.
     pub async fn follow(self, membership: Membership) {
         let mut views = membership.subscribe();
         let mut before = Nodes::new();
@@ -63,11 +63,11 @@ impl MeshLog {
         lines.extend(new);
         let surplus = lines.len().saturating_sub(LINES_MAX);
         lines.drain(..surplus);
-        // While the lines are locked, so that the count is that of the lines for everybody.
+        // Update the count under the lock, so that readers see it consistent with the lines.
         self.0.written.send_modify(|written| *written += count);
     }
 
-    /// A reader that begins with the oldest line that is kept.
+    /// Returns a reader that starts at the oldest buffered line.
     pub fn read(&self) -> MeshReader {
         MeshReader {
             log: self.clone(),
@@ -77,16 +77,16 @@ impl MeshLog {
     }
 }
 
-/// Reads the lines in their order.
+/// A cursor into a [`MeshLog`].
 pub struct MeshReader {
     log: MeshLog,
     written: watch::Receiver<u64>,
-    /// How many lines there were before the next to be read.
+    /// The index of the next line to read.
     next: u64,
 }
 
 impl MeshReader {
-    /// The lines that were not read yet; a gap first if some of them are not kept any more.
+    /// Returns the unread lines, preceded by a gap marker if some were evicted.
     pub fn rest(&mut self) -> Vec<MeshLine> {
         let lines = self.log.lines();
         let written = *self.written.borrow_and_update();
@@ -100,7 +100,7 @@ impl MeshReader {
             .collect()
     }
 
-    /// The same, when there are any; none once nothing more can come.
+    /// Waits for unread lines and returns them. Returns `None` once the log is closed.
     pub async fn more(&mut self) -> Option<Vec<MeshLine>> {
         let next = self.next;
         self.written
@@ -111,7 +111,7 @@ impl MeshReader {
     }
 }
 
-/// What lies between two views.
+/// Returns the events that lead from one view to the next.
 fn happened(before: &Nodes, now: &Nodes, at: Millis) -> Vec<MeshLine> {
     let line = |node: &NodeView, what| MeshLine::Seen {
         at,
@@ -135,7 +135,7 @@ fn changes(before: Option<&NodeView>, now: &NodeView) -> Vec<MeshHappening> {
     let gone = |state| matches!(state, NodeState::Down | NodeState::Left);
     let Some(before) = before else {
         let joined = MeshHappening::Joined { address };
-        // Hearsay about somebody who was gone before this node came.
+        // A member may already be suspect or gone when this node first learns of it.
         let state = ended(now.state);
         return [joined].into_iter().chain(state).collect();
     };
@@ -186,7 +186,7 @@ mod tests {
         views.into_iter().map(|view| (view.id, view)).collect()
     }
 
-    /// The whole life of a node as another one tells it, and what is no news.
+    /// Covers every transition of a member. An unchanged view yields no event.
     #[test]
     fn a_life_is_told() {
         use NodeState::{Alive, Down, Left, Suspect};
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(told, expected);
     }
 
-    /// A reader gets every line once and in order, and is told when it came too late for some.
+    /// A reader gets every line once and in order, or a gap marker for evicted lines.
     #[tokio::test]
     async fn readers_miss_nothing_in_silence() {
         let log = MeshLog::default();

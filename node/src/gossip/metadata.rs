@@ -1,5 +1,5 @@
-//! What a node says about itself at length: its peers fetch it by the hash that gossip carries, so every node can tell it
-//! of every other one, whoever leads.
+//! A node's detailed metadata. Gossip carries only its hash and peers fetch the body, so every node can describe every
+//! other without a leader.
 
 use std::net::SocketAddr;
 
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use riftmesh_api::answers::{DeviceReport, NodeReport, ProtocolRange};
 
-/// The version of a [`NodeBody`] that has nothing to say of a rest. Builds from before there was more read it too.
+/// The encoding version of a [`NodeBody`] without a cooldown reason. Older builds can read it.
 const BODY_VERSION: u16 = 1;
-/// The version of one that does: the reason follows the other fields.
+/// The encoding version that appends a cooldown reason to the other fields.
 const RESTING_VERSION: u16 = 2;
-/// Longest reason of a worker that takes no jobs for now.
+/// The size limit for a worker's cooldown reason.
 pub const RESTING_BYTES_MAX: usize = 200;
 /// Longest version text of a build.
 const BUILD_BYTES_MAX: usize = 64;
@@ -27,30 +27,30 @@ pub const PROTOCOLS: ProtocolRange = ProtocolRange {
     newest: PROTOCOL_VERSION,
 };
 
-/// What a node says about itself at length.
+/// The detailed metadata that a node publishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeBody {
-    /// Where it stands, in its operator's words.
+    /// The operator's name for the node's location.
     pub zone: Option<String>,
-    /// Labels it offers to jobs.
+    /// The labels that jobs can require.
     pub labels: Vec<String>,
-    /// Jobs it can run at a time.
+    /// The number of jobs that the node can run at a time.
     pub slots: u16,
     /// The version of its binary.
     pub version: String,
     /// The wire protocols that it speaks.
     pub protocols: ProtocolRange,
-    /// Where its HTTP API listens.
+    /// The address of the node's HTTP API.
     pub http: SocketAddr,
-    /// Its machine, once it has been looked at.
+    /// The hardware report, after the first measurement.
     pub report: Option<NodeReport>,
-    /// Why its worker takes no jobs for now; none if it does.
+    /// The reason for the worker's cooldown, or `None` if it accepts jobs.
     #[serde(skip)]
     pub resting: Option<String>,
 }
 
 impl NodeBody {
-    /// Its bytes, behind the version.
+    /// Encodes the body with a version prefix.
     pub fn to_bytes(&self) -> Vec<u8> {
         match &self.resting {
             None => riftmesh_base::encode(&(BODY_VERSION, self)),
@@ -58,10 +58,10 @@ impl NodeBody {
         }
     }
 
-    /// Reads what [`NodeBody::to_bytes`] wrote on another node; the version before anything else.
+    /// Decodes the output of [`NodeBody::to_bytes`], checking the version first.
     ///
     /// # Errors
-    /// It is of another version, malformed, or over a bound.
+    /// Fails if the version is unknown, or the body is malformed or exceeds a limit.
     pub fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {
         let (version, rest) = postcard::take_from_bytes::<u16>(bytes).context("no version")?;
         let body = match version {
@@ -79,10 +79,10 @@ impl NodeBody {
         Ok(body)
     }
 
-    /// Whether it keeps to its bounds; then it also fits what the mesh carries.
+    /// Checks the field limits, which guarantee that the body fits the mesh's size limit.
     ///
     /// # Errors
-    /// The first that it breaks.
+    /// Returns the first exceeded limit.
     pub fn check(&self) -> anyhow::Result<()> {
         let zone = self.zone.as_ref().map_or(0, String::len);
         ensure!(zone <= ZONE_BYTES_MAX, "a zone of {zone} bytes");
@@ -104,7 +104,7 @@ impl NodeBody {
     }
 }
 
-/// Texts and numbers of one GPU in a body.
+/// The maximum encoded size of one GPU's report.
 const DEVICE_BYTES_MAX: usize = 2 * (DeviceReport::TEXT_BYTES_MAX + 2) + 20;
 const _: () = assert!(
     riftmesh_api::answers::DEVICES_MAX * DEVICE_BYTES_MAX
@@ -117,12 +117,12 @@ const _: () = assert!(
     "whatever keeps to its bounds can be said"
 );
 
-/// How much a share may change before the others are told, in percent of the whole. Each telling reaches every node.
+/// The change in memory use, in percent of the total, that triggers an update. Each update goes to every node.
 const SHARE_CHANGE: u32 = 10;
-/// The same for how busy something is, which changes more.
+/// The threshold for CPU and GPU utilization, which fluctuates more.
 const BUSY_CHANGE: u8 = 15;
 
-/// Whether a machine has changed so much since it was told of that the others should know.
+/// True if the report differs enough from the last published one to publish it.
 pub fn is_news(told: &NodeReport, now: &NodeReport) -> bool {
     let (before, after) = (&told.load, &now.load);
     let same_devices = told.devices.len() == now.devices.len();
@@ -196,7 +196,7 @@ mod tests {
         }
     }
 
-    /// The largest body there can be is carried; what is over a bound, cut short or of another version is refused by name.
+    /// The largest valid body round-trips. Oversized, truncated and newer bodies are rejected.
     #[test]
     fn bodies_are_read_with_care() {
         let body = largest();
@@ -212,7 +212,7 @@ mod tests {
             refused(&newer),
             "a body of version 3: this build reads up to 2"
         );
-        // Builds that know nothing of rests read every other node as before.
+        // Without a cooldown, the encoding stays readable by older builds.
         let at_work = NodeBody {
             resting: None,
             ..body.clone()
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(refused(&many.to_bytes()), "17 labels");
     }
 
-    /// A machine that idles or works on says nothing; one that begins, ends, fills up or loses a GPU does.
+    /// Steady load is not republished. Large changes of load, memory or GPUs are.
     #[test]
     fn only_a_real_change_is_told() {
         let told = largest().report.unwrap();

@@ -1,4 +1,4 @@
-//! What gossip knows, in the few words the rest of the node needs.
+//! The node's interface to SWIM membership.
 
 pub mod address_watch;
 pub mod event_log;
@@ -18,58 +18,58 @@ use riftmesh_transport::{PeerTraffic, Target};
 
 use self::metadata::NodeBody;
 
-/// A member as gossip sees it. A hint, never a verdict.
+/// A member as gossip sees it. This is only a hint: committed entries decide.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshMember {
-    /// Who.
+    /// The member's node id.
     pub node: NodeId,
-    /// Its life, rising with each restart.
+    /// The member's restart counter.
     pub generation: u64,
-    /// Its name, empty until it has been told.
+    /// The member's name. Empty until its metadata arrives.
     pub name: String,
-    /// What it is for, none until it has been told.
+    /// The member's role. `None` until its metadata arrives.
     pub role: Option<Role>,
-    /// Its QUIC address; a relayed one if nobody can dial it.
+    /// The member's QUIC address, which is a relayed address if it cannot be dialled.
     pub address: SocketAddr,
-    /// Where else it is reached.
+    /// Additional addresses of the member.
     pub advertised: Vec<SocketAddr>,
-    /// Where the relay listens by which it is reached, if nobody can dial it.
+    /// The address of the member's relay, if it cannot be dialled.
     pub relay: Option<SocketAddr>,
-    /// Whether it is there.
+    /// The member's liveness.
     pub state: MeshState,
-    /// For how long it has been in that state.
+    /// The time spent in the current state.
     pub since: Millis,
-    /// How long a packet takes to it and back, if there is a connection to it.
+    /// The round-trip time, if this node has a connection to the member.
     pub rtt: Option<Duration>,
 }
 
-/// What a member says at length.
+/// A member's metadata body, with its age.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// How long ago this node learned it.
+    /// The time since this node received the body.
     pub age: Millis,
-    /// What it says.
+    /// The metadata that the member published.
     pub body: NodeBody,
 }
 
-/// Whether a member is there.
+/// A member's liveness according to SWIM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MeshState {
-    /// It answers.
+    /// The member responds to probes.
     Up,
-    /// It has not answered lately.
+    /// The member has missed recent probes.
     Suspect,
-    /// It is gone without a word.
+    /// The member was declared failed.
     Down,
-    /// It said goodbye.
+    /// The member left gracefully.
     Left,
 }
 
 impl MeshState {
-    /// All of them.
+    /// All states.
     pub const ALL: [Self; 4] = [Self::Up, Self::Suspect, Self::Down, Self::Left];
 
-    /// For people.
+    /// Returns the display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -79,7 +79,7 @@ impl MeshState {
         }
     }
 
-    /// Whether that life of it is over.
+    /// True if the member is down or has left.
     pub fn is_gone(self) -> bool {
         matches!(self, Self::Down | Self::Left)
     }
@@ -87,21 +87,21 @@ impl MeshState {
 
 /// Reads the mesh.
 pub trait MeshView: Send + Sync + 'static {
-    /// Everybody known, this node included.
+    /// Returns all known members, including this node.
     fn members(&self) -> Vec<MeshMember>;
-    /// Where a node is now.
+    /// Returns a node's current address.
     fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         let members = self.members();
         let known = members.iter().find(|member| member.node == node)?;
         Some(known.address)
     }
-    /// What they say at length, of whom that is known.
+    /// Returns the metadata bodies received so far.
     fn told(&self) -> BTreeMap<NodeId, Told>;
-    /// What this node and a peer have sent each other since this one was started.
+    /// Returns the traffic exchanged with a peer since this node started.
     fn traffic(&self, peer: NodeId) -> Option<PeerTraffic>;
-    /// Whether the host of a node says, when asked now, that nobody listens there. Silence is a no.
+    /// Probes a node and returns true if its host reports the port as closed. A timeout returns false.
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
 }
 
-/// Shared by the parts of a node.
+/// A [`MeshView`] shared by the components of a node.
 pub type SharedMesh = Arc<dyn MeshView>;

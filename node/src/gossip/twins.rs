@@ -1,9 +1,8 @@
-//! Ends a node of whose data directory a copy runs, where voters do not decide which of the two goes on.
+//! Stops one of two processes that have the same node id because a data directory was copied.
 //!
-//! Two workers with one id take each other's place in the mesh again and again, and one of them never gets work. So
-//! the one that was started first gives way. It keeps in its directory where the other one runs, and does not start
-//! again beside it. Voters have to keep what they promised, so among them the first one stays, and the others see to
-//! it as soon as there are any.
+//! Two workers with one id keep replacing each other in the mesh, and one never gets work. So the older process exits,
+//! records the other's address in its directory, and refuses to restart while the other runs. Among voters the older
+//! process stays, because it must honour its Raft promises; if there are other voters, they enforce this.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -16,13 +15,13 @@ use riftmesh_membership::{Membership, Twin, twin_at};
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::SharedLink;
 
-/// In the data directory of a node that gave way: where the other process was.
+/// The file in the data directory that records the duplicate process's address.
 const FILE: &str = "copied";
 
-/// Starts only if the process that this node gave way to is gone.
+/// Checks at startup that the duplicate that made this node exit is gone.
 ///
 /// # Errors
-/// It still runs; or the file that names it cannot be read or removed.
+/// Fails if the duplicate still runs, or if the marker file cannot be read or removed.
 pub async fn give_way_again(
     dir: &Path,
     link: &SharedLink,
@@ -43,7 +42,7 @@ pub async fn give_way_again(
     fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))
 }
 
-/// Ends with the reason when this node has to give way to another process of its id.
+/// Waits until this node must exit in favour of a process with the same id, and returns the reason.
 pub async fn give_way(membership: Membership, raft: Option<RaftNode>, dir: PathBuf) -> String {
     let (node, own) = (membership.node(), membership.own_process());
     let mut met = membership.twin();

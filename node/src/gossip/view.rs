@@ -1,4 +1,4 @@
-//! The membership view in the words of this crate.
+//! Implements [`MeshView`] on top of the membership crate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use super::{MeshMember, MeshState, MeshView, Told};
 /// Reads the mesh from the membership agent.
 pub struct Gossip {
     membership: Membership,
-    /// Knows how far those are that this node has connections to.
+    /// Provides round-trip times and traffic counters.
     link: Arc<QuicLink>,
 }
 
 impl Gossip {
-    /// A view of what `membership` believes.
+    /// Creates a view of `membership`.
     pub fn new(membership: Membership, link: Arc<QuicLink>) -> Self {
         Self { membership, link }
     }

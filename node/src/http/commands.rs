@@ -1,4 +1,4 @@
-//! The desk for what people ask of the cluster: matches, which become ordinary jobs, orders, and other members.
+//! Handles operators' requests: matches (submitted as jobs), orders, membership changes, snapshots and event streams.
 
 use std::sync::Arc;
 
@@ -22,26 +22,26 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest, check_jobs};
 
-/// Before everything else: a person waits.
+/// Requested matches run before the learning loop's jobs, because a user is waiting.
 const PRIORITY: u8 = 200;
-/// Games of one request.
+/// The maximum number of games per request.
 const GAMES_MAX: u32 = 10_000;
-/// Games of one job of a request: small, so that the slots share the match evenly.
+/// Games per job. Small, so that a match spreads evenly over the slots.
 const GAMES_PER_JOB: u32 = 20;
-/// A person is promised an answer in two seconds.
+/// Leaves time to answer the user within two seconds.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
-/// A snapshot that is to be saved may take longer.
+/// The timeout for building a snapshot to download.
 const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
 
-/// Enters matches through the log, from any node.
+/// Turns HTTP requests into commands for the leader. Runs on every node.
 pub struct Desk {
     pub node: NodeId,
     pub name: String,
     pub client: Arc<Client>,
     pub loops: Vec<LoopSettings>,
-    /// This node's own consensus, if it has one.
+    /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
-    /// Those who watch it.
+    /// The clients of the event stream.
     pub watchers: Watchers,
 }
 
@@ -57,7 +57,7 @@ impl Desk {
                 request.configuration
             ))
         })?;
-        // A node without the state knows only what it was started with.
+        // A worker has no replicated state, so it uses its startup settings.
         let raft = self.raft.as_ref();
         let tuning = raft.map(|raft| raft.read(|_, state| Tuning::of(state)));
         let tuning = tuning.transpose().map_err(AnswerError::Invalid)?;
@@ -124,7 +124,7 @@ impl Desk {
         };
         let command = Request::Propose(request.command(mark, &levels));
         match self.client.ask_leader(command, DEADLINE).await? {
-            // Whoever gives the order may have given it before, at whatever node.
+            // The outcome is unknown, because the caller may have sent this order before, through any node.
             Response::Applied {
                 reply: Reply::Refused(refusal @ Refusal::Forgotten { .. }),
                 ..
@@ -198,7 +198,7 @@ impl Desk {
     }
 }
 
-/// A voter said something else than what belongs to the request, which it may have carried out.
+/// Returns the error for a response of the wrong type. The request may have taken effect.
 fn unexpected(answer: &dyn std::fmt::Debug) -> AnswerError {
     AnswerError::Unknown(format!("unexpected answer {answer:?}"))
 }

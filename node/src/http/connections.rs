@@ -25,22 +25,21 @@ use tokio::time::sleep;
 
 use crate::open_files;
 
-/// Connections at a time, unless the process may open few files.
+/// The connection limit, unless the limit on open files requires a lower one.
 const CONNECTIONS_MAX: u64 = 512;
-/// A connection without a whole request for so long is closed. Clients that keep one for their next request give it up
-/// sooner.
+/// A connection is closed after this time without a complete request. Clients drop idle keep-alive connections sooner.
 const REQUEST_WITHIN: Duration = Duration::from_secs(30);
-/// Pause after an error that the next connection would meet as well.
+/// The backoff after an accept error that is likely to recur.
 const REST: Duration = Duration::from_millis(100);
 
-/// The number of connections that this process may have open. Most of its file descriptors are for the disk.
+/// Returns the connection limit. Most file descriptors are reserved for storage.
 pub fn affordable() -> usize {
     let most = open_files::limit().map_or(CONNECTIONS_MAX, |files| files / 4);
     most.clamp(8, CONNECTIONS_MAX) as usize
 }
 
-/// Answers connections by `router`, `max` at a time, until the task is dropped. One more takes the place of the one
-/// that has been unused the longest.
+/// Serves up to `max` connections until the task is dropped. At the limit, a new connection evicts the least recently
+/// used one.
 pub async fn serve(listener: TcpListener, router: Router, max: usize) {
     let mut connections = Connections::default();
     loop {
@@ -52,7 +51,7 @@ pub async fn serve(listener: TcpListener, router: Router, max: usize) {
             Err(error) if is_of_one_connection(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot take an HTTP connection");
-                // There may be too many open files, and these are some of them.
+                // Close a connection, because the process may be out of file descriptors.
                 connections.make_room(connections.all.len());
                 sleep(REST).await;
             }
@@ -60,7 +59,7 @@ pub async fn serve(listener: TcpListener, router: Router, max: usize) {
     }
 }
 
-/// Whether the client has gone before it was let in.
+/// True if the client disconnected before it was accepted.
 fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -72,7 +71,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
 #[derive(Default)]
 struct Connections {
     all: Vec<Connection>,
-    /// Counts what happens on all of them, which tells what was earlier.
+    /// A logical clock that orders activity across connections.
     clock: Arc<AtomicU64>,
 }
 
@@ -81,10 +80,10 @@ struct Connection {
     task: AbortHandle,
 }
 
-/// How a connection is used.
+/// The activity of one connection.
 struct Usage {
     clock: Arc<AtomicU64>,
-    /// When something happened on it.
+    /// The logical time of the last activity.
     last: AtomicU64,
     /// A request is being answered.
     is_answering: AtomicBool,
@@ -98,8 +97,7 @@ impl Usage {
 }
 
 impl Connections {
-    /// Closes connections until there are fewer than `max`: those first that answer nothing, then those on which
-    /// nothing has happened for the longest time.
+    /// Closes connections until fewer than `max` remain: idle ones first, in least recently used order.
     fn make_room(&mut self, max: usize) {
         self.all.retain(|one| !one.task.is_finished());
         while self.all.len() >= max.max(1) {
@@ -131,7 +129,7 @@ impl Connections {
     }
 }
 
-/// Answers one request after the other.
+/// Serves the requests of one connection.
 async fn converse(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
@@ -155,7 +153,7 @@ async fn converse(
     }
 }
 
-/// Lives while a request is being answered.
+/// A guard that marks a connection as busy.
 struct Answering(Arc<Usage>);
 
 impl Answering {
@@ -173,7 +171,7 @@ impl Drop for Answering {
     }
 }
 
-/// The body of a response, which notes when a part of it is taken, and when it is gone.
+/// A response body that records activity when it is polled or dropped.
 struct AnswerBody {
     body: Body,
     answering: Answering,
@@ -243,7 +241,7 @@ mod tests {
         stream
     }
 
-    /// Hundreds of silent connections stayed open for ever, until the voter had no file left for its snapshot.
+    /// Idle connections must not use up the file descriptors that a voter needs for snapshots.
     #[tokio::test]
     async fn silent_clients_hold_nobody_up() {
         let address = server().await;

@@ -1,4 +1,4 @@
-//! The `?read=` of every question over HTTP: how old the answer may be.
+//! The `?read=` parameter of HTTP queries, which selects the read consistency.
 
 use std::sync::Arc;
 
@@ -10,17 +10,18 @@ use serde::Deserialize;
 use super::{AnswerError, Answerer, Edge};
 use riftmesh_api::answers::{Query, ReadWish};
 
-/// Answers one `GET` as fresh as it asks. It takes `read` out of the query string, so it stands before whatever reads the rest.
+/// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must
+/// precede extractors that parse the rest.
 pub struct Reader {
     answerer: Arc<dyn Answerer>,
     wish: ReadWish,
 }
 
 impl Reader {
-    /// The answer as JSON text.
+    /// Returns the answer as JSON text.
     ///
     /// # Errors
-    /// [`AnswerError`].
+    /// See [`AnswerError`].
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
         self.answerer.answer(query, self.wish).await
     }
@@ -37,7 +38,7 @@ impl FromRequestParts<Edge> for Reader {
     }
 }
 
-/// Takes what `uri` says about reading out of it.
+/// Parses the `read` parameter and removes it from `uri`.
 fn take_wish(uri: &mut Uri) -> Result<ReadWish, String> {
     let (wishes, rest): (Vec<_>, Vec<_>) = uri
         .query()
@@ -54,7 +55,7 @@ fn take_wish(uri: &mut Uri) -> Result<ReadWish, String> {
     Ok(wish)
 }
 
-/// The value of `read=...`. Some programs escape the colon in it.
+/// Percent-decodes the value of `read=...`, because some clients escape the colon.
 fn unescaped(pair: &str) -> Result<String, String> {
     let alone: Uri = format!("/?{pair}")
         .parse()
@@ -75,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    /// The wish is read wherever it stands, and what is left is what was there without it.
+    /// The parameter may be at any position, and the other parameters are kept.
     #[test]
     fn a_wish_is_taken_out_of_the_query() {
         for (asked, wish, left) in [

@@ -1,4 +1,4 @@
-//! What happens to a voter's state, told line by line to whoever watches.
+//! Streams changes of a voter's state as JSON lines.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use tokio::sync::Semaphore;
 use super::AnswerError;
 use riftmesh_api::answers::EventLine;
 
-/// Watchers of one node at a time.
+/// The maximum number of concurrent event streams per node.
 const WATCHERS_MAX: usize = 64;
 
-/// Lines of JSON, each with its line end.
+/// A stream of newline-terminated JSON values.
 pub type Lines = BoxStream<'static, Result<Bytes, Infallible>>;
 
-/// Lets people watch, as many at a time as are allowed.
+/// Opens event streams and limits their number.
 #[derive(Clone)]
 pub struct Watchers(Arc<Semaphore>);
 
@@ -31,10 +31,10 @@ impl Default for Watchers {
 }
 
 impl Watchers {
-    /// Everything that happens to this voter's state from now on, or after the entry `after`, until the node stops.
+    /// Streams state changes from now, or from after the entry `after`, until the node stops.
     ///
     /// # Errors
-    /// [`AnswerError::Unavailable`] when too many are watching.
+    /// [`AnswerError::Unavailable`] if too many streams are open.
     pub fn watch(&self, raft: &RaftNode, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
         let place = Arc::clone(&self.0).try_acquire_owned();
         let place = place.map_err(|_| {
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// Each change is one line that reads back as what happened.
+    /// Each change is one line of JSON that round-trips.
     #[tokio::test]
     async fn a_change_is_a_line() {
         let effect = Effect::JobReady { job: JobId(3) };

@@ -1,4 +1,4 @@
-//! What people ask of a node's own place in the mesh: how far another node is, what was seen, and to leave.
+//! The `/v1/mesh` routes: ping, events, timing and leave.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,16 +22,16 @@ use crate::gossip::event_log::MeshLog;
 use crate::sessions::rule::SILENCE_WITH_EVIDENCE;
 use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
 
-/// Longest wait for an answer to one packet: a person is promised an answer in two seconds.
+/// The maximum ping timeout, which leaves time to answer the user within two seconds.
 const PING_MAX: Duration = Duration::from_millis(1_400);
-/// A silence is noticed, and a verdict is everywhere, within this time in all.
+/// The time, beyond the pause tolerance, to detect a failure and gossip it to all members.
 const NOTICED_WITHIN: Millis = Millis::from_secs(4);
-/// A leader that knows of a verdict has taken the jobs back within this time.
+/// The time for the leader to requeue the jobs of a member that is down.
 const TAKEN_BACK_WITHIN: Millis = Millis::from_secs(4);
-/// Those who follow the mesh at a time.
+/// The maximum number of clients following mesh events.
 const FOLLOWERS_MAX: usize = 64;
 
-/// A node's place in the mesh.
+/// Handles the `/v1/mesh` routes.
 pub struct MeshDesk {
     node: NodeId,
     name: String,
@@ -40,12 +40,12 @@ pub struct MeshDesk {
     log: MeshLog,
     settings: MembershipSettings,
     followers: Arc<Semaphore>,
-    /// Turns true when somebody wants the node to leave.
+    /// Becomes true when the node is asked to leave.
     leaving: watch::Sender<bool>,
 }
 
 impl MeshDesk {
-    /// The place of `node`, which is called `name` and watches over others by `settings`.
+    /// Creates the handler for the local node.
     pub fn new(
         node: NodeId,
         name: String,
@@ -66,16 +66,15 @@ impl MeshDesk {
         }
     }
 
-    /// Turns true when somebody wants the node to leave.
+    /// Returns a flag that becomes true when the node is asked to leave.
     pub fn leaving(&self) -> watch::Receiver<bool> {
         self.leaving.subscribe()
     }
 
-    /// Sends one small question to another node and waits for its answer; both take the way that gossip takes.
+    /// Pings another node over the same path as gossip. A lost ping is reported in the answer, not as an error.
     ///
     /// # Errors
-    /// [`AnswerError::NotFound`] when gossip does not know the node, [`AnswerError::Invalid`] when it is this one. A packet
-    /// that is lost is an answer.
+    /// [`AnswerError::NotFound`] if the node is not a member, [`AnswerError::Invalid`] if it is the local node.
     pub async fn ping(&self, request: &PingRequest) -> Result<String, AnswerError> {
         if request.node == self.node {
             let reason = format!("{} is the node that answers", self.name);
@@ -105,18 +104,18 @@ impl MeshDesk {
         })
     }
 
-    /// How patient this node is, and what follows from it.
+    /// Returns the pause tolerance and the failure detection times derived from it.
     ///
     /// # Errors
-    /// Never for the type used here.
+    /// Only if JSON encoding fails, which it cannot for this type.
     pub fn timing(&self) -> Result<String, AnswerError> {
         self.wrap(timing(&self.settings))
     }
 
-    /// What this node saw in the mesh, as far as it is kept; with `follow` also what it sees from now on.
+    /// Streams the buffered mesh events and, with `follow`, future events too.
     ///
     /// # Errors
-    /// [`AnswerError::Unavailable`] when too many are following.
+    /// [`AnswerError::Unavailable`] if too many clients are following.
     pub fn events(&self, follow: bool) -> Result<Lines, AnswerError> {
         let mut reader = self.log.read();
         let first = stream::iter(reader.rest());
@@ -134,10 +133,10 @@ impl MeshDesk {
         Ok(first.chain(next.flatten()).filter_map(line).boxed())
     }
 
-    /// Has the node leave: its jobs are handed back, it says goodbye, and its process ends.
+    /// Asks the node to release its jobs, leave the mesh and exit.
     ///
     /// # Errors
-    /// Never for the type used here.
+    /// Only if JSON encoding fails, which it cannot for this type.
     pub fn leave(&self) -> Result<String, AnswerError> {
         tracing::info!("asked to leave");
         self.leaving.send_replace(true);
@@ -152,7 +151,7 @@ impl MeshDesk {
     }
 }
 
-/// What is added to the pause tolerance was measured, with room ([the mesh, measured](../../docs/mesh.md)).
+/// The times added to the pause tolerance are measured values plus a margin; see `docs/mesh.md`.
 fn timing(settings: &MembershipSettings) -> TimingAnswer {
     let silent_down = settings.pause_tolerance + NOTICED_WITHIN;
     let silent_jobs = silent_down.max(SILENCE_WITH_EVIDENCE) + TAKEN_BACK_WITHIN;
@@ -165,7 +164,7 @@ fn timing(settings: &MembershipSettings) -> TimingAnswer {
     }
 }
 
-/// Why there was no answer; who was asked is said elsewhere.
+/// Formats the error without the peer, which the answer already names.
 fn in_short(error: &CallError) -> String {
     match error {
         CallError::Unreachable { reason, .. } | CallError::Untrusted { reason, .. } => {
@@ -183,7 +182,6 @@ async fn line(line: MeshLine) -> Option<Result<Bytes, Infallible>> {
 mod tests {
     use super::*;
 
-    /// The times that people are promised follow from the one that they choose.
     #[test]
     fn times_follow_from_the_tolerance() {
         let of = |seconds| {

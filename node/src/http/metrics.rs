@@ -1,4 +1,4 @@
-//! Numbers for programs that watch many nodes, in the text format of Prometheus. All are of this node alone.
+//! The local node's metrics, in the Prometheus text format.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,19 +11,19 @@ use crate::gossip::{MeshState, SharedMesh};
 use crate::trust::{CertificateKeeper, Expiries};
 use crate::worker::WorkerDevices;
 
-/// Where the numbers come from.
+/// Handles `/metrics`.
 pub struct MetricsDesk {
-    /// Knows until when the node is trusted, and whom it turned away.
+    /// Provides certificate expiry times and counts of rejected peers.
     pub keeper: Arc<CertificateKeeper>,
-    /// Knows who is there.
+    /// Provides member states.
     pub mesh: SharedMesh,
-    /// Counts what it sends.
+    /// Provides traffic counters.
     pub link: Arc<QuicLink>,
-    /// Knows which job runs on which of its devices.
+    /// Provides the number of jobs per device.
     pub devices: Arc<WorkerDevices>,
 }
 
-/// The numbers at one moment.
+/// The metric values at one moment.
 struct Numbers {
     expiries: Expiries,
     refused: BTreeMap<String, u64>,
@@ -35,7 +35,7 @@ struct Numbers {
 }
 
 impl MetricsDesk {
-    /// The numbers as they are now.
+    /// Renders the current metrics.
     pub fn text(&self) -> String {
         let members = self.mesh.members();
         let count = |state| {
@@ -101,8 +101,8 @@ impl Numbers {
         .concat()
     }
 
-    /// What went to all peers and came from them. How much it was for each, `mesh ping` tells: a label for every peer would be
-    /// a thousand of them.
+    /// Renders traffic summed over all peers, because a label per peer could have a thousand values. `mesh ping` shows
+    /// a single peer.
     fn between_nodes(&self) -> String {
         let (traffic, long) = (&self.traffic, &self.oversize);
         let both = |sent, received| {
@@ -148,7 +148,7 @@ fn seconds(at: Millis) -> u64 {
     at.0 / 1_000
 }
 
-/// One metric with all its label sets. The labels are words of ours, which need no escapes.
+/// Renders one metric family. Labels are never user input, so they need no escaping.
 fn family<N: Display>(
     name: &str,
     kind: &str,
@@ -165,7 +165,6 @@ fn family<N: Display>(
 mod tests {
     use super::*;
 
-    /// The text as programs read it.
     #[test]
     fn the_text_is_pinned() {
         let numbers = Numbers {

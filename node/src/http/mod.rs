@@ -1,5 +1,5 @@
-//! The HTTP edge: JSON for people and programs, on loopback by default. Every answer says who gave it and how fresh
-//! it is (`answers::Envelope`).
+//! The HTTP API, on loopback by default. Every JSON answer names the responding node and its freshness
+//! (`answers::Envelope`).
 
 pub mod commands;
 mod connections;
@@ -40,81 +40,81 @@ use riftmesh_api::history::HistoryQuery;
 use riftmesh_api::model_bundle::PARCEL_BYTES_MAX;
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 
-/// The longest order: as much as goes between nodes, in JSON, which writes a quote within a job's payload as two bytes.
+/// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
-/// What the HTTP edge needs from its node.
+/// Answers queries for the HTTP API.
 pub trait Answerer: Send + Sync + 'static {
-    /// Answers a query as JSON text, well within a second and a half, from a state as new as `wish` says.
+    /// Answers a query as JSON text at the requested consistency, well within 1.5 s.
     fn answer(&self, query: Query, wish: ReadWish) -> BoxFuture<'_, Result<String, AnswerError>>;
 }
 
-/// Takes matches that people want to see played, and orders.
+/// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.
 pub trait MatchDesk: Send + Sync + 'static {
-    /// Enters a match into the queue; the answer lists its jobs.
+    /// Submits a match. The answer lists its jobs.
     fn submit(&self, request: MatchRequest) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// Carries out an order, once however often it is asked; the answer is an `OrderAnswer`.
+    /// Executes an order, deduplicating retries. The answer is an `OrderAnswer`.
     fn order(
         &self,
         request: OrderRequest,
         mark: OrderMark,
     ) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// Takes the next step of a change of the members; the answer is a `MemberChangeAnswer`.
+    /// Takes the next step of a Raft membership change. The answer is a `MemberChangeAnswer`.
     fn change_members(&self, request: MemberRequest) -> BoxFuture<'_, Result<String, AnswerError>>;
     /// Makes a snapshot of this node's state; the answer is a `SnapshotAnswer`.
     fn snapshot(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// What happens to this node's state from now on, or after the entry `after`.
+    /// Streams changes of this node's state from now, or from after the entry `after`.
     fn events(&self, after: Option<LogIndex>) -> Result<Lines, AnswerError>;
-    /// Like [`MatchDesk::snapshot`], and the answer is the snapshot as a file.
+    /// Like [`MatchDesk::snapshot`], but returns the snapshot file.
     fn saved_snapshot(&self) -> BoxFuture<'_, Result<Vec<u8>, AnswerError>>;
 }
 
-/// Knows the node's own certificate.
+/// Serves requests about the node's own certificate.
 pub trait CertificateDesk: Send + Sync + 'static {
-    /// The present one; the answer is a `CertificateAnswer`.
+    /// Returns the current certificate as a `CertificateAnswer`.
     fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// Renews it now; the answer is the new one.
+    /// Renews the certificate and returns the new one.
     fn renew(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// Begins to replace the cluster's authority, or goes on; the answer is the present certificate.
+    /// Starts or continues a rotation of the certificate authority. Returns the current certificate.
     fn rotate(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
 }
 
-/// The parts of a node behind its HTTP edge.
+/// The handlers behind the HTTP routes.
 #[derive(Clone)]
 pub struct Edge {
     /// Answers queries.
     pub answerer: Arc<dyn Answerer>,
-    /// Takes matches.
+    /// Handles orders, matches, membership changes, snapshots and events.
     pub desk: Arc<dyn MatchDesk>,
-    /// Takes networks from outside, and gives them out.
+    /// Imports and exports models.
     pub models: Arc<ModelDesk>,
-    /// Knows the node's certificate.
+    /// Shows and renews the node's certificate.
     pub certificates: Arc<dyn CertificateDesk>,
-    /// The node's place in the mesh.
+    /// Handles `/v1/mesh`.
     pub mesh: Arc<MeshDesk>,
-    /// Its numbers.
+    /// Handles `/metrics`.
     pub metrics: Arc<MetricsDesk>,
 }
 
-/// Why there is no answer.
+/// The error of an HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
-    /// There is no such thing.
+    /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The question or request makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The log has an answer to the order, and it is no: nothing was changed, however often the order was sent.
+    /// The state machine refused the order. Nothing changed, however often the order was sent.
     #[error("{0}")]
     Refused(String),
-    /// Nobody who could know can be reached now. Nothing was changed.
+    /// No node that could answer is reachable. Nothing changed.
     #[error("{0}")]
     Unavailable(String),
-    /// What was asked for may have been done, or be done yet.
+    /// The request may have taken effect, or may still do so.
     #[error("{0}")]
     Unknown(String),
-    /// It was asked for before, and what came of that is forgotten.
+    /// The request may be a retry whose deduplication record was evicted.
     #[error("{0}")]
     Forgotten(String),
 }
@@ -130,15 +130,15 @@ impl From<CallFailure> for AnswerError {
     }
 }
 
-/// An answer as the text that goes over the wire.
+/// Encodes an answer as JSON.
 ///
 /// # Errors
-/// [`AnswerError::Unavailable`] when it has no JSON form.
+/// [`AnswerError::Unavailable`] if encoding fails.
 pub fn to_json<T: Serialize>(envelope: &Envelope<T>) -> Result<String, AnswerError> {
     serde_json::to_string(envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
 }
 
-/// The refusal of an answer that would be older than wished for.
+/// Returns the error for a read that cannot meet the requested consistency.
 pub fn unconfirmed() -> AnswerError {
     let reason = "no quorum confirms an answer now, and this node's own state may be older than that; `read=stale` gives it all the same";
     AnswerError::Unavailable(reason.to_owned())
@@ -160,17 +160,17 @@ impl IntoResponse for AnswerError {
 
 type Node = State<Edge>;
 
-/// Takes the address.
+/// Binds the HTTP listener.
 ///
 /// # Errors
-/// The address is taken or not ours; the text says what to do.
+/// Fails if the address is in use or not local.
 pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| {
         format!("cannot answer HTTP at {address}; stop what uses it or give another --http")
     })
 }
 
-/// Serves until the task is dropped. Unless it `is_open`, a node on the loopback address answers to its own machine only.
+/// Serves until the task is dropped. A loopback listener checks the `Host` header, unless `is_open` is set.
 pub async fn serve(listener: TcpListener, node: Edge, is_open: bool) -> std::io::Result<()> {
     let is_private = !is_open && listener.local_addr()?.ip().is_loopback();
     let router = match is_private {
@@ -181,7 +181,7 @@ pub async fn serve(listener: TcpListener, node: Edge, is_open: bool) -> std::io:
     Ok(())
 }
 
-/// A web page can have its own name lead to this machine, and then ask as if it came from here. It gives itself away by that name.
+/// Guards against DNS rebinding by rejecting requests whose `Host` is a dotted domain name.
 async fn refuse_pages(request: HttpRequest, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
@@ -250,7 +250,7 @@ async fn metrics(State(node): Node) -> Response {
     ([(header::CONTENT_TYPE, kind)], node.metrics.text()).into_response()
 }
 
-/// A question that is always the same.
+/// Returns a `GET` route for a query without parameters.
 fn asks(query: Query) -> MethodRouter<Edge> {
     get(move |reader: Reader| async move { reader.answer(query).await.map(json) })
 }
@@ -265,7 +265,7 @@ struct JobFilter {
     limit: u32,
 }
 
-/// Kinds as they are written in addresses.
+/// Job kinds as they are spelled in URLs.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum KindName {
@@ -328,7 +328,7 @@ async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, 
     Ok(json(reader.answer(Query::Lineage(model)).await?))
 }
 
-/// Bytes of this kind cannot be sent by pages of other origins.
+/// Requires the binary content type, which cross-origin pages cannot send (CSRF protection).
 async fn enter_model(
     State(node): Node,
     headers: HeaderMap,
@@ -372,7 +372,7 @@ async fn change_members(
     Ok(json(node.desk.change_members(request).await?))
 }
 
-/// Wants a body, like every order: pages of others cannot send one.
+/// Requires a JSON body, which cross-origin pages cannot send (CSRF protection).
 async fn snapshot(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
     Ok(json(node.desk.snapshot().await?))
 }
@@ -421,7 +421,7 @@ async fn mesh_events(
     Ok(as_lines(node.mesh.events(how.follow)?))
 }
 
-/// The body is empty JSON: pages of other origins cannot send that.
+/// Requires a JSON body as CSRF protection.
 async fn leave(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
     Ok(json(node.mesh.leave()?))
 }
@@ -430,12 +430,12 @@ async fn own_certificate(State(node): Node) -> Result<Response, AnswerError> {
     Ok(json(node.certificates.show().await?))
 }
 
-/// The body is empty JSON: pages of other origins cannot send that.
+/// Requires a JSON body as CSRF protection.
 async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
     Ok(json(node.certificates.renew().await?))
 }
 
-/// Likewise.
+/// Requires a JSON body as CSRF protection.
 async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
     Ok(json(node.certificates.rotate().await?))
 }
@@ -452,7 +452,7 @@ fn as_lines(lines: Lines) -> Response {
     ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }
 
-/// The kind of whatever is a file and no text.
+/// The content type of binary uploads and downloads.
 const FILE: &str = "application/octet-stream";
 
 fn file(bytes: Vec<u8>) -> Response {

@@ -1,4 +1,4 @@
-//! The desk where networks come into the cluster that were trained outside, and go out.
+//! Imports models that were trained outside the cluster, and exports registered models.
 
 use std::sync::Arc;
 
@@ -19,23 +19,23 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, pack, unpack};
 
-/// For the log, once everything is on this node's disk.
+/// The timeout for registering a model once its files are stored.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
 
-/// Enters networks as candidates, and gives those that the registry has, at any node.
+/// Handles model import and export on any node.
 pub struct ModelDesk {
     pub node: NodeId,
     pub name: String,
     pub blobs: Arc<BlobAccess>,
     pub client: Arc<Client>,
     pub answerer: Arc<dyn Answerer>,
-    /// What this node was started to learn.
+    /// The configurations that this node was started with.
     pub learns: Vec<ConfigurationName>,
 }
 
 impl ModelDesk {
-    /// Checks a packed network as a job would that plays with it, keeps its files, and enters it as a candidate. One that the cluster
-    /// knows stays what it is. The answer is a [`ModelEnteredAnswer`].
+    /// Validates a model bundle, stores its files and registers it as a candidate. An already registered model keeps
+    /// its state. The answer is a [`ModelEnteredAnswer`].
     pub async fn enter(&self, parcel: Bytes) -> Result<String, AnswerError> {
         let (manifest_file, weights) = unpack(&parcel).map_err(AnswerError::Invalid)?;
         let files = [manifest_file, weights].map(|file| parcel.slice_ref(file));
@@ -77,7 +77,7 @@ impl ModelDesk {
         }
     }
 
-    /// The files of a network, packed; brought here first if they are with other nodes. It is found like [`Query::Model`].
+    /// Returns a model as a bundle, fetching its files if necessary. `wanted` is resolved as in [`Query::Model`].
     pub async fn give(&self, wanted: String) -> Result<Vec<u8>, AnswerError> {
         let away =
             |why: String| AnswerError::Unavailable(format!("the network cannot be had: {why}"));
@@ -96,7 +96,7 @@ impl ModelDesk {
         obtained.map_err(|error| away(format!("{error:#}")))?;
         let blobs = Arc::clone(&self.blobs);
         let read = tokio::task::spawn_blocking(move || {
-            // What is said of its size is its maker's word.
+            // Limit the read, because the recorded size comes from an untrusted worker.
             let read = |blob| blobs.read(blob, PARCEL_BYTES_MAX as u64);
             let files = read(&record.manifest).zip(read(&record.hash));
             let (manifest, weights) = files.ok_or("its files are damaged or too large")?;
@@ -106,14 +106,14 @@ impl ModelDesk {
         read.map_err(away)
     }
 
-    /// The rows that the cluster has by now: training goes on from this network when there are enough new ones.
+    /// Returns the current row count. Training continues from an imported model once enough rows are added to it.
     async fn rows(&self, configuration: &ConfigurationName) -> Result<u64, AnswerError> {
         let progress = self.answerer.answer(Query::Progress, ReadWish::default());
         let progress: Envelope<Vec<ProgressAnswer>> =
             serde_json::from_str(&progress.await?).map_err(unavailable)?;
         let mut learned = progress.answer.into_iter();
         let learned = learned.find(|learned| learned.configuration == *configuration);
-        // A cluster that has just begun has nothing yet.
+        // A new cluster has no progress record yet.
         let rows = learned.map(|learned| learned.rows);
         let rows = rows.or_else(|| self.learns.contains(configuration).then_some(0));
         rows.ok_or_else(|| {
@@ -131,7 +131,7 @@ impl ModelDesk {
     }
 }
 
-/// Reads the files of a network strictly; gives what its manifest says.
+/// Validates a model's files and returns the manifest.
 fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
     let invalid = |reason: String| AnswerError::Invalid(reason);
     let checkpoint =
@@ -142,7 +142,7 @@ fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
     Ok(checkpoint.manifest)
 }
 
-/// Nothing was changed, and it is not the network's fault.
+/// Returns the error for an import that failed without effect, for a reason other than the model.
 fn unavailable(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(format!("the network could not be taken: {error:#}"))
 }

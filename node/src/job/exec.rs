@@ -1,4 +1,4 @@
-//! The job child: reads one assignment, does it, says how it went, and never outlives its node.
+//! The job process. It reads one assignment, runs it and reports the result. It never outlives its node.
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -15,15 +15,15 @@ use super::run::{Left, Pause};
 use super::save::{PAUSE, write_pause};
 use super::wire::{Assignment, ChildLine, Made, SAVE_LINE, Saved};
 
-/// Lowest urgency among the machine's ordinary work: heartbeats, a desktop and an editor go first.
+/// Jobs run at low priority, so that heartbeats and interactive programs go first.
 const NICE: i32 = 10;
 
-/// How ready the kernel is to end this process when memory runs out, from -1,000 to 1,000. A node has 0 unless somebody chose
-/// otherwise: a job can be repeated, a voter is missed.
+/// The OOM score adjustment, from -1,000 to 1,000. It is above the node's default of 0, because a job is cheaper to
+/// lose than a voter.
 const OOM_SCORE: i32 = 500;
 const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
 
-/// What the two threads of a child tell its main thread.
+/// A message to the main thread from the job thread or the stdin thread.
 enum Event {
     Ended(Result<run::JobOutcome, run::JobError>),
     NodeGone,
@@ -48,7 +48,7 @@ pub fn run() -> bool {
 }
 
 fn start() -> anyhow::Result<bool> {
-    // Belt to the braces of stdin: the kernel ends this process when the thread that started it is gone.
+    // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     rustix::process::nice(NICE)?;
     if let Err(error) = offer_to_end_first() {
@@ -89,7 +89,7 @@ fn start() -> anyhow::Result<bool> {
     })
 }
 
-/// When memory runs out the kernel is to end this process rather than its node. Never lowers the score, which takes rights.
+/// Makes the OOM killer prefer this process to its node. Never lowers the score, which would need privileges.
 fn offer_to_end_first() -> std::io::Result<()> {
     let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
     if score
@@ -102,8 +102,7 @@ fn offer_to_end_first() -> std::io::Result<()> {
     std::fs::write(OOM_SCORE_FILE, OOM_SCORE.to_string())
 }
 
-/// What the node hears of a job's outcome. How far a training run is goes into a file here, and only here: a run that is
-/// through has no use for it.
+/// Returns the final message to the node. Writes a checkpoint only if training was interrupted.
 fn last_line(outcome: run::JobOutcome, out: &Path) -> anyhow::Result<ChildLine> {
     let saved = match (outcome.left, &outcome.made) {
         (Left::Nothing, _) => return Ok(ChildLine::Done { made: outcome.made }),
@@ -128,7 +127,7 @@ fn watch_stdin(sender: SyncSender<Event>, stop: Arc<AtomicBool>) -> std::io::Res
                     Err(_) => break,
                 }
             }
-            // The main thread may be leaving already.
+            // The main thread may already be exiting.
             drop(sender.send(Event::NodeGone));
         })?;
     Ok(())
@@ -159,7 +158,7 @@ fn work(
     Ok(())
 }
 
-/// Hands on to the node how the job goes.
+/// Forwards job progress to the node.
 struct ToNode;
 
 impl run::JobListener for ToNode {
@@ -177,7 +176,7 @@ impl run::JobListener for ToNode {
     }
 }
 
-/// Prints a line for the node. If the node is gone the end of stdin says so as well.
+/// Writes a message to the node. Errors are ignored, because a dead node is detected through stdin.
 fn say(line: &ChildLine) {
     let written = serde_json::to_string(line).map(|text| {
         let mut stdout = std::io::stdout().lock();

@@ -1,4 +1,4 @@
-//! What a machine can lack, so that a job cannot be done there and now. The job is as good as before, and keeps its attempts.
+//! Failures caused by the machine rather than the job. They do not use up the job's attempts.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -15,17 +15,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::blobs::MissingBlob;
 
-/// What a machine lacks.
+/// The reason why a machine cannot run a job right now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MachineFault {
-    /// No process or thread can be started and no file opened: a limit of the system is reached.
+    /// A system limit on processes, threads, memory or open files was reached.
     CannotStart,
-    /// The disk is full, broken, or takes nothing.
+    /// The disk is full, failing or read-only.
     NoSpace,
-    /// The device that the job was given cannot be had.
+    /// The assigned device is unavailable.
     NoDevice,
-    /// No node gives an input of the job just now.
+    /// No node can currently serve one of the job's inputs.
     MissingInput,
     /// The job's process made no progress for too long.
     Stalled,
@@ -60,7 +60,7 @@ impl MachineFault {
             if let Some(CallError::Local(_)) = cause.downcast_ref() {
                 return Some(Self::NoSpace);
             }
-            // The cluster could not be asked for what the job needs.
+            // The voters were unreachable when the job's inputs were looked up.
             match cause.downcast_ref::<CallFailure>() {
                 Some(CallFailure::Refused(_)) | None => None,
                 Some(_) => Some(Self::MissingInput),
@@ -81,8 +81,7 @@ impl MachineFault {
         }
     }
 
-    /// The fault behind a panic, of which nothing is left but its text: libraries that cannot start their threads panic with the
-    /// system's error in it.
+    /// Classifies a panic by its message. Libraries that cannot spawn threads panic with the OS error in the text.
     pub fn of_panic(text: &str) -> Option<Self> {
         let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
         let is_named = |limit: Errno| text.contains(&format!("code: {},", limit.raw_os_error()));
@@ -92,7 +91,7 @@ impl MachineFault {
             .then_some(Self::CannotStart)
     }
 
-    /// The reason that the cluster notes when the job is given back.
+    /// Returns the reason to record when the job is released.
     pub fn loss(self) -> Loss {
         match self {
             Self::CannotStart => Loss::CannotStart,
@@ -123,7 +122,8 @@ mod tests {
 
     use super::*;
 
-    /// Limits and disks are the machine's affair wherever a job met them; a wrong move or a missing file are not.
+    /// System limits and disk errors are machine faults, however they are wrapped. An illegal move or a missing file is
+    /// not.
     #[test]
     fn the_machine_is_told_from_the_job() {
         let os = |errno: Errno| io::Error::from_raw_os_error(errno.raw_os_error());
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(MachineFault::of(&illegal), None);
     }
 
-    /// The thread pool of training panics when the system lets it start no thread.
+    /// The training thread pool panics if it cannot spawn threads.
     #[test]
     fn a_panic_for_want_of_threads_is_the_machines_fault() {
         let reason = io::Error::from_raw_os_error(Errno::AGAIN.raw_os_error());

@@ -1,4 +1,4 @@
-//! The runner of self-play.
+//! Runs self-play jobs.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
@@ -24,12 +24,12 @@ use super::run::{Bench, JobError, JobOutcome, Left, Pause, Progress, hopeless, s
 use super::wire::{Assignment, Made};
 use riftmesh_api::payload::Beginner;
 
-/// Positions that a search waits for at a time, at most: one below each action that the root still considers.
+/// The maximum number of pending evaluations per search: one for each action that the root still considers.
 const LEAVES_MAX: usize = 16;
 
-/// What is there of a job's games, and who hears of the others.
+/// A job's finished games, and the callbacks for new games.
 struct Games<'a> {
-    /// Those of an earlier attempt.
+    /// Games finished by an earlier attempt.
     earlier: Vec<GameRecord>,
     finished: &'a mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
     report: &'a mut dyn FnMut(SelfPlayProgress),
@@ -76,7 +76,7 @@ impl Bench<'_> {
         };
         self.play(player, &job, &meter, games)
             .context("self-play")?;
-        // All games may have been there already.
+        // There are no evaluations if an earlier attempt finished all games.
         let evaluator = figures().filter(|device| device.evaluations > 0);
         let summary = writer.finish().context("segment")?;
         let rows = u32::try_from(summary.rows).map_err(hopeless)?;
@@ -96,7 +96,8 @@ impl Bench<'_> {
         Ok(JobOutcome { made, left })
     }
 
-    /// Plays the games that are missing: on the CPU on this thread, on a GPU on as many as keep it busy. `player` fits.
+    /// Plays the remaining games: on this thread for the CPU, or on enough threads to keep a GPU busy. `player` must
+    /// match the configuration.
     fn play(
         &self,
         player: Option<&Checkpoint>,
@@ -118,7 +119,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Plays a sample again where that must give the same games.
+    /// Replays a sample of the games, unless they were played on a GPU, which is not deterministic.
     fn play_sample(
         &self,
         player: Option<&Checkpoint>,
@@ -165,7 +166,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Who plays: the champion, or a beginner while there is none. None is the heuristic.
+    /// Returns the assigned model, or the `beginner` if there is none. `None` means the heuristic evaluator.
     pub(super) fn player(
         &self,
         beginner: Beginner,
@@ -174,14 +175,14 @@ impl Bench<'_> {
     ) -> Result<Option<Checkpoint>, JobError> {
         match (&self.assignment.champion, beginner) {
             (Some(model), _) => self.checkpoint(model).map(Some),
-            // All jobs of a run play the same one.
+            // All jobs of a run use the same untrained network.
             (None, Beginner::Untrained) => Ok(Some(self.untrained(shape, run_seed, 0))),
             (None, Beginner::Heuristic) => Ok(None),
         }
     }
 }
 
-/// Says how far self-play is, and how busy the device if a network plays.
+/// Reports self-play progress, and device utilization if a network plays.
 fn tell(progress: &mut Progress<'_>, done: SelfPlayProgress, device: Option<EvaluatorFigures>) {
     let (games, planned, rows) = (done.games, done.games_planned, done.rows as f64);
     match device {
@@ -199,7 +200,7 @@ fn tell(progress: &mut Progress<'_>, done: SelfPlayProgress, device: Option<Eval
 }
 
 impl Games<'_> {
-    /// On this thread.
+    /// Plays the games on the current thread.
     fn play(
         self,
         job: &SelfPlayJob,
@@ -209,7 +210,7 @@ impl Games<'_> {
         play_rest(job, self.earlier, evaluator, finished, report, self.stop)
     }
 
-    /// On several threads that share the network which `load` makes.
+    /// Plays the games on several threads that share the network returned by `load`.
     fn play_together(
         self,
         job: SelfPlayJob,
@@ -242,8 +243,8 @@ mod tests {
 
     use super::*;
 
-    /// What a GPU's threads play, with the CPU behind the same door: the games of the job, with the device never given all that
-    /// is under way at once.
+    /// Runs the multi-threaded GPU path on the CPU. It must play the same games, and never batch all pending requests
+    /// together.
     #[test]
     fn threads_that_share_a_device_play_the_jobs_games() {
         let job = SelfPlayJob {
@@ -291,7 +292,7 @@ mod tests {
         let ((alone, one), (together, many)) = (play(false), play(true));
         assert_eq!(alone, together);
         assert_eq!(one.requests, one.batches);
-        // Three threads, of which one at a time is answered.
+        // There are three threads, and each batch serves one of them.
         assert_eq!(many.requests, many.batches);
         assert!(many.batches > one.batches, "{many:?} {one:?}");
     }

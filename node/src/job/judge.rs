@@ -15,13 +15,13 @@ use riftmesh_statemachine::job::Player;
 use super::run::{Bench, CONCURRENT, JobError, JobOutcome, Left, Progress, hopeless};
 use super::wire::Made;
 
-/// Games against one untrained network. How strong one is depends on its seed, and a lot: on square8 with 16 simulations
-/// the same candidate won 46, 55, 57 and 89 of 100 games against four of them. So a match is played against many.
+/// The number of games per untrained network. Their strength varies widely with the seed: on square8 with 16
+/// simulations, one candidate won 46, 55, 57 and 89 of 100 games against four of them. So a match uses many.
 const DRAW_GAMES: u32 = 10;
 
-/// Who sits where when `candidate` plays `opponent`. A network sits alone among copies of a player that never changes;
-/// between equals both have half of the seats. So whoever never changes always comes in the same company, which
-/// [ratings](riftmesh_learning::ratings) need, and the evidence of a promotion has chance at one half.
+/// Returns the seating for a match. A network takes one seat against copies of a baseline player; otherwise each side
+/// gets half of the seats. So baselines are always measured the same way, as [ratings](riftmesh_learning::ratings)
+/// require, and equal players score 50 % in a promotion match.
 pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
     let never_changes = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
     match (never_changes(candidate), never_changes(opponent)) {
@@ -31,15 +31,14 @@ pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
     }
 }
 
-/// Who plays whom.
+/// The two players of a match.
 pub(super) struct Pairing<'a> {
-    /// The run's.
+    /// The seed of the learning run.
     pub run_seed: Seed,
     /// Shape of untrained networks.
     pub shape: NetShape,
-    /// Whose wins are counted.
+    /// The player whose wins are counted.
     pub candidate: &'a Player,
-    /// Against whom.
     pub opponent: &'a Player,
 }
 
@@ -56,7 +55,7 @@ impl Pairing<'_> {
 }
 
 impl Bench<'_> {
-    /// Plays a match; where an untrained network plays, in rounds with another one each.
+    /// Plays a match. A match with an untrained player is split into rounds, each with a new network.
     pub(super) fn judge(
         &self,
         pairing: &Pairing<'_>,
@@ -97,7 +96,7 @@ impl Bench<'_> {
             wins: played.wins,
             losses: played.losses,
         };
-        // A match is short: what was played of it is not worth carrying elsewhere.
+        // Matches are short, so a partial result is not worth a checkpoint.
         let left = match played.games() < games {
             true => Left::All,
             false => Left::Nothing,
@@ -183,7 +182,7 @@ mod tests {
     use crate::job::wire::Assignment;
     use riftmesh_api::payload::Payload;
 
-    /// The scores of a match as it is told, the last one being the result.
+    /// Returns the reported (games, wins) of a match. The last pair is the result.
     fn scores(
         configuration: &str,
         candidate: Player,
@@ -224,7 +223,7 @@ mod tests {
         told
     }
 
-    /// A match against untrained networks counts all its rounds, and is the same whenever it is played.
+    /// A match against untrained networks sums all rounds and is deterministic.
     #[test]
     fn rounds_add_up() {
         let bare = Player::Untrained { simulations: 0 };
@@ -235,12 +234,11 @@ mod tests {
         assert_eq!(long.last().unwrap().0, 30);
         assert_eq!(scores(30).last(), long.last());
         assert!(long.last().unwrap().1 >= short.last().unwrap().1);
-        // What is told only grows: a round does not begin to count anew.
+        // Progress does not reset between rounds.
         assert!(long.is_sorted_by_key(|told| told.0));
     }
 
-    /// Who plays at random in the place of a network wins its share of the seats against random players: alone one game in as
-    /// many as there are players, and as the opponent's company the rest.
+    /// Among random players, each side's win rate equals its share of the seats.
     #[test]
     fn chance_is_what_the_seats_say() {
         let network = Player::Engine {

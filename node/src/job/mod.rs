@@ -1,4 +1,4 @@
-//! Jobs: what they are asked to do, how a node and its child talk about it, and the child itself.
+//! The job process: its protocol with the node, and the runners for each kind of job.
 
 pub mod exec;
 pub mod fault;

@@ -1,5 +1,5 @@
-//! A sample of games that are played a second time: on the CPU a game follows from its seed bit by bit, so one that comes out
-//! differently tells of a machine, or a build, that computes wrongly.
+//! Replays a sample of games to check determinism. On the CPU the seed determines a game exactly, so a difference
+//! indicates faulty hardware or a faulty build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -10,19 +10,19 @@ use riftmesh_learning::record::GameRecord;
 use riftmesh_learning::selfplay::{SelfPlayJob, play_again};
 use serde::{Deserialize, Serialize};
 
-/// One game in so many.
+/// One in this many games is replayed.
 const ONE_IN: u64 = 100;
 
-/// Games that were played a second time.
+/// The result of replaying a sample of games.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PlayedAgain {
-    /// How many.
+    /// The number of games replayed.
     pub games: u32,
-    /// How many of them came out differently.
+    /// The number of games that differed from the original.
     pub differed: u32,
 }
 
-/// The games to play again, with what they were the first time.
+/// The games to replay, with the hashes of the originals.
 pub(super) struct Sample {
     /// Games that another process played, maybe on another machine.
     foreign: BTreeSet<u64>,
@@ -30,7 +30,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// An empty sample of a job that goes on from these games.
+    /// Creates an empty sample that excludes the games of earlier attempts.
     pub(super) fn new(earlier: &[GameRecord]) -> Self {
         Self {
             foreign: earlier.iter().map(|game| game.number).collect(),
@@ -38,7 +38,7 @@ impl Sample {
         }
     }
 
-    /// Takes note of a game, if it is one of the sample. Which ones are follows from the job's seed.
+    /// Records a game if the job's seed selects it for the sample.
     pub(super) fn see(&mut self, job: &SelfPlayJob, game: &GameRecord) {
         let drawn = job
             .seed
@@ -50,7 +50,7 @@ impl Sample {
         }
     }
 
-    /// Plays them, each with an evaluator that remembers nothing, until `stop` is set. Calls `played` after each.
+    /// Replays the sample, each game with a fresh evaluator, until `stop` is set. Calls `played` after each game.
     pub(super) fn play(
         &self,
         job: &SelfPlayJob,
@@ -84,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    /// A game that was changed, as a broken machine would, is told from one that was not, and games of others are left alone.
+    /// A corrupted game is detected, and games of earlier attempts are skipped.
     #[test]
     fn a_game_that_differs_is_noticed() {
         let job = SelfPlayJob {

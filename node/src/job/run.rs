@@ -26,30 +26,30 @@ use riftmesh_api::payload::Payload;
 
 /// Games in play at a time: one batch of the evaluator.
 pub const CONCURRENT: usize = 32;
-/// Time between two progress lines.
+/// The minimum interval between progress reports.
 const SAY_EVERY: Duration = Duration::from_millis(500);
-/// Time between two signs of life when there is nothing else to say.
+/// The interval between heartbeats when there is no progress to report.
 const SIGN_EVERY: Duration = Duration::from_secs(2);
-/// Which program made a network.
+/// The program name and version recorded in model manifests.
 pub const REVISION: &str = concat!("riftmesh ", env!("CARGO_PKG_VERSION"));
 
-/// Why a job was not done.
+/// The error of a failed job.
 #[derive(Debug)]
 pub struct JobError {
-    /// What went wrong.
+    /// The underlying error.
     pub error: anyhow::Error,
-    /// Who is at fault.
+    /// The cause, which decides whether the job is retried.
     pub blame: Blame,
 }
 
-/// Who is at fault when a job is not done.
+/// The cause of a job's failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blame {
-    /// Nobody can say; another attempt could help.
+    /// The cause is unknown, so a retry may help.
     Unknown,
-    /// The job: no repetition mends it.
+    /// The job itself is invalid, so a retry cannot help.
     Job,
-    /// This machine, which lacks something: the job is as good as before, and goes to another one.
+    /// This machine cannot run the job. The job is released without using up an attempt.
     Machine(MachineFault),
 }
 
@@ -60,7 +60,7 @@ impl From<anyhow::Error> for JobError {
     }
 }
 
-/// An error that no repetition mends.
+/// Marks an error as not retryable.
 pub(super) fn hopeless(error: impl Into<anyhow::Error>) -> JobError {
     JobError {
         error: error.into(),
@@ -78,24 +78,24 @@ fn device(name: &str) -> Result<Backend, JobError> {
     })
 }
 
-/// How far a job is, in the kind's unit.
+/// A progress report, in games or training steps.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Advance {
-    /// Done.
+    /// The games or steps completed.
     pub done: u64,
-    /// Out of.
+    /// The games or steps planned.
     pub total: u64,
-    /// What else there is to say, by name: losses of training, rows of self-play, wins of a match.
+    /// Named statistics, such as training losses, self-play rows or match wins.
     pub figures: Vec<(&'static str, f64)>,
 }
 
-/// Hears how a job goes.
+/// Receives the events of a running job.
 pub trait JobListener {
-    /// How far it is.
+    /// Called with each progress report.
     fn advance(&mut self, advance: Advance);
-    /// From where it can go on if this process is lost.
+    /// Called after the job has written a checkpoint.
     fn saved(&mut self, saved: Saved);
-    /// That it works, when there is nothing else to say.
+    /// Called as a heartbeat when there is no progress to report.
     fn working(&mut self) {}
 }
 
@@ -108,17 +108,17 @@ impl<F: FnMut(Advance)> JobListener for F {
     fn saved(&mut self, _saved: Saved) {}
 }
 
-/// Says how far a job is, not too often.
+/// Rate-limits the reports to a [`JobListener`].
 pub(super) struct Progress<'a> {
     pub(super) listener: &'a mut dyn JobListener,
     said: Option<Instant>,
-    /// The last sign of life, of whatever kind.
+    /// The time of the last report or heartbeat.
     sign: Instant,
     pub(super) stop: &'a AtomicBool,
 }
 
 impl Progress<'_> {
-    /// Gives a sign of life, not too often. For work between two reports that can take many minutes.
+    /// Sends a rate-limited heartbeat. Call it during work that can take minutes between progress reports.
     pub(super) fn working(&mut self) {
         if self.sign.elapsed() >= SIGN_EVERY {
             self.sign = Instant::now();
@@ -145,7 +145,7 @@ impl Progress<'_> {
     }
 }
 
-/// What all runners need.
+/// The context shared by all job runners.
 pub(super) struct Bench<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) configuration: Configuration,
@@ -153,40 +153,40 @@ pub(super) struct Bench<'a> {
     pub(super) tuning: TrainTuning,
 }
 
-/// What a job came to.
+/// The result of a job that finished or was stopped.
 #[derive(Debug)]
 pub struct JobOutcome {
-    /// All that was asked for, or what is whole of it.
+    /// The output, which is partial if the job was stopped.
     pub made: Made,
-    /// What is left to do.
+    /// The work that remains.
     pub left: Left,
 }
 
-/// What is left of a job that ended.
+/// The work that remains after a run.
 #[derive(Debug)]
 pub enum Left {
-    /// Nothing: it is done.
+    /// The job is complete.
     Nothing,
-    /// A part, and another attempt can go on from here.
+    /// Another attempt can resume from this point.
     Rest(Pause),
-    /// A part, and another attempt has to begin anew.
+    /// Another attempt must start from scratch.
     All,
 }
 
-/// Where a job stopped.
+/// The point at which a job was stopped.
 #[derive(Debug)]
 pub enum Pause {
-    /// The segment that was made has the games so far.
+    /// The output segment holds this many finished games.
     Games(u64),
     /// A training run between two steps.
     Training(Box<TrainPause>),
 }
 
-/// Does what the assignment says. When `stop` is set it ends soon with what is whole: finished games, the network as it
-/// is, pairs of games.
+/// Runs an assignment. When `stop` is set, returns soon with the partial output: finished games, the current network,
+/// or finished pairs of match games.
 ///
 /// # Errors
-/// See [`JobError`]; files may be left in the scratch directory.
+/// See [`JobError`]. Files may be left in the scratch directory.
 pub fn run(
     assignment: &Assignment,
     listener: &mut dyn JobListener,
@@ -195,10 +195,10 @@ pub fn run(
     run_tuned(assignment, TrainTuning::default(), listener, stop)
 }
 
-/// Like [`run`], with training as somebody chose it.
+/// Like [`run`], with overrides for training.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub fn run_tuned(
     assignment: &Assignment,
     tuning: TrainTuning,
@@ -297,7 +297,7 @@ impl Bench<'_> {
     }
 }
 
-/// Writes a line to stderr: the node that started this process has it in its log.
+/// Writes a line to stderr. The parent node includes the end of stderr in its error if this process crashes.
 pub(super) fn say(text: &str) {
     if let Err(error) = writeln!(std::io::stderr(), "{text}") {
         tracing::debug!(%error, "stderr");

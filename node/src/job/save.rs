@@ -1,4 +1,4 @@
-//! Training that is written down while it goes on, so that a lost process loses minutes.
+//! Periodic training checkpoints, so that a crash loses only minutes of work.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -12,12 +12,12 @@ use riftmesh_learning::train::{TrainFollower, TrainProgress, TrainWish};
 use super::run::Progress;
 use super::wire::{Assignment, Saved};
 
-/// Where a run is written down that was told to stop.
+/// The checkpoint file of a run that was asked to stop.
 pub const PAUSE: &str = "pause";
-/// Where it is written down meanwhile, in turn: the node may still be reading the one before.
+/// Periodic checkpoints alternate between two files, because the node may still be reading the previous one.
 const SAVES: [&str; 2] = ["save-0", "save-1"];
 
-/// What a training run without a node has left in `folder` to go on from: the newest, if there is anything.
+/// Returns the newest checkpoint that a standalone training run has left in `folder`.
 pub fn latest_pause(folder: &Path) -> Option<PathBuf> {
     let names = [PAUSE].into_iter().chain(SAVES);
     let files = names
@@ -26,7 +26,7 @@ pub fn latest_pause(folder: &Path) -> Option<PathBuf> {
     files.max().map(|(_, file)| file)
 }
 
-/// Follows a training run for the node.
+/// Reports training progress and writes periodic checkpoints.
 pub(super) struct Saver<'a, 'b> {
     progress: &'a mut Progress<'b>,
     folder: &'a Path,
@@ -62,7 +62,7 @@ impl TrainFollower for Saver<'_, '_> {
         match self.every {
             Some(every) if self.last.elapsed() >= every => TrainWish::Save,
             _ => {
-                // Twenty steps of a large network can take longer than a job may be silent.
+                // Twenty steps of a large network can take longer than the stall timeout.
                 self.progress.working();
                 TrainWish::GoOn
             }
@@ -80,7 +80,7 @@ impl TrainFollower for Saver<'_, '_> {
     }
 }
 
-/// Writes down how far a run is.
+/// Writes a training checkpoint to `file`.
 pub fn write_pause(pause: &TrainPause, file: PathBuf) -> anyhow::Result<Saved> {
     write_whole(&file, &pause.to_bytes()).context("checkpoint")?;
     let done = pause.steps();

@@ -1,4 +1,4 @@
-//! The runner of training.
+//! Runs training jobs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,15 +18,15 @@ use super::save::Saver;
 use super::wire::Made;
 use riftmesh_api::payload::TrainOrder;
 
-/// Optimiser states kept on a worker, newest first.
+/// The number of recent optimiser states that a worker keeps.
 const OPTIMIZERS_KEPT: usize = 8;
 
-/// What somebody who trains by hand may choose; the learning loop leaves it at that.
+/// Overrides for manual training. The learning loop uses the defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct TrainTuning {
-    /// The highest learning rate; none is that of the network's shape.
+    /// The peak learning rate. `None` uses the default for the network's shape.
     pub rate: Option<f32>,
-    /// Trains on the newest segments that have so many rows together; none on all.
+    /// Limits training to the newest segments with this many rows in total. `None` uses all segments.
     pub window_rows: Option<u64>,
 }
 
@@ -36,7 +36,7 @@ impl TrainTuning {
         TrainSettings {
             batch: order.batch as usize,
             steps_max: order.steps,
-            // Whoever orders the steps has counted the rows: the leader those of the whole ledger, of which a job sees a part.
+            // The submitter has already limited row reuse through `steps`. The job sees only part of the ledger.
             reuse_max: None,
             window: self.window_rows.map(|floor_rows| WindowSettings {
                 floor_rows,
@@ -129,7 +129,7 @@ impl Bench<'_> {
         Ok(JobOutcome { made, left })
     }
 
-    /// Where an earlier attempt at this job stopped, if it left that.
+    /// Loads the checkpoint of an earlier attempt, if there is one.
     fn paused_training(&self, job: &TrainJob) -> Option<TrainPause> {
         let path = self.assignment.resume.as_ref()?;
         let parameters = Layout::new(dims_of(job.shape, job.configuration)).len();
@@ -145,8 +145,8 @@ impl Bench<'_> {
             .ok()
     }
 
-    /// The optimiser as it was after the parent's training, if that was done on this worker. Elsewhere the optimiser
-    /// starts anew, which costs some steps and nothing else.
+    /// Loads the parent's optimiser state, if the parent was trained on this worker. Otherwise the optimiser is reset,
+    /// which only costs some steps.
     fn optimizer(&self, parent: &Checkpoint) -> Option<OptimizerState> {
         let model = parent.manifest.weights;
         let bytes = fs::read(self.optimizer_path(model)).ok()?;
@@ -218,8 +218,7 @@ mod tests {
         outcome.map(|outcome| outcome.made)
     }
 
-    /// Games that were lost with their worker ended every training that named them. It goes on with the others as long as these are
-    /// half of them.
+    /// Training tolerates lost segments as long as at least half remain.
     #[test]
     fn a_training_goes_on_without_lost_games() {
         let desk = tempfile::tempdir().unwrap();

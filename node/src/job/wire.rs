@@ -1,6 +1,5 @@
-//! What a node and its job child say to each other: one JSON assignment on the child's stdin, JSON lines on its
-//! stdout. The child's stdin stays open; when it closes, the node is gone and the child leaves. Until then there is one
-//! more line that the node may say: [`SAVE_LINE`].
+//! The protocol between a node and its job process: one JSON assignment on the child's stdin, and JSON lines on its
+//! stdout. The node may later send [`SAVE_LINE`]. The child exits when stdin closes, because the node is then gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,21 +13,21 @@ use super::fault::MachineFault;
 use super::replay_check::PlayedAgain;
 use riftmesh_api::payload::Payload;
 
-/// Asks the child to write down how far it is, to say so with [`ChildLine::Stopped`] and to leave.
+/// Asks the child to write a checkpoint, send [`ChildLine::Stopped`] and exit.
 pub const SAVE_LINE: &str = "save";
 
 /// The one line a child reads before it starts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The job.
+    /// The job's id.
     pub job: JobId,
-    /// For which configuration.
+    /// The board and number of players.
     pub configuration: ConfigurationName,
-    /// What to do.
+    /// The kind of job and its parameters.
     pub payload: Payload,
     /// The job's own seed.
     pub seed: Seed,
-    /// The network that plays for itself, for self-play.
+    /// The model for self-play: usually the champion's newest descendant.
     pub champion: Option<BlobHash>,
     /// Verified files of the segments and weights the job needs.
     pub inputs: BTreeMap<BlobHash, PathBuf>,
@@ -37,16 +36,16 @@ pub struct Assignment {
     /// Segments that the job names and that no node has any more.
     #[serde(default)]
     pub missing: BTreeSet<BlobHash>,
-    /// Where an earlier attempt stopped: what [`ChildLine::Stopped`] or [`ChildLine::Saved`] named then.
+    /// An earlier attempt's checkpoint, as reported by [`ChildLine::Stopped`] or [`ChildLine::Saved`].
     #[serde(default)]
     pub resume: Option<PathBuf>,
-    /// An empty directory for what the job makes.
+    /// An empty directory for the job's output.
     pub out: PathBuf,
-    /// Where this worker keeps optimiser states from one training to the next.
+    /// The directory in which this worker keeps optimiser states between training jobs.
     pub optimizers: PathBuf,
     /// The device to bind to, `cpu` or `cuda:N`.
     pub device: String,
-    /// Training writes down this often how far it is, in milliseconds; never if not given.
+    /// The interval between training checkpoints. `None` disables periodic checkpoints.
     #[serde(default)]
     pub save_every: Option<Millis>,
 }
@@ -55,80 +54,80 @@ pub struct Assignment {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "say")]
 pub enum ChildLine {
-    /// How far it is, in the kind's unit.
+    /// A progress report.
     Progress {
-        /// Done.
+        /// The games or steps completed.
         done: u64,
-        /// Out of.
+        /// The games or steps planned.
         total: u64,
     },
-    /// It works, and there is nothing else to say. A child that is silent for long is taken for hung.
+    /// A heartbeat. A child that sends nothing for too long is considered hung.
     Working,
     /// The job is done; the child exits with 0 next.
     Done {
-        /// What it made.
+        /// The job's output.
         made: Made,
     },
-    /// The job can go on from here if this process is lost; meanwhile it goes on by itself.
+    /// The job has written a checkpoint and keeps running.
     Saved {
-        /// From where.
+        /// The new checkpoint.
         saved: Saved,
     },
     /// The job stopped because it was asked to; the child exits with 1 next.
     Stopped {
-        /// From where another attempt can go on; none if it has to begin anew.
+        /// The checkpoint to resume from, or `None` if the job must start from scratch.
         saved: Option<Saved>,
     },
     /// The job failed; the child exits with 1 next.
     Failed {
-        /// What went wrong and where.
+        /// The error message, with its context.
         error: String,
-        /// Whether another attempt could help.
+        /// True if another attempt could succeed.
         retry: bool,
-        /// What this machine lacks, if that is the reason; the job is as good as before then.
+        /// Set if the machine caused the failure, which then does not use up an attempt.
         #[serde(default)]
         machine: Option<MachineFault>,
     },
 }
 
-/// From where a job can go on. Which attempt of the same job can read it is the affair of the kind's runner.
+/// A job's checkpoint. The job's runner decides whether a later attempt can use it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
     /// A file inside [`Assignment::out`].
     pub file: PathBuf,
-    /// How far the job was, in the kind's unit.
+    /// The games or steps completed.
     pub done: u64,
 }
 
-/// What a child made. Paths are inside [`Assignment::out`].
+/// A job's output. Paths are inside [`Assignment::out`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "made")]
 pub enum Made {
     /// A replay segment.
     Segment {
-        /// The file.
+        /// The segment file.
         file: PathBuf,
-        /// Games in it.
+        /// The number of games in the segment.
         games: u32,
-        /// Training rows in it.
+        /// The number of training rows in the segment.
         rows: u32,
-        /// Games in it that an earlier attempt had played.
+        /// The number of those games that earlier attempts played.
         #[serde(default)]
         earlier: u32,
-        /// How well the device was used; none if no network was asked.
+        /// Device utilization, or `None` if no network was evaluated.
         #[serde(default)]
         evaluator: Option<EvaluatorFigures>,
-        /// How many games were played a second time, and what came of it.
+        /// The result of the determinism check.
         #[serde(default)]
         again: PlayedAgain,
     },
-    /// A network.
+    /// A trained network.
     Model {
-        /// Safetensors.
+        /// The weights file, in safetensors format.
         weights: PathBuf,
-        /// JSON manifest.
+        /// The JSON manifest file.
         manifest: PathBuf,
-        /// Optimiser steps since the fresh start.
+        /// Optimiser steps since the weights were initialized.
         steps: u64,
         /// Steps of this run that an earlier attempt had taken.
         #[serde(default)]
@@ -136,7 +135,7 @@ pub enum Made {
         /// Segments that were left out because no node has them any more.
         #[serde(default)]
         missing: usize,
-        /// What may not have trained, and why.
+        /// The games that data validation rejected or flagged, by reason.
         #[serde(default)]
         gate: GateReport,
     },

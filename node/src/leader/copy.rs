@@ -1,7 +1,7 @@
-//! What the loop of one configuration follows from, copied out of the state.
+//! Copies the scheduler's inputs for one configuration out of the state.
 //!
-//! Nothing is applied while somebody looks at the state. So a round copies what it needs, which is little however long the
-//! queue is, and plans outside.
+//! Reading the state blocks the application of entries. So each round takes a copy, whose size does not depend on the
+//! queue length, and plans outside the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use riftmesh_statemachine::roster::Role;
 use super::plan::SegmentFact;
 use super::settings::LoopSettings;
 
-/// The unique keys of the loop's own jobs begin like this. People may give such keys too.
+/// The unique-key prefixes of the learning loop's jobs. Users may use them too.
 const OWN_KEYS: [&str; 5] = ["selfplay/", "train/", "match/", "floor/", "yardstick/"];
 
-/// An unfinished job with a key like those of the loop.
+/// An unfinished job whose key has one of the loop's prefixes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnJob {
     pub job: JobId,
@@ -32,24 +32,24 @@ pub struct OwnJob {
 pub struct LoopCopy {
     /// Jobs that can run at once.
     pub slots: u32,
-    /// Newest first.
+    /// The loop's unfinished jobs, newest first.
     pub own_jobs: Vec<OwnJob>,
-    /// Rows ever accepted, those that are lost included.
+    /// All rows ever accepted, including lost rows.
     pub rows: u64,
-    /// The newest segments that can be had, as many as the window needs, oldest first.
+    /// The newest available segments that fill the window, oldest first.
     pub segments: Vec<SegmentFact>,
-    /// Oldest first.
+    /// The registered models, oldest first.
     pub models: Vec<ModelEntry>,
     /// Candidates that a verdict would promote now.
     pub favoured: BTreeSet<BlobHash>,
-    /// Nodes that work or vote: what they have is not lost.
+    /// Voters, and workers with a session. Blobs on these nodes are not lost.
     pub keepers: BTreeSet<NodeId>,
     pub pairs: Vec<PairView>,
     pub champion: Option<BlobHash>,
     pub previous_champion: Option<BlobHash>,
-    /// For each kind, how many of its newest finished jobs died in a row.
+    /// The number of consecutive dead jobs among the most recently finished, by kind.
     pub deaths: BTreeMap<JobKind, u32>,
-    /// Cluster time.
+    /// The current cluster time.
     pub now: Millis,
     /// The last entry applied.
     pub serial: u64,
@@ -57,8 +57,8 @@ pub struct LoopCopy {
 }
 
 impl LoopCopy {
-    /// Copies the part of `state` that the loop with these settings follows from. Nobody can fetch anything from the nodes
-    /// in `gone`, as gossip has it.
+    /// Copies the inputs of the loop with these settings. Segments held only by nodes in `gone`, which gossip reports
+    /// as down or left, are skipped.
     pub fn of(state: &State, settings: &LoopSettings, gone: &BTreeSet<NodeId>) -> Self {
         let name = &settings.configuration;
         let keepers = state.nodes().filter(|node| {
@@ -94,7 +94,7 @@ impl LoopCopy {
     }
 }
 
-/// The newest segments that a node `at_hand` has, until they have `window` rows together, oldest first.
+/// Returns the newest segments with an available holder, up to `window` rows, oldest first.
 fn segments(
     state: &State,
     name: &ConfigurationName,
@@ -119,8 +119,8 @@ fn segments(
     segments
 }
 
-/// Jobs that can run at once: one a slot, and of those that need a device one a worker that has it. If none has, one waits in
-/// the queue for a worker with a device, where people see it.
+/// Returns the number of jobs that can run at once: one per slot, or one per GPU worker for GPU jobs. If no worker has
+/// a GPU, returns 1 so that operators see a job waiting in the queue.
 fn slots(state: &State, needed: DeviceNeed) -> u32 {
     let sessions = state.sessions();
     match needed {

@@ -1,5 +1,5 @@
-//! The leader's round: copy what matters from the state, propose what is missing. Runs on every voter and rests where it does
-//! not lead.
+//! The scheduler's loop: reads the state and proposes the commands that are due. It runs on every voter and idles on
+//! followers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,15 +24,14 @@ use super::tuning::Tuning;
 use crate::client::Client;
 use crate::gossip::SharedMesh;
 
-/// A round begins this long after the one before at the earliest, however busy the log is. A node that does not lead looks as
-/// often whether it does.
+/// The minimum interval between rounds. Followers check for leadership at this interval too.
 const ROUND: Duration = Duration::from_millis(250);
-/// And this long after it at the latest, though nothing happens in the log: certificates expire, and gossip has news.
+/// The maximum wait on an idle log, because certificate expiry and gossip can also make work due.
 const ROUND_MAX: Duration = Duration::from_secs(2);
-/// A proposal of a chore waits this long; the next round sees whether it was done.
+/// The timeout for a proposal. The next round sees whether it was applied.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
-/// The chores of one voter.
+/// Runs the learning loops and cluster maintenance while this voter leads.
 pub struct Chores {
     raft: RaftNode,
     office: Office,
@@ -40,15 +39,15 @@ pub struct Chores {
     cluster: ClusterId,
     loops: Vec<LoopSettings>,
     client: Client,
-    /// Whether this leader has founded the cluster, which is not at the level of its voters yet.
+    /// True if this leader founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
     judged: Judged,
-    /// The state the queue was last planned for, and the term in which that was.
+    /// The term and applied index of the last plan.
     planned: (Option<Term>, LogIndex),
 }
 
 impl Chores {
-    /// Chores for the cluster `cluster`, with these loops to keep going.
+    /// Creates a scheduler for the given learning loops.
     pub fn new(
         raft: RaftNode,
         mesh: SharedMesh,
@@ -69,11 +68,11 @@ impl Chores {
         }
     }
 
-    /// Does them until `stopping` turns true.
+    /// Runs until `stopping` becomes true.
     pub async fn run(mut self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
             () = self.rounds() => {}
-            // An error means that the node is gone, which is a stop as well.
+            // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -94,7 +93,7 @@ impl Chores {
         }
     }
 
-    /// Does what is to be done now; gives how long the next round can wait if nothing happens.
+    /// Runs one round. Returns the time to wait for the next round if the log stays idle.
     async fn round(&mut self) -> Duration {
         let Some(term) = self.office.term().await else {
             return Duration::ZERO;
@@ -115,15 +114,16 @@ impl Chores {
                 if let Some(model) = judged {
                     self.judged.remove(&model);
                 }
-                // Nothing else may happen to the state that would have the queue planned again.
+                // Force a new plan, because the applied index may not change by itself.
                 self.planned.1 = LogIndex(0);
             }
         }
         rest
     }
 
-    /// Nobody in a cluster that is founded now can be of an older build than its voters. So it begins at the highest level that they
-    /// all know, and nobody has to think of `cluster upgrade`. Should the leader be lost meanwhile, it stays where it is.
+    /// Raises a new cluster to the highest feature level that all voters support, so that it needs no `cluster
+    /// upgrade`. This is safe because it has no older nodes yet. If the leader fails meanwhile, the level stays as it
+    /// is.
     async fn raise_level(&mut self) {
         let members = self.raft.status().members;
         let voters = members.iter().filter(|member| member.voter);
@@ -142,7 +142,7 @@ impl Chores {
         }
     }
 
-    /// What the cluster needs whether it learns or not, and how long that stays so without an entry.
+    /// Returns the maintenance commands that are due, and the time until the next check.
     fn upkeep(&mut self) -> (Vec<Body>, Duration) {
         let quiet = self.raft.quiet();
         self.raft.read(|_, state| {
@@ -152,7 +152,7 @@ impl Chores {
                 bodies.push(Body::FoundCluster { cluster });
                 self.founding = true;
             }
-            // Time passes with every entry; when there is none, a delayed job still has its moment, and a lock its end.
+            // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
             let due = due.map(|due| due.duration().saturating_sub(quiet));
             bodies.extend(due.filter(Duration::is_zero).map(|_| Body::Tick));
@@ -163,14 +163,14 @@ impl Chores {
         })
     }
 
-    /// What the learning loops need, if anything has happened since they were asked.
+    /// Returns the commands for the learning loops, if the state has changed since the last plan.
     fn learning(&mut self) -> Vec<Body> {
         let (index, tuning) = self.raft.read(|index, state| (index, Tuning::of(state)));
         if index == self.planned.1 {
             return Vec::new();
         }
         self.planned.1 = index;
-        // What makes no sense stops the loops; `status` says so.
+        // An invalid setting pauses the loops, which `status` reports.
         let Ok(tuning) = tuning else {
             return Vec::new();
         };
@@ -188,7 +188,7 @@ impl Chores {
         bodies
     }
 
-    /// Proposes a chore. True if the log has it.
+    /// Proposes a command. Returns true if it was committed, even if it was refused.
     async fn propose(&self, body: Body) -> bool {
         let words = format!("{body:?}");
         match self
@@ -210,7 +210,7 @@ impl Chores {
     }
 }
 
-/// Goes on with replacing the cluster's authority once nobody is waited for any more.
+/// Advances a certificate authority rotation once all nodes have completed the current phase.
 fn next_phase(state: &State) -> Option<Body> {
     let rotation = state.rotation(wall_clock())?;
     let is_over = rotation.awaited.is_empty() && !rotation.done.is_empty();

@@ -1,4 +1,4 @@
-//! From what was copied out of the state to the plain facts that the plan works on.
+//! Derives the planner's input from a [`LoopCopy`].
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::Player;
@@ -11,7 +11,7 @@ use crate::leader::promotion::baseline::score;
 use crate::leader::promotion::lineage::{self, Kin};
 use crate::leader::promotion::regression::regression;
 
-/// A model that was registered so long ago is lost when nobody there has its weights: voters have copied it within seconds.
+/// A model older than this with no live holder is lost, because voters normally copy it within seconds.
 const LOST_AFTER: Millis = Millis::from_secs(60);
 
 /// The facts of one configuration.
@@ -39,7 +39,7 @@ fn model(copy: &LoopCopy, settings: &LoopSettings, entry: &ModelEntry, kin: Kin)
     let (hash, champion) = (entry.record.hash, copy.champion);
     let evidence = match entry.evidence {
         current if current.opponent == champion => current,
-        // Against a champion that is gone. The budget holds for the next one, too: games at a smaller one do not count.
+        // Discard games against a former champion, but keep the budget: games with a smaller one do not count.
         past => Evidence {
             opponent: champion,
             simulations: past.simulations,
@@ -48,7 +48,7 @@ fn model(copy: &LoopCopy, settings: &LoopSettings, entry: &ModelEntry, kin: Kin)
     };
     let is_favoured = copy.favoured.contains(&hash);
     let heir_to = champion.filter(|_| is_favoured);
-    // The floors of the champion and of candidates are all that anybody asks for, and each is looked for among all pairs.
+    // Only the champion and candidates need baseline results, and each lookup scans all pairs.
     let is_candidate = entry.state == ModelState::Candidate;
     let is_measured = is_candidate || champion == Some(hash);
     let floors = settings.floors.iter().filter(|_| is_measured).map(|floor| {
@@ -113,8 +113,7 @@ mod tests {
         assert_eq!(told("open n1 slots=1"), (1, 0));
     }
 
-    /// Each segment says where it lies among all rows, lost ones included. Nobody can fetch anything from a node that gossip
-    /// counts out, though its session is still open.
+    /// Row offsets include lost segments. A node that is down serves no segments, even while its session is open.
     #[test]
     fn segments_keep_their_places_when_others_are_lost() {
         let settings = settings();

@@ -1,9 +1,8 @@
-//! What only the leader does: keep the queue filled, ask for verdicts, keep order. Ending the sessions of workers that are gone is
-//! for [`sessions`](crate::sessions).
+//! The leader's scheduler: keeps the queue filled, requests promotion verdicts and does maintenance. Session expiry is
+//! in [`sessions`](crate::sessions).
 //!
-//! Planning is pure and works on plain facts; the driver copies them from the applied state and proposes what the plan
-//! says. Losing the office in the middle is harmless: unique keys and compare-and-set make a repeated or
-//! half-done round equal to one.
+//! Planning is a pure function. The driver copies its input from the applied state and proposes the result. Losing
+//! leadership during a round is harmless, because unique keys and compare-and-set make rounds idempotent.
 
 mod copy;
 mod driver;

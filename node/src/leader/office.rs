@@ -1,17 +1,17 @@
-//! Whether this node leads, and knows enough for it.
+//! Checks that this node is the leader and that its state is up to date.
 
 use std::time::Duration;
 
 use riftmesh_base::Term;
 use riftmesh_raft::RaftNode;
 
-/// How long a new leader waits for its state to be confirmed; it tries again.
+/// The timeout for a new leader's read barrier. The next check retries it.
 const CONFIRM_MAX: Duration = Duration::from_secs(3);
 
-/// The office of a leader, as one of its tasks sees it.
+/// One task's view of this node's leadership.
 pub struct Office {
     raft: RaftNode,
-    /// The term for which the state was confirmed.
+    /// The term in which the read barrier last succeeded.
     confirmed: Option<Term>,
 }
 
@@ -23,8 +23,8 @@ impl Office {
         }
     }
 
-    /// The term in which this node holds office: a quorum follows it, and its state includes everything that was acknowledged
-    /// before that term.
+    /// Returns the current term if this node leads with a quorum and has applied all entries committed in earlier
+    /// terms.
     pub async fn term(&mut self) -> Option<Term> {
         let term = self.raft.term_led().filter(|_| self.raft.leads());
         if term.is_some() && term != self.confirmed {

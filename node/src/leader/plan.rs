@@ -1,4 +1,4 @@
-//! Which jobs the loop needs next. A pure function of facts: no clock, no I/O, the same facts give the same plan.
+//! Plans the learning loop's next jobs, as a pure function of [`LoopFacts`].
 
 use std::collections::BTreeMap;
 
@@ -13,28 +13,28 @@ use crate::leader::promotion::baseline::FloorStanding;
 use crate::leader::promotion::lineage::{Descent, Kin};
 use riftmesh_api::payload::{Payload, TrainOrder};
 
-/// Granted before self-play: a match that decides a promotion.
+/// Matches that decide a promotion run first.
 const PRIORITY_MATCH: u8 = 150;
-/// Granted before self-play: training.
+/// Training runs before baseline matches and self-play.
 const PRIORITY_TRAIN: u8 = 140;
-/// Granted before self-play, after everything that the loop waits for: yardstick matches for the report.
+/// The champion's baseline matches run before self-play, but after jobs that the loop waits for.
 const PRIORITY_YARDSTICK: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
-/// Segments named in one training job: as many as fit its payload, each with 64 digits, quotes and a comma, besides some
-/// three hundred bytes of other words.
+/// The number of segment hashes that fit a training payload. Each takes 64 digits, quotes and a comma; the other fields
+/// take about 300 bytes.
 const SEGMENTS_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
-/// Games after which the promotion rule decides about a candidate in any case.
+/// The number of games after which the promotion rule always reaches a verdict.
 const EVIDENCE_GAMES_MAX: u32 = 400;
-/// Keys of the games that decide about candidates begin like this.
+/// The key prefix of promotion matches.
 const MATCHES: &str = "match/";
 
-/// Deaths in a row of one kind of job before the next ones are held back.
+/// The number of consecutive dead jobs of one kind at which backoff starts.
 const DEATHS_BORNE: u32 = 3;
-/// The longest that a job is held back for the deaths of others.
+/// The maximum backoff after consecutive dead jobs.
 const PATIENCE_MAX: Millis = Millis::from_secs(60);
 
-/// What the plan depends on.
+/// The planner's input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoopFacts {
     /// Jobs that can run at once.
@@ -43,28 +43,27 @@ pub struct LoopFacts {
     pub live: Vec<String>,
     /// Rows accepted so far.
     pub rows: u64,
-    /// The newest segments that can be had now, as many as the window needs, oldest first.
+    /// The newest available segments that fill the window, oldest first.
     pub segments: Vec<SegmentFact>,
     /// Models, oldest first.
     pub models: Vec<ModelFact>,
-    /// The champion.
     pub champion: Option<BlobHash>,
-    /// Cluster time.
+    /// The current cluster time.
     pub now: Millis,
-    /// For each kind, how many of its newest finished jobs died in a row.
+    /// The number of consecutive dead jobs among the most recently finished, by kind.
     pub deaths: BTreeMap<JobKind, u32>,
-    /// Rises with every change of the state; makes keys of jobs that may exist several times unique.
+    /// The applied index, which makes the keys of repeated jobs unique.
     pub serial: u64,
-    /// Candidates on whom a verdict is being asked for. It may be the last word, so no more games are begun before it.
+    /// Candidates with a pending verdict. They get no new matches, because the verdict may be final.
     pub judging: Vec<BlobHash>,
 }
 
-/// A replay segment that can be had.
+/// An available replay segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentFact {
     pub hash: BlobHash,
     pub rows: u32,
-    /// Rows accepted up to its last one, those of lost segments included. [`ModelFact::rows`] counts in the same way.
+    /// The ledger's row count after this segment, including lost segments, as in [`ModelFact::rows`].
     pub end: u64,
 }
 
@@ -72,40 +71,40 @@ pub struct SegmentFact {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelFact {
     pub hash: BlobHash,
-    /// Its verdict is open.
+    /// True if the model has no verdict yet.
     pub is_candidate: bool,
-    /// Nobody has its weights any more.
+    /// True if no live node holds the weights.
     pub is_lost: bool,
-    /// Shape of its network.
+    /// The network architecture.
     pub shape: String,
     /// Ledger rows when its training was planned.
     pub rows: u64,
-    /// How it stands to the other networks.
+    /// The model's place in its lineage.
     pub kin: Kin,
-    /// Its games against the champion of now; games with fewer simulations than these do not count any more.
+    /// Results against the current champion. Games with a smaller budget do not count.
     pub evidence: Evidence,
-    /// A bare-policy match against random has been counted.
+    /// True if the model has played against random without search.
     pub bare_match: bool,
-    /// It has beaten the champion.
+    /// True if the model has beaten the champion.
     pub is_favoured: bool,
-    /// How it stands to each of the loop's floors.
+    /// The model's status for each baseline requirement.
     pub floors: Vec<FloorStanding>,
-    /// It has beaten the champion and does clearly worse against others, in words.
+    /// A description of the regression, if the model beats the champion but does clearly worse against a baseline.
     pub regression: Option<String>,
 }
 
 impl ModelFact {
-    /// Games of evidence.
+    /// Returns the number of games against the current champion.
     pub fn evidence_games(&self) -> u32 {
         self.evidence.wins.saturating_add(self.evidence.losses)
     }
 
-    /// Whether games against the champion can still decide about it.
+    /// True if more games against the champion are needed for a verdict.
     fn is_contested(&self) -> bool {
         self.is_candidate && !self.is_favoured
     }
 
-    /// Whether games for a verdict on it have begun or been played.
+    /// True if a promotion match has been submitted or played.
     fn was_tried(&self, facts: &LoopFacts) -> bool {
         let begun = || live_with(facts, &format!("{MATCHES}{}/", self.hash.short())) > 0;
         self.evidence.simulations > 0 || begun()
@@ -129,9 +128,8 @@ pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     jobs
 }
 
-/// Whether a job of this plan gives way to a more urgent one: where stopping loses little. A training run goes on where it
-/// stopped. Of self-play the finished games are kept, and in a job whose games are all in play at once none is finished
-/// before the end is near. A match begins anew, and something waits for it.
+/// True if the job loses little when it is preempted. Training resumes from a checkpoint. Self-play keeps finished
+/// games, but finishes none early if all run concurrently. A match would restart while the loop waits for it.
 pub fn gives_way(job: &JobSpec) -> bool {
     match Payload::from_json(&job.payload) {
         Ok(Payload::Train(_)) => true,
@@ -140,8 +138,8 @@ pub fn gives_way(job: &JobSpec) -> bool {
     }
 }
 
-/// Jobs of a kind that keeps dying come ever more slowly: whatever is wrong with them, a flood of more will not mend it,
-/// and one now and then notices when somebody has.
+/// Returns the earliest start time for a new job. A kind that keeps dying gets exponential backoff, which avoids a
+/// flood but still notices a fix.
 fn patience(facts: &LoopFacts, kind: JobKind) -> Millis {
     let deaths = facts.deaths.get(&kind).copied().unwrap_or(0);
     if deaths < DEATHS_BORNE {
@@ -179,8 +177,8 @@ fn selfplay_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
         .collect()
 }
 
-/// The next training, when enough new rows came in since the last one. Only networks of one shape can learn from each other: the first
-/// of a shape starts afresh, with all rows there are.
+/// Returns the next training job, once enough new rows have arrived. The first network of a shape has no parent, so all
+/// rows count as new.
 fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
     let busy = live_with(facts, &format!("train/{}/", settings.configuration)) > 0;
     let last = of_shape(facts, settings.shape).next_back();
@@ -193,7 +191,7 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
         return None;
     }
     let parent = parent(facts, settings.shape);
-    // A former champion has not seen what the networks after it have learned from.
+    // An older parent has not seen the rows that later networks were trained on.
     let unseen = rows_since(facts, parent);
     let order = TrainOrder {
         seed: settings.seed,
@@ -210,8 +208,8 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
     Some(job(settings, JobKind::Train, payload, PRIORITY_TRAIN, key))
 }
 
-/// Rows that came in after the training of `model` was planned, or ever, and that can still be had. Games are lost with the only
-/// machine that has them, and a training that waited for such rows, or named them, would get nowhere.
+/// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do
+/// not count, because training cannot use them.
 fn rows_since(facts: &LoopFacts, model: Option<&ModelFact>) -> u64 {
     let begin = model.map_or(0, |model| model.rows);
     let segments = facts.segments.iter();
@@ -219,19 +217,20 @@ fn rows_since(facts: &LoopFacts, model: Option<&ModelFact>) -> u64 {
     newer.map(|segment| u64::from(segment.rows)).sum()
 }
 
-/// Models with such a network, oldest first.
+/// Returns the models of this shape, oldest first.
 fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item = &ModelFact> {
     let models = facts.models.iter();
     models.filter(move |model| model.shape == shape.name())
 }
 
-/// What to train on from: the latest network of this shape that can be had and has not gone astray. None begins anew.
+/// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
+/// rejected. `None` starts from random weights.
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     of_shape(facts, shape).rfind(|model| !model.is_lost && model.kin.descent != Descent::Astray)
 }
 
-/// The newest segments that together have `rows` rows, oldest first. Where they are more than a job can name, every second or third
-/// stands for the others: the newest alone would be a window that stops growing with the games there are.
+/// Returns the newest segments that add up to `rows` rows, oldest first. If they do not fit a payload, samples them
+/// evenly, because taking only the newest would cap the window.
 fn window(facts: &LoopFacts, rows: u64) -> Vec<BlobHash> {
     let mut have = 0;
     let newest = facts.segments.iter().rev().take_while(|segment| {
@@ -251,12 +250,12 @@ fn champion(facts: &LoopFacts) -> Option<&ModelFact> {
     models.find(|model| Some(model.hash) == facts.champion)
 }
 
-/// Whether the champion clears the floor number `at`.
+/// True if the champion clears the baseline requirement at index `at`, which makes it binding for candidates.
 pub fn is_held(facts: &LoopFacts, at: usize) -> bool {
     champion(facts).is_some_and(|model| model.floors.get(at) == Some(&FloorStanding::Clear))
 }
 
-/// Games that say which floors the champion clears, and whether the one who has beaten it reaches them.
+/// Returns baseline matches for the champion, and for a candidate that has beaten it.
 fn floor_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     let mut models = facts.models.iter();
     let heir = models.find(|model| model.is_candidate && model.is_favoured);
@@ -287,8 +286,9 @@ fn floor_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     jobs
 }
 
-/// Who plays for the crown: whoever has begun to or comes from elsewhere, the oldest first; or the newest network, when enough new rows
-/// came in since the last one that did. Every verdict costs some hundred games that nobody learns from.
+/// Returns the candidate to evaluate: the oldest that has started its match or starts a new lineage, or else the newest
+/// once enough rows have arrived since the last evaluation. Not all are evaluated, because a verdict costs hundreds of
+/// games that yield no training data.
 fn contender<'a>(facts: &'a LoopFacts, settings: &LoopSettings) -> Option<&'a ModelFact> {
     let candidates = || facts.models.iter().filter(|model| model.is_candidate);
     let first = candidates().find(|model| !model.kin.goes_on || model.was_tried(facts));
@@ -300,21 +300,21 @@ fn contender<'a>(facts: &'a LoopFacts, settings: &LoopSettings) -> Option<&'a Mo
     first.or_else(|| candidates().next_back().filter(is_due))
 }
 
-/// Whether nobody will play for a verdict on this candidate: before it had its turn a later network has learned from it, or
-/// it turned out that it has learned from one that went astray.
+/// True if this candidate will never be evaluated, because a newer network was already trained from it or an ancestor
+/// was rejected.
 pub fn is_passed_over(facts: &LoopFacts, model: &ModelFact) -> bool {
     let is_over = model.kin.is_followed || model.kin.descent == Descent::Astray;
     model.is_candidate && model.kin.goes_on && is_over && !model.was_tried(facts)
 }
 
-/// The next chunks of the match that decides about a candidate. One chunk per two slots runs at a time, so
-/// that self-play goes on beside it, and no more than the promotion rule looks at.
+/// Returns the next chunks of the promotion match. They use half of the slots, so that self-play continues, and no more
+/// games than the promotion rule considers.
 fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     let is_open = |model: &&ModelFact| model.is_contested() && !facts.judging.contains(&model.hash);
     let Some(candidate) = contender(facts, settings).filter(is_open) else {
         return Vec::new();
     };
-    // Where the budget was changed meanwhile, the match goes on as it began.
+    // A started match keeps its budget, even if the setting has changed.
     let games = candidate.evidence_games();
     let simulations = match games {
         0 => settings
@@ -330,7 +330,7 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     let live = live_with(facts, &prefix);
     let missing = EVIDENCE_GAMES_MAX.saturating_sub(games);
     let missing = missing.div_ceil(settings.games_per_match.max(1));
-    // One at least: without news no verdict is asked for.
+    // At least one, because a verdict is requested only after new results.
     let wanted = (facts.slots / 2).min(missing).max(1) as usize;
     (live..wanted)
         .enumerate()
@@ -352,15 +352,15 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
         .collect()
 }
 
-/// With what the keys of a candidate's games against the present champion begin.
+/// Returns the key prefix of a candidate's matches against the current champion.
 fn match_prefix(facts: &LoopFacts, candidate: &ModelFact) -> String {
     let champion = facts.champion.map(|model| model.short());
     let against = champion.as_deref().unwrap_or("untrained");
     format!("{MATCHES}{}/{against}/", candidate.hash.short())
 }
 
-/// Whether a job with this key plays for a decision that has fallen: its candidate is none any more or has won already, or
-/// the champion it challenges is gone. Others may have keys that begin like the loop's own.
+/// True if the match with this key is obsolete: its candidate has a verdict or has already won, or the champion has
+/// changed. Users' jobs may share the prefix, so the key must name a known model.
 pub fn is_settled(facts: &LoopFacts, key: &str) -> bool {
     let rest = key.strip_prefix(MATCHES);
     let Some((candidate, _)) = rest.and_then(|rest| rest.split_once('/')) else {
@@ -371,7 +371,7 @@ pub fn is_settled(facts: &LoopFacts, key: &str) -> bool {
     candidate.is_some_and(|m| !m.is_contested() || !key.starts_with(&match_prefix(facts, m)))
 }
 
-/// For the champion: how its bare policy does against random.
+/// Returns a match of the champion, without search, against random play.
 fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
     let champion = champion(facts).filter(|model| !model.bare_match)?;
     let key = format!("yardstick/bare/{}", champion.hash.short());

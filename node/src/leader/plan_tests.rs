@@ -1,4 +1,4 @@
-//! The plan for hand-made facts: each test is one sentence about the loop.
+//! Tests of the planner on constructed facts.
 
 use riftmesh_base::Seed;
 use riftmesh_learning::NetShape;
@@ -37,7 +37,7 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
     }
 }
 
-/// So many rows in segments of 500.
+/// Splits `rows` rows into segments of 500.
 fn segments(rows: u64) -> Vec<SegmentFact> {
     let segment = |n: u64| SegmentFact {
         hash: BlobHash::of(&n.to_le_bytes()),
@@ -88,7 +88,7 @@ fn a_new_loop_begins_with_self_play_one_ahead_of_the_slots() {
     assert_eq!(jobs[2].unique_key.as_deref(), Some("selfplay/hex8_2p/40.2"));
 }
 
-/// Planning again before anything ran must add nothing: chores run many times a second.
+/// Planning must be idempotent, because the scheduler runs several times a second.
 #[test]
 fn a_plan_that_was_submitted_is_not_made_again() {
     let mut facts = facts(2_000);
@@ -122,7 +122,7 @@ fn enough_new_rows_bring_a_training_with_a_bounded_number_of_steps() {
     );
 }
 
-/// Games that were lost with their worker do not bring the next training nearer, and it does not name them.
+/// Lost segments neither count towards the next training job nor appear in it.
 #[test]
 fn lost_rows_bring_no_training() {
     let mut facts = facts(26_000);
@@ -158,7 +158,7 @@ fn training_goes_on_while_a_candidate_plays_for_its_verdict() {
     assert_eq!((count(JobKind::Evaluate), count(JobKind::Train)), (1, 1));
 }
 
-/// Who plays for the crown: the newest of those that go on from each other, once in so many rows, and whoever comes from elsewhere.
+/// The newest network of a lineage is evaluated every `rows_judged` rows. A network that starts a lineage always is.
 #[test]
 fn one_network_in_some_plays_for_the_crown() {
     let mut facts = facts(0);
@@ -192,7 +192,7 @@ fn one_network_in_some_plays_for_the_crown() {
     assert_eq!(passed_over(&facts), [hash(2)]);
     facts.models[2].rows += 1;
     assert_eq!(contender(&facts), Some(hash(3)));
-    // Whoever has begun goes on, and is not passed over any more.
+    // A candidate whose match has started is no longer skipped.
     facts.live = vec![format!("match/{}/x/1", hash(2).short())];
     assert_eq!(contender(&facts), Some(hash(2)));
     assert!(passed_over(&facts).is_empty());
@@ -221,8 +221,7 @@ fn the_first_candidate_plays_the_untrained_network() {
     );
 }
 
-/// Judged or not, the latest network is trained on, unless it went astray. Who learns from an older one then has not seen the games since:
-/// they are not lost with the others.
+/// After falling back to an older parent, the step count covers all rows that this parent has not seen.
 #[test]
 fn training_goes_on_from_the_latest_network_that_has_not_gone_astray() {
     let mut facts = facts(26_000);
@@ -252,8 +251,8 @@ fn order(jobs: &[JobSpec]) -> TrainOrder {
     }
 }
 
-/// A network cannot go on from one of another shape: such a job would die, and the next one, too. The first of a new shape
-/// learns from the games that are there, and the line of the old one waits in case somebody changes back.
+/// A parent of another shape would fail every training job. A new shape starts from the existing games, and the old
+/// lineage resumes if the setting is changed back.
 #[test]
 fn another_shape_begins_a_line_of_its_own() {
     let mut facts = facts(20_000);
@@ -272,7 +271,7 @@ fn another_shape_begins_a_line_of_its_own() {
     assert_eq!((first.shape, first.parent), (NetShape::Parity, None));
     assert_eq!((first.segments.len(), first.steps), (40, 937));
 
-    // It never learns from a champion of another shape.
+    // A champion of another shape is never the parent.
     facts.models.extend((2..5).map(|n| ModelFact {
         shape: "parity".to_owned(),
         rows: 20_000,
@@ -283,7 +282,7 @@ fn another_shape_begins_a_line_of_its_own() {
     assert_eq!(order(&plan(&facts, &settings())).parent, Some(hash(1)));
 }
 
-/// Games at a lower budget than the first ones are no evidence: a match that went on with them would never end.
+/// Games at a lower budget than the first ones do not count, so such a match would never end.
 #[test]
 fn a_match_ends_at_the_budget_at_which_it_began() {
     let mut facts = facts(0);
@@ -330,10 +329,10 @@ fn a_training_job_fits_its_payload_however_many_segments_there_are() {
     );
 }
 
-/// A window of more segments than a job can name reaches as far back as it should, and ends with the newest games.
+/// A sampled window still spans its full length and ends with the newest segment.
 #[test]
 fn a_long_window_is_named_in_steps() {
-    // 309,000 rows belong to the window of so many, which are 619 segments.
+    // The window for a million rows is 309,000 rows, or 619 segments.
     let facts = facts(1_000_000);
     let named = order(&plan(&facts, &settings())).segments;
     assert_eq!(named.len(), SEGMENTS_MAX);
@@ -352,7 +351,8 @@ fn a_long_window_is_named_in_steps() {
     );
 }
 
-/// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the queue.
+/// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the
+/// queue.
 #[test]
 fn jobs_of_a_dying_kind_are_held_back() {
     let mut facts = facts(0);
@@ -368,7 +368,7 @@ fn jobs_of_a_dying_kind_are_held_back() {
     assert_eq!(earliest(&facts), Millis(65_000));
 }
 
-/// Whoever has beaten the champion plays those whom the champion is known to beat, and no more games against the champion itself.
+/// A candidate that has beaten the champion plays only the baselines that the champion clears.
 #[test]
 fn an_heir_has_to_reach_the_floors_that_the_champion_holds() {
     use FloorStanding::{Clear, Missed, Open, Reached};
@@ -401,7 +401,7 @@ fn an_heir_has_to_reach_the_floors_that_the_champion_holds() {
     assert!(reason.contains("not random in 85 %"), "{reason}");
 }
 
-/// Whoever beats the champion and does clearly worse against others would be taken back as soon as it was promoted.
+/// A candidate with a regression would be rolled back right after its promotion.
 #[test]
 fn an_heir_that_forgot_something_is_refused() {
     let mut facts = facts(0);
@@ -418,7 +418,6 @@ fn an_heir_that_forgot_something_is_refused() {
     ));
 }
 
-/// The first champion of all has nothing to live up to.
 #[test]
 fn without_a_champion_no_floor_holds() {
     let mut facts = facts(0);

@@ -1,4 +1,4 @@
-//! Room in the roster, which remembers a bounded number of nodes. A wiped disk is a new node, and so is every rented machine.
+//! Evicts absent workers from the roster, whose size is bounded. Every wiped disk or rented machine adds a node.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 
-/// Forgets workers that are away, while the roster is more than three quarters full: those whose certificates have expired at `now`, on the wall
-/// clock, and beyond seven eighths the others too. Who has been away for longest comes first.
+/// Returns commands that evict workers without a session, longest absent first. Above three quarters of capacity it
+/// evicts workers whose certificates have expired at wall-clock time `now`; above seven eighths, others too.
 ///
-/// A worker that was forgotten is entered again when it comes back: only where its games are, and what it made of them, nobody knows any more.
-/// One that is being drained stays, or it would be given work then. So does one that came with the cluster's credential: nobody else may come
-/// under its id while it is known.
+/// An evicted worker is admitted again when it returns, but its blob locations and job statistics are lost. A draining
+/// worker is kept, because it would otherwise get work again. So is a worker that joined with the cluster credential,
+/// because its record keeps others from taking its id.
 pub fn make_room(state: &State, now: Millis) -> Vec<Body> {
     let max = state.bounds().nodes_max;
     let (roomy, tight) = (max / 4 * 3, max / 8 * 7);
@@ -20,7 +20,7 @@ pub fn make_room(state: &State, now: Millis) -> Vec<Body> {
         return Vec::new();
     }
     let certificates = state.certificates();
-    // Renewed at half of its life while a worker is there.
+    // Running workers renew their certificates, so an earlier expiry means a longer absence.
     let expiries: BTreeMap<NodeId, Millis> = certificates
         .map(|known| (known.node, known.expires))
         .collect();
@@ -49,7 +49,7 @@ mod tests {
 
     use super::*;
 
-    /// Nodes 1 to `count` of at most 16; each but the first, a voter, came with a token, the n-th after n hours.
+    /// Returns a roster of `count` nodes with capacity 16. Node 1 is a voter, and node n joined with a token at hour n.
     fn story(count: u64) -> Script {
         let mut story = Script::new();
         let mut tell = |line: &str| {
@@ -77,18 +77,18 @@ mod tests {
 
     const WEEK: u64 = 7 * 24;
 
-    /// Without it no new node could join after the thousandth, though all others were gone.
+    /// Without eviction, a roster full of departed workers would block new nodes.
     #[test]
     fn workers_that_are_gone_make_room() {
         assert!(forgotten(&story(12), 9 * WEEK).is_empty());
         assert_eq!(forgotten(&story(14), 9 * WEEK), [2, 3]);
-        // Of those that may come back, only as many as it takes to let others in.
+        // Workers with valid certificates are evicted only when the roster is nearly full.
         assert!(forgotten(&story(14), 1).is_empty());
         assert_eq!(forgotten(&story(16), 1), [2, 3]);
         assert_eq!(forgotten(&story(16), WEEK + 4), [2, 3, 4]);
     }
 
-    /// A worker that is there or is being drained, and who came with the credential.
+    /// Workers that have a session, are draining, or joined with the credential are not evicted.
     #[test]
     fn others_stay() {
         let mut story = story(14);

@@ -1,4 +1,4 @@
-//! What the leader aims at: the numbers of the learning loop, by preset.
+//! The parameters of the learning loop, and their presets.
 
 use riftmesh_base::{ConfigurationName, NetShape, Seed};
 use riftmesh_learning::window::WindowSettings;
@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 use crate::leader::promotion::baseline::Floor;
 use riftmesh_api::payload::Beginner;
 
-/// The loop of one configuration.
+/// The parameters of one configuration's learning loop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LoopSettings {
-    /// For which configuration.
+    /// The board and number of players.
     pub configuration: ConfigurationName,
     /// The run's seed.
     pub seed: Seed,
-    /// Network shape. One that no model has yet begins a line of its own: fresh weights, and the games that are there.
+    /// The network architecture. A new shape starts its own lineage from random weights and the existing games.
     pub shape: NetShape,
-    /// What a worker must have to be given these jobs.
+    /// The device that the loop's jobs require.
     pub device: DeviceNeed,
-    /// Who plays the first games.
+    /// The self-play player until there is a champion.
     pub beginner: Beginner,
     /// Games of one self-play job.
     pub games_per_job: u32,
@@ -29,29 +29,29 @@ pub struct LoopSettings {
     pub selfplay_simulations: u32,
     /// Simulations per decision in the matches that decide promotion.
     pub match_simulations: u32,
-    /// Games of one evaluation job, even.
+    /// Games per evaluation job. Must be even.
     pub games_per_match: u32,
     /// Rows in the ledger before the first training.
     pub rows_first: u64,
     /// New rows before each further training.
     pub rows_step: u64,
-    /// New rows between two networks that play for the crown. All others are trained on without a verdict.
+    /// New rows between two evaluated candidates. Networks in between are used without a verdict.
     pub rows_judged: u64,
-    /// Share of decisions that get the full budget and become rows, in percent; the others get a quarter of it. All rows of a
-    /// game tell the same winner, so that many games of few rows teach values better than few games of many.
+    /// The percentage of decisions that get the full budget and become rows; the others get a quarter of the budget.
+    /// All rows of a game share one outcome, so the value head learns more from many games with few rows each.
     pub full_percent: u32,
-    /// Rows trained on per hundred new rows. On hex8 the value loss on games kept apart rises again once a game has been drawn
-    /// from some 50 times (`cargo run --example fit`).
+    /// Rows trained on per hundred new rows. On hex8 the held-out value loss rises once a game has been sampled about
+    /// 50 times (`cargo run --example fit`).
     pub reuse_percent: u64,
-    /// Optimiser steps of one training at most, so that a round is short however many rows came in meanwhile.
+    /// The maximum optimiser steps per training job, which keeps rounds short even after many new rows.
     pub steps_max: u64,
     /// Rows in one optimiser step.
     pub batch: u32,
     /// The window never shrinks below this many rows.
     pub window_floor: u64,
-    /// Games of the bare policy against random, played for every new champion.
+    /// Games that each new champion plays against random without search.
     pub bare_games: u32,
-    /// What no champion may lose once one has reached it.
+    /// Minimum win rates, which become binding for candidates once the champion clears them.
     pub floors: Vec<Floor>,
 }
 
@@ -63,17 +63,17 @@ pub enum Preset {
     Tiny,
     /// As tiny, but from nothing: the untrained network plays the first games.
     Scratch,
-    /// The 96x6 network with 64 simulations, in rounds of thousands of games, from nothing. Its jobs are only given to workers
-    /// with a CUDA device.
+    /// The 96x6 network with 64 simulations, in rounds of thousands of games, from nothing. Its jobs are only given to
+    /// workers with a CUDA device.
     Gpu,
     /// The tiny network in very short rounds with very few simulations: for trying things and for tests.
     Smoke,
 }
 
 impl LoopSettings {
-    /// The numbers of `preset`.
+    /// Returns the parameters of `preset`.
     pub fn preset(preset: Preset, configuration: ConfigurationName, seed: Seed) -> Self {
-        // Nobody plays what the rules do not know, so it has no floors either.
+        // No games are played for an unknown configuration, so it needs no baselines.
         let known = configuration.as_str().parse().ok();
         let floors = known.map(|known: Configuration| Floor::usual(known.players()));
         let tiny = Self {
@@ -107,8 +107,8 @@ impl LoopSettings {
                 beginner: Beginner::Untrained,
                 ..tiny
             },
-            // As many games as keep a GPU busy with one job, some 70 rows each on hex8. Heuristic search would play the first
-            // of them on one thread of a processor; an untrained network plays them as fast as any other.
+            // One job has enough games to keep a GPU busy, at about 70 rows each on hex8. The untrained network plays
+            // first, because heuristic search would run on a single CPU thread.
             Preset::Gpu => Self {
                 shape: NetShape::Parity,
                 device: DeviceNeed::Cuda,
@@ -149,8 +149,8 @@ impl LoopSettings {
         }
     }
 
-    /// Rows of the training window when the ledger has `rows`. A scheduling choice that the leader makes once and writes
-    /// into the job as a list of segments, so floats are harmless here.
+    /// Returns the size of the training window for a ledger of `rows` rows. Floating point is safe here, because only
+    /// the leader computes it and the job lists the resulting segments.
     pub fn window(&self, rows: u64) -> u64 {
         let window = WindowSettings {
             floor_rows: self.window_floor,

@@ -1,4 +1,4 @@
-//! What the loop of one configuration needs next: verdicts, a way back, jobs, and an end to those that are of no use.
+//! Computes a learning loop's next commands: verdicts, rollbacks, new jobs and cancellations.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use super::settings::LoopSettings;
 use crate::leader::promotion::gate::{FloorGate, gate};
 use crate::leader::promotion::regression::regression;
 
-/// The evidence on which a verdict about each candidate was asked for last, so that the log is asked only when there is news.
-/// As many games against another champion are news.
+/// The evidence at each candidate's last verdict request, so that a request is repeated only after new results. It
+/// includes the opponent, because the champion may change.
 pub type Judged = BTreeMap<BlobHash, Evidence>;
 
-/// What to propose now, in this order.
+/// Returns the commands to propose, in order.
 pub fn next_steps(copy: &LoopCopy, settings: &LoopSettings, judged: &mut Judged) -> Vec<Body> {
     let mut facts = facts::of(copy, settings);
     let mut bodies = judgements(&facts, settings, judged);
     facts.judging = bodies.iter().filter_map(judged_by).collect();
-    // A way back is from the champion of now, and a verdict may make another one.
+    // Do not roll back in a round whose verdict may replace the champion.
     let is_settled = !bodies.iter().any(|v| matches!(v, Body::Promote { .. }));
     bodies.extend(way_back(copy, settings).filter(|_| is_settled));
     let jobs = plan::plan(&facts, settings);
@@ -37,7 +37,7 @@ pub fn next_steps(copy: &LoopCopy, settings: &LoopSettings, judged: &mut Judged)
     bodies.collect()
 }
 
-/// The candidate about which a proposal decides.
+/// Returns the candidate that a proposal promotes or rejects.
 pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
     match proposal {
         Body::Promote { model, .. }
@@ -47,7 +47,7 @@ pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
     }
 }
 
-/// Jobs that give way are entered as such where the cluster's level allows it.
+/// Returns the submissions for `jobs`, marking jobs as preemptible if the feature level allows it.
 fn submissions(jobs: Vec<JobSpec>, level: u32) -> Vec<Body> {
     let gives_way = |job: &JobSpec| level >= HOLDS_SINCE && plan::gives_way(job);
     let (yielding, jobs): (Vec<_>, Vec<_>) = jobs.into_iter().partition(gives_way);
@@ -65,8 +65,8 @@ fn submissions(jobs: Vec<JobSpec>, level: u32) -> Vec<Body> {
     plain.chain(yielding).collect()
 }
 
-/// An end to jobs of the loop that would take places for nothing: games of a match that is decided, and jobs that wait for a GPU
-/// where the loop does not ask for one any more, since it was started anew without.
+/// Cancels obsolete jobs: games of a decided match, and jobs that wait for a GPU after the loop was restarted without
+/// requiring one.
 fn leftovers(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) -> Vec<Body> {
     let is_stale = |job: &OwnJob| {
         settings.device == DeviceNeed::Any
@@ -85,7 +85,8 @@ fn leftovers(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) -> Vec
     cancelled.take(SUBMIT_JOBS_MAX).collect()
 }
 
-/// Asks for a verdict on every candidate with news. One that has beaten the champion waits until its floors are known.
+/// Requests a verdict on each candidate with new results. A candidate that has beaten the champion first waits for its
+/// baseline matches.
 fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -> Vec<Body> {
     let candidates = facts.models.iter();
     let candidates = candidates.filter(|model| model.is_candidate);
@@ -123,7 +124,7 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
     verdicts.collect()
 }
 
-/// Puts the last champion back where the present one turns out to be worse.
+/// Rolls back to the previous champion if the current one has regressed.
 fn way_back(copy: &LoopCopy, settings: &LoopSettings) -> Option<Body> {
     let (name, simulations) = (&settings.configuration, settings.match_simulations);
     let (champion, previous) = (copy.champion?, copy.previous_champion?);
@@ -152,7 +153,7 @@ mod tests {
     const B1: BlobHash = BlobHash([0xb1; 32]);
     const B2: BlobHash = BlobHash([0xb2; 32]);
 
-    /// A state, and what its leader remembers of its verdicts.
+    /// A state and the scheduler's record of verdict requests.
     struct Cluster {
         story: Script,
         settings: LoopSettings,
@@ -192,7 +193,7 @@ mod tests {
         asked.collect()
     }
 
-    /// Jobs that decide about a candidate.
+    /// Counts the submitted promotion match jobs.
     fn chunks(steps: &[Body]) -> usize {
         let jobs = steps.iter().flat_map(|step| match step {
             Body::Submit { jobs } => jobs.as_slice(),
@@ -203,8 +204,8 @@ mod tests {
         keys.filter(|key| key.starts_with("match/")).count()
     }
 
-    /// The same number of games as at the last verdict, but against the champion that was put back: a leader that took them for the old ones asked
-    /// for no verdict, and the loop stood still for good.
+    /// After a rollback, the game count may equal that of the last verdict request. Treating that as unchanged would
+    /// stall the loop.
     #[test]
     fn as_many_games_against_another_champion_are_news() {
         let mut cluster = Cluster::told(&[
@@ -222,7 +223,7 @@ mod tests {
         assert_eq!(verdicts(&cluster.steps()), [(b3, Some(B1))]);
     }
 
-    /// A verdict may be the last word: no games are begun that it would make useless, and never more than it looks at.
+    /// No games start while a verdict is pending, or beyond the promotion rule's game limit.
     #[test]
     fn games_are_begun_after_the_verdict_and_up_to_the_cap() {
         let mut cluster = Cluster::told(&["register hex8_2p b1"]);
@@ -242,13 +243,13 @@ mod tests {
         );
         cluster.steps();
         assert_eq!(chunks(&cluster.steps()), 1, "a game is missing");
-        // The rule ends where the plan takes it to end.
+        // The state machine's game limit must equal the planner's.
         cluster.tell("match hex8_2p 03 b1@16:1-0:untrained@16 ; promote hex8_2p b1 over=none");
         let state = cluster.story.state();
         assert_eq!(state.candidates(&cluster.settings.configuration).count(), 0);
     }
 
-    /// What is queued or runs when the verdict falls would hold up the next training for as long as it takes.
+    /// Leftover match jobs would delay the next training job.
     #[test]
     fn games_of_a_decided_match_are_ended() {
         let untrained = format!("match/{}/untrained/5", B1.short());
@@ -261,7 +262,7 @@ mod tests {
             "claim s1 1",
             &submit("asked/1/0"),
             &submit(&format!("{next}.0")),
-            // A person's own.
+            // A user's job with the same prefix.
             &submit("match/nightly"),
         ]);
         let cancelled = |steps: Vec<Body>| {

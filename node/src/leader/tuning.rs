@@ -1,4 +1,4 @@
-//! What people choose about learning: when they start a cluster, and while it runs.
+//! Operators' overrides of the learning preset, from flags and from cluster settings.
 
 use clap::Args;
 use riftmesh_learning::NetShape;
@@ -8,29 +8,28 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::LoopSettings;
 
-/// Settings of the cluster that begin like this are about learning.
+/// The key prefix of learning settings.
 const PREFIX: &str = "learning.";
 const SHAPE: &str = "learning.shape";
 const BUDGET: &str = "learning.budget";
 const BATCH: &str = "learning.batch";
-/// All there are.
 const KEYS: [&str; 3] = [SHAPE, BUDGET, BATCH];
 
-/// With fewer there is nothing to choose between.
+/// A search needs two simulations to compare any actions.
 const SIMULATIONS_MIN: u32 = 2;
-/// Smaller steps are noise, larger ones fit no device's memory with the larger networks.
+/// Smaller batches are too noisy, and larger ones do not fit in device memory with the larger networks.
 const BATCH_MIN: u32 = 16;
 const BATCH_MAX: u32 = 8_192;
 
-/// What differs from the preset; none leaves that as it is.
+/// Overrides of the preset. `None` keeps the preset's value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tuning {
     /// Network to train: tiny, small, parity, medium or large [default: the preset's]
     #[arg(long)]
     pub shape: Option<NetShape>,
-    /// Simulations per decision, in self-play and in the matches that judge: a number, or throughput (64), standard (150),
-    /// quality (800), ultimate (1600) [default: the preset's]
+    /// Simulations per decision, in self-play and in the matches that judge: a number, or throughput (64), standard
+    /// (150), quality (800), ultimate (1600) [default: the preset's]
     #[arg(long, value_parser = simulations)]
     pub budget: Option<u32>,
     /// Rows in a step of training, 16 to 8192 [default: the preset's]
@@ -54,10 +53,10 @@ fn rows(text: &str) -> Result<u32, String> {
 }
 
 impl Tuning {
-    /// What the cluster's settings say.
+    /// Reads the overrides from the cluster settings.
     ///
     /// # Errors
-    /// One of them makes no sense; the text names it. Who wrote it asked a node that did not check.
+    /// Fails if a setting is invalid, which can happen if it was written through a node that did not validate it.
     pub fn of(state: &State) -> Result<Self, String> {
         let mut settings = KEYS.into_iter().filter_map(|key| state.setting(key));
         settings.try_fold(Self::default(), |all, setting| {
@@ -65,10 +64,10 @@ impl Tuning {
         })
     }
 
-    /// Whether a setting may be written: any that is not about learning, and one of those that are if its value makes sense.
+    /// Validates a setting before it is written. Keys outside `learning.` always pass.
     ///
     /// # Errors
-    /// What is wrong with it, and what would be right.
+    /// Fails if the key is unknown or the value is invalid.
     pub fn check(key: &str, value: &str) -> Result<(), String> {
         match key.starts_with(PREFIX) {
             true => Self::default().with(key, value).map(drop),
@@ -93,7 +92,7 @@ impl Tuning {
         Ok(self)
     }
 
-    /// These choices, and `others` where these leave something open.
+    /// Fills unset overrides from `others`.
     #[must_use]
     pub fn or(self, others: Self) -> Self {
         Self {
@@ -103,7 +102,7 @@ impl Tuning {
         }
     }
 
-    /// As options of a command line.
+    /// Returns the overrides as command-line option names and values.
     pub fn options(&self) -> Vec<(&'static str, String)> {
         let options = [
             ("shape", self.shape.map(|shape| shape.to_string())),
@@ -116,7 +115,7 @@ impl Tuning {
             .collect()
     }
 
-    /// The loop with these choices.
+    /// Returns `settings` with these overrides applied.
     #[must_use]
     pub fn apply(&self, settings: &LoopSettings) -> LoopSettings {
         let own = settings.clone();
@@ -146,7 +145,7 @@ mod tests {
         Tuning::of(story.state())
     }
 
-    /// What is written for the cluster goes before what its nodes were started with, and the rest stays.
+    /// Cluster settings override flags, which override the preset.
     #[test]
     fn the_cluster_is_told_what_to_learn() {
         let preset = LoopSettings::preset(Preset::Tiny, "hex8_2p".parse().unwrap(), Seed(1));
@@ -163,7 +162,7 @@ mod tests {
         assert_eq!(with(&[]).unwrap().apply(&preset), preset);
     }
 
-    /// What makes no sense is refused where it is typed, by name; settings of other matters are nobody's business here.
+    /// Errors name the key. Settings outside `learning.` are not checked here.
     #[test]
     fn mistakes_are_named() {
         for (key, value, reason) in [

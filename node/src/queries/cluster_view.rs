@@ -23,11 +23,10 @@ use riftmesh_api::answers::{
     VoterAnswer,
 };
 
-/// A certificate with less time left than this should have been renewed at half of its life.
+/// Warn below this remaining validity, because renewal was due at half of the lifetime.
 const EXPIRY_WARNING: Millis = Millis(CERTIFICATE_LIFE.0 / 4);
 
-/// Puts the addresses at which members are now in the place of those that the log has. A member may have moved since
-/// it was added.
+/// Replaces the addresses in the Raft membership with those from gossip, because a member may have moved.
 pub fn locate(members: &mut [MemberStatus], mesh: &[MeshMember]) {
     for member in members {
         if let Some(known) = mesh.iter().find(|known| known.node == member.node) {
@@ -36,7 +35,7 @@ pub fn locate(members: &mut [MemberStatus], mesh: &[MeshMember]) {
     }
 }
 
-/// `leader`
+/// Answers the `leader` query.
 pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
     let confirmed = confirmed && status.leader.is_some();
     let member = status
@@ -54,7 +53,7 @@ pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> Lea
     }
 }
 
-/// `quorum`
+/// Answers the `quorum` query.
 pub fn quorum(
     roster: &[RosterRow],
     status: &RaftStatus,
@@ -91,8 +90,8 @@ pub fn quorum(
     }
 }
 
-/// `members`: the roster and the mesh, joined; `now` is cluster time. Who is in neither but in the memory of gossip is
-/// nobody's concern any more.
+/// Answers the `members` query by joining the roster and the mesh. Departed members that are not in the roster are
+/// omitted. `now` is cluster time.
 pub fn members(roster: &[RosterRow], mesh: &[MeshMember], now: Millis) -> Vec<MemberAnswer> {
     let mut answers: Vec<_> = roster
         .iter()
@@ -144,7 +143,7 @@ fn from_roster(row: &RosterRow, mesh: &[MeshMember], now: Millis) -> MemberAnswe
     }
 }
 
-/// A member that the log does not know (yet).
+/// Describes a member that is not in the roster.
 pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
     MemberAnswer {
         node: member.node,
@@ -174,7 +173,7 @@ pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
     }
 }
 
-/// Adds what members say of themselves. What the log says of their sessions counts for more.
+/// Adds the members' published metadata. A session's labels and slots take precedence.
 pub fn tell(members: &mut [MemberAnswer], mut told: BTreeMap<NodeId, Told>) {
     for member in members {
         let Some(Told { age, body }) = told.remove(&member.node) else {
@@ -205,7 +204,7 @@ fn rtt_us(member: &MeshMember) -> Option<u64> {
     u64::try_from(micros).ok()
 }
 
-/// What `status` is made from.
+/// The inputs of the `status` query.
 pub struct ClusterView<'a> {
     pub facts: &'a StateFacts,
     pub status: &'a RaftStatus,
@@ -214,12 +213,12 @@ pub struct ClusterView<'a> {
     pub blobs: &'a BlobAccess,
     pub autopilot: &'a AutopilotReport,
     pub stalled: &'a [StalledJob],
-    /// What the members say of themselves.
+    /// The members' published metadata.
     pub told: BTreeMap<NodeId, Told>,
 }
 
 impl ClusterView<'_> {
-    /// `status`
+    /// Answers the `status` query.
     pub fn status(mut self) -> StatusAnswer {
         let (facts, status) = (self.facts, self.status);
         let quorum = quorum(&facts.roster, status, self.confirmed, self.mesh);
@@ -256,7 +255,7 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Why jobs do not run, or do not get on.
+    /// Returns the problems that keep jobs from running or progressing.
     fn idle_problems(&self, members: &[MemberAnswer]) -> Vec<String> {
         let facts = self.facts;
         let mut problems = Vec::new();
@@ -329,7 +328,7 @@ fn counts(summary: &StateSummary) -> JobCounts {
     }
 }
 
-/// Certificates of members that should have been renewed long ago.
+/// Returns warnings for certificates whose renewal is overdue.
 fn expiring(expiries: &[(NodeId, Millis)], members: &[MemberAnswer], now: Millis) -> Vec<String> {
     let late = expiries.iter().filter_map(|(node, expires)| {
         let member = members.iter().find(|member| member.node == *node)?;
@@ -356,7 +355,7 @@ fn problems(quorum: &QuorumAnswer, members: &[MemberAnswer], status: &RaftStatus
     if let Some(reason) = &status.dead {
         problems.push(format!("consensus has died on this node: {reason}"));
     }
-    // A worker that said goodbye is not missed; a voter is, since it counts for the quorum.
+    // A worker that left gracefully is not a problem. A voter is, because it counts towards the quorum.
     let missed = |member: &&MemberAnswer| {
         let left = member.state == MeshState::Left.name() && member.role != Some(Role::Voter);
         member.state != MeshState::Up.name() && !left

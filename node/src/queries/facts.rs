@@ -1,4 +1,4 @@
-//! What answers about the cluster and its learning are made of, copied out of the state piece by piece.
+//! Copies the data for status and progress queries out of the state, holding the lock only briefly.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,36 +17,36 @@ use riftmesh_statemachine::waiting::Stranded;
 use crate::leader::tuning::Tuning;
 use crate::trust::Expiries;
 
-/// Everything an answer may need.
+/// The parts of the state that status and progress queries need.
 pub struct StateFacts {
-    /// Totals.
+    /// Counts of jobs, sessions and slots.
     pub summary: StateSummary,
-    /// Cluster time as it would be if there were an entry now.
+    /// Cluster time, including the time since the last entry.
     pub now: Millis,
     /// Nodes and sessions.
     pub roster: Vec<RosterRow>,
     /// Configurations with their models and ratings.
     pub configurations: Vec<ConfigurationView>,
-    /// Jobs that somebody holds.
+    /// The newest leased jobs.
     pub running: Vec<Arc<JobRecord>>,
-    /// The match reported last, of each configuration.
+    /// The newest completed evaluation jobs.
     pub matches: Vec<Arc<JobRecord>>,
-    /// Jobs that died, where nothing of their kind was done since.
+    /// Dead jobs with no later success of the same kind.
     pub dead: Vec<DeadJobs>,
     /// Ready jobs that no worker could run.
     pub stranded: Option<Stranded>,
-    /// Nodes that get no work because of what became of their last jobs.
+    /// Nodes in cooldown after failed or lost jobs.
     pub resting: Vec<RestingNode>,
-    /// When certificates expire, this node's own among them.
+    /// Certificate expiry times, including this node's.
     pub expiries: Vec<(NodeId, Millis)>,
-    /// What is to be said about the end of the authority, if that is near.
+    /// A warning if the certificate authority expires soon.
     pub authority: Option<String>,
-    /// Why nothing is learned, if the settings are to blame.
+    /// The error of an invalid setting that has paused learning.
     pub learning: Option<String>,
 }
 
 impl StateFacts {
-    /// Copies them. Takes long where ratings have to be fitted anew.
+    /// Copies the facts. Slow if the ratings have to be refitted.
     pub fn gather(raft: &RaftNode, ratings: &RatingCache, expires: Expiries) -> Self {
         let own = (raft.node(), expires.certificate);
         let quiet = Millis::from(raft.quiet());
@@ -88,8 +88,7 @@ fn newest(
     state.shared_jobs(&filter)
 }
 
-/// Ratings as they were fitted last. With hundreds of networks a fit takes a tenth of a second, and whoever asks again shares it as
-/// long as no game and no network has come in, however busy the queue is.
+/// Caches ratings until a match result or model is added. A fit takes about 0.1 s with hundreds of models.
 #[derive(Default)]
 pub struct RatingCache(Mutex<BTreeMap<ConfigurationName, Fitted>>);
 
@@ -113,7 +112,7 @@ impl RatingCache {
         views.collect()
     }
 
-    /// The ratings at this version or a later one. Others who ask meanwhile wait for them.
+    /// Returns ratings at least as new as `version`. Concurrent callers wait for the same fit.
     fn ratings(
         &self,
         raft: &RaftNode,
@@ -150,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// Ratings are fitted when a game was played, and not when the queue has moved.
+    /// Match results invalidate the cache. Queue changes do not.
     #[tokio::test]
     async fn a_busy_queue_throws_no_ratings_away() {
         let (node, address) = (NodeId(1), ([127, 0, 0, 1], 1).into());

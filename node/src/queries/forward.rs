@@ -1,4 +1,4 @@
-//! A node without a state answers through a voter, and from gossip when it reaches none.
+//! Forwards a worker's HTTP queries to a voter, falling back to gossip if no voter is reachable.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::CallFailure;
 
-/// Answers on behalf of a worker.
+/// The [`Answerer`] of a node that has no replicated state.
 pub struct Relay {
     pub node: NodeId,
     pub name: String,
@@ -42,7 +42,7 @@ impl Relay {
         }
     }
 
-    /// What gossip alone can say.
+    /// Answers from the membership view alone, if the query allows it.
     fn by_gossip(&self, query: &Query, why: &str) -> Result<String, AnswerError> {
         let members = self.mesh.members();
         let leader = LeaderAnswer {
@@ -134,7 +134,7 @@ impl Answerer for Relay {
             let json = self.relay(query).await?;
             match wish {
                 ReadWish::Newest | ReadWish::Stale => Ok(json),
-                // How old a voter's copy is, this node cannot tell.
+                // A worker cannot tell how stale a voter is, so bounded reads need a confirmed answer too.
                 ReadWish::Linearizable | ReadWish::Bounded(_) => {
                     is_confirmed(&json).then_some(json).ok_or_else(unconfirmed)
                 }

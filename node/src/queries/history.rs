@@ -1,4 +1,4 @@
-//! Answers about jobs that are over.
+//! Queries about finished jobs.
 
 use riftmesh_base::BlobHash;
 use riftmesh_raft::RaftNode;
@@ -10,7 +10,7 @@ use riftmesh_api::answers::JobAnswer;
 use riftmesh_api::history::{HistoryAnswer, HistoryLook, HistoryQuery};
 
 impl Sources {
-    /// Jobs that are over, from this node's state and its part of the archive.
+    /// Looks up finished jobs in the state and in the locally stored archive batches.
     pub(super) fn history(
         &self,
         query: &HistoryQuery,
@@ -20,7 +20,7 @@ impl Sources {
             .read(|_, state| HistoryLook::through_state(query, state))
             .map_err(AnswerError::Invalid)?;
         let looked = look.through_archive(|hash| {
-            // A batch that has just been closed may be in the state alone.
+            // A newly closed batch may not have been written to disk yet.
             let read = self.blobs.read_whole(hash);
             read.or_else(|problem| in_outbox(&self.raft, hash).ok_or(problem))
         });

@@ -1,7 +1,7 @@
-//! Answers for people, made from a voter's state, its consensus and gossip.
+//! Answers users' queries from a voter's state, its Raft status and gossip.
 //!
-//! Asking must not cost a leader its place. So answers are made outside of the state's lock and on threads for long work, a few at a
-//! time, and those about the whole cluster once for all who ask together.
+//! Queries must not delay heartbeats. So answers are built outside the state lock, on blocking threads and with limited
+//! concurrency, and concurrent cluster-wide queries share one answer.
 
 pub mod cluster_view;
 mod facts;
@@ -36,14 +36,14 @@ use super::protocol::{Request, Response};
 use super::trust::Expiries;
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 
-/// A question waits this long for a confirmed index.
+/// The timeout for the linearizable read barrier.
 const CONFIRM_MAX: Duration = Duration::from_millis(700);
-/// And this long for other voters, if a person asks; after that the answer is marked stale. Both together leave time to bring it: who has several
-/// addresses waits for one of them for 1.6 s.
+/// The timeout for asking other voters before a stale answer is given. Together with [`CONFIRM_MAX`] it stays below the
+/// HTTP client's 1.6 s per address.
 const OTHERS_MAX: Duration = Duration::from_millis(500);
-/// Jobs in one list at most, whoever asks: they are copied while the state can do nothing else.
+/// The maximum number of jobs per listing, because they are copied under the state lock.
 pub const JOBS_LISTED_MAX: u32 = 1_000;
-/// Answers that are made at a time, besides those that are shared.
+/// The concurrency limit for queries that are not coalesced.
 const AT_ONCE: usize = 4;
 
 type Answer = Result<String, AnswerError>;
@@ -51,15 +51,16 @@ type Answer = Result<String, AnswerError>;
 /// Answers from a voter's own copy of the state.
 pub struct Answers {
     sources: Sources,
-    /// Asks other voters what this one cannot confirm. Set once, after the parts that need these answers.
+    /// Forwards queries that this voter cannot confirm. Set after construction, because the client depends on this
+    /// value.
     pub(super) client: OnceLock<Arc<Client>>,
     places: Semaphore,
-    /// By question and mode: those that ask for everything there is of something.
+    /// Coalesces cluster-wide queries, keyed by query and read mode.
     shared: Mutex<BTreeMap<String, Arc<Shared<Answer>>>>,
 }
 
 impl Answers {
-    /// Answers of the voter called `name`.
+    /// Creates the query handler of the voter called `name`.
     pub fn new(
         name: String,
         raft: RaftNode,
@@ -86,15 +87,15 @@ impl Answers {
         }
     }
 
-    /// Finds jobs without progress, once it [runs](StallWatch::run).
+    /// Returns the stall detector, which the caller must [run](StallWatch::run).
     pub fn stalls(&self) -> Arc<StallWatch> {
         Arc::clone(&self.sources.stalls)
     }
 
-    /// Answers another node, as JSON text with its envelope.
+    /// Answers a query from another node, as a JSON envelope.
     ///
     /// # Errors
-    /// There is no such thing, or the question makes no sense.
+    /// Fails if the item does not exist or the query is invalid.
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
         let mode = match self.sources.raft.linearizable(CONFIRM_MAX).await {
             Ok(_) => ReadMode::Linearizable,
@@ -103,10 +104,10 @@ impl Answers {
         self.told(query, mode).await
     }
 
-    /// Answers a person. What this node cannot confirm another may: it may have lost its vote, or wait for one, or be
-    /// cut off from the leader alone. Its own part in the consensus group only itself can tell.
+    /// Answers an HTTP query. If this node cannot confirm the read, because it is not a voter yet or any more or cannot
+    /// reach the leader, it asks the other voters. `Query::Raft` describes the local node and is never forwarded.
     async fn answer_person(&self, query: Query, wish: ReadWish) -> Result<String, AnswerError> {
-        // Who leads now is not for an old state to say.
+        // Queries about current leadership always try a confirmed read first.
         let is_of_now = matches!(
             query,
             Query::Status | Query::Leader | Query::Quorum | Query::Raft
@@ -119,7 +120,7 @@ impl Answers {
             ReadWish::Newest | ReadWish::Linearizable | ReadWish::Bounded(_) => {}
         }
         if self.sources.raft.linearizable(CONFIRM_MAX).await.is_ok() {
-            // How far the voters are behind the leader only that one knows.
+            // Only the leader knows the voters' replication lag.
             if query == Query::Quorum
                 && let Some(json) = self.ask_leader(&query).await
             {
@@ -141,7 +142,7 @@ impl Answers {
         }
     }
 
-    /// Whether this node's state is at most so old.
+    /// True if this node's state is no older than `age`.
     fn is_within(&self, age: Millis) -> bool {
         self.sources
             .raft
@@ -202,7 +203,7 @@ impl super::http::Answerer for Answers {
     }
 }
 
-/// What a voter answered, if a quorum confirmed it.
+/// Returns the answer if a quorum confirmed it.
 fn confirmed(answer: Response) -> Option<String> {
     match answer {
         Response::Answer { json } if is_confirmed(&json) => Some(json),

@@ -1,4 +1,4 @@
-//! The learning loop in numbers: pure but for the manifest of the latest model, which is read from this node's disk.
+//! Answers the `progress` query. The only I/O is reading the latest model's manifest from the local disk.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::facts::StateFacts;
 use crate::blobs::BlobAccess;
 use riftmesh_api::answers::{ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer};
 
-/// Metrics of a manifest that are shown: mean losses over the last steps of the training, by head.
+/// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";
 
 /// One answer per configuration.
@@ -57,7 +57,7 @@ fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> Prog
     }
 }
 
-/// The kinds that run, in the order of the loop.
+/// Describes the kinds of running jobs, in loop order.
 fn phase(running: &[&JobRecord]) -> String {
     let kinds = [JobKind::Selfplay, JobKind::Train, JobKind::Evaluate];
     let running: Vec<_> = kinds
@@ -100,7 +100,7 @@ fn champion(model: &ModelView) -> ChampionAnswer {
 fn verdict(model: &ModelView) -> Option<VerdictAnswer> {
     let promoted = match &model.entry.state {
         ModelState::Candidate => return None,
-        // Nobody asked.
+        // A skipped candidate was never evaluated.
         ModelState::Rejected { .. } => {
             if model.entry.rejected_for == Some(RejectReason::PassedOver) {
                 return None;
@@ -133,7 +133,7 @@ fn last_match(job: &JobRecord) -> Option<String> {
     })
 }
 
-/// A player for people.
+/// Formats a player for display.
 fn player(player: &Player) -> String {
     match player {
         Player::Random => "random".to_owned(),

@@ -1,4 +1,4 @@
-//! Records of the state as answers: with dates, with the names of nodes, and with what else the state knows of them.
+//! Converts state records to API answers, adding dates, node names and related data.
 
 use riftmesh_api::answers::{
     AttemptAnswer, JobAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
@@ -14,7 +14,7 @@ pub fn date(state: &State, at: Millis) -> Option<String> {
     rfc3339(state.date_of(at)?)
 }
 
-/// A job, with its attempts as long as the state has them.
+/// Describes a job, with the attempts that the state still retains.
 pub fn job(state: &State, record: JobRecord) -> JobAnswer {
     let name = |node: NodeId| state.node(node).map(|entry| entry.record.name.clone());
     let ended = state.attempts(record.id).iter();
@@ -47,7 +47,7 @@ pub fn job(state: &State, record: JobRecord) -> JobAnswer {
     }
 }
 
-/// A setting.
+/// Adds a date to a setting.
 pub fn setting(state: &State, record: &SettingRecord) -> SettingAnswer {
     SettingAnswer {
         changed_date: date(state, record.changed),
@@ -55,7 +55,7 @@ pub fn setting(state: &State, record: &SettingRecord) -> SettingAnswer {
     }
 }
 
-/// A change of a setting.
+/// Adds a date to a setting change.
 pub fn change(state: &State, change: &SettingChange) -> SettingChangeAnswer {
     SettingChangeAnswer {
         at_date: date(state, change.at),
@@ -63,7 +63,7 @@ pub fn change(state: &State, change: &SettingChange) -> SettingChangeAnswer {
     }
 }
 
-/// How a node fared with its jobs.
+/// Returns a node's job statistics.
 pub fn work(state: &State, node: NodeId) -> Option<WorkAnswer> {
     let record = state.node_record(node)?;
     Some(WorkAnswer {

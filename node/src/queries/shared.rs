@@ -1,15 +1,14 @@
-//! A value that takes long to make, made once for all who ask at about the same time.
+//! Request coalescing: concurrent callers share one computation of an expensive value.
 
 use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// A value is begun this long after the one before at the earliest. So twenty clients that ask all the time cost no more than one
-/// that asks ten times a second.
+/// The minimum interval between computations, which caps the cost regardless of the number of clients.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// The last value, for those who had asked before it was begun.
+/// Holds the last value for callers that arrived before its computation started.
 pub struct Shared<T>(Mutex<Option<Made<T>>>);
 
 struct Made<T> {
@@ -24,8 +23,8 @@ impl<T> Default for Shared<T> {
 }
 
 impl<T: Clone> Shared<T> {
-    /// A value that was begun after this call: what was confirmed before it is in the value. Whoever comes while one is being made shares the
-    /// next.
+    /// Returns a value whose computation started after this call, which preserves linearizability. Callers that arrive
+    /// during a computation share the next one.
     pub async fn get(&self, make: impl Future<Output = T>) -> T {
         let asked = Instant::now();
         let mut last = self.0.lock().await;
@@ -54,7 +53,7 @@ mod tests {
 
     use super::*;
 
-    /// Twenty clients ask for two seconds, each again as soon as it has an answer. None gets one that was begun before it asked.
+    /// Twenty clients query in a closed loop for two seconds. None gets a value older than its request.
     #[tokio::test(start_paused = true)]
     async fn those_who_ask_together_share_one_answer() {
         let (shared, made, begin) = (Shared::default(), AtomicU32::new(0), Instant::now());
@@ -76,7 +75,6 @@ mod tests {
         assert!((18..=21).contains(&made), "{made}");
     }
 
-    /// A client that gives up takes nothing from the others.
     #[tokio::test(start_paused = true)]
     async fn who_gives_up_holds_up_nobody() {
         let shared = Shared::default();

@@ -1,5 +1,4 @@
-//! Answers from a voter's own state, consensus and gossip. They read, sort and encode for as long as it takes: on threads for such
-//! work, never on those of consensus.
+//! Builds answers from the local state, Raft status and gossip. This can be slow, so it runs on blocking threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,26 +26,26 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::orders::OrderMark;
 
-/// What a voter's answers are made from; clones share it.
+/// Shared handles to the data behind a voter's answers.
 #[derive(Clone)]
 pub struct Sources {
     pub name: String,
     pub raft: RaftNode,
     pub mesh: SharedMesh,
     pub blobs: Arc<BlobAccess>,
-    /// When this node's certificate and its authority expire.
+    /// The expiry times of this node's certificate and its authority.
     pub expires: watch::Receiver<Expiries>,
-    /// What autopilot does on this node.
+    /// The status of the local autopilot.
     pub autopilot: watch::Receiver<AutopilotReport>,
     pub ratings: Arc<RatingCache>,
     pub stalls: Arc<StallWatch>,
 }
 
 impl Sources {
-    /// The answer as it is now, as JSON text with its envelope.
+    /// Answers from the current local state, as a JSON envelope.
     ///
     /// # Errors
-    /// There is no such thing, or the question makes no sense.
+    /// Fails if the item does not exist or the query is invalid.
     pub fn answer(&self, query: &Query, mode: ReadMode) -> Result<String, AnswerError> {
         let (mut status, confirmed) = (self.raft.status(), mode == ReadMode::Linearizable);
         if matches!(
@@ -137,7 +136,7 @@ impl Sources {
         members
     }
 
-    /// The mesh without those who were taken out for good, which gossip remembers for a while.
+    /// Returns the mesh members, without removed and revoked nodes that gossip still remembers.
     fn seen(&self) -> Vec<MeshMember> {
         let mut members = self.mesh.members();
         self.raft.read(|_, state| {
@@ -207,7 +206,7 @@ impl Sources {
 
     /// A model and its ancestors, as far as the registry knows them.
     fn lineage(&self, wanted: &str) -> Result<Vec<ModelAnswer>, AnswerError> {
-        // Ratings are fitted for it, once.
+        // List the models only once, because that may fit ratings.
         let models = self.models();
         let model = named(&models, wanted)?;
         let line: Vec<_> = self.raft.read(|_, state| {
@@ -245,8 +244,7 @@ impl Sources {
         StateFacts::gather(&self.raft, &self.ratings, *self.expires.borrow())
     }
 
-    /// Cluster time passes with entries only. So what has been ready while nothing happened has been so for longer than the state
-    /// says.
+    /// Returns the queue view. Adds the time since the last entry, because cluster time advances only with entries.
     fn queue(&self) -> QueueView {
         let quiet = Millis::from(self.raft.quiet());
         let mut queue = self.raft.read(|_, state| state.queue_view());
@@ -261,7 +259,7 @@ impl Sources {
         self.raft.read(|_, state| state.roster())
     }
 
-    /// Payloads may be long, so records are shared with the state until they are written.
+    /// Returns shared records instead of copies, because payloads can be large.
     fn jobs(
         &self,
         kind: Option<JobKind>,
@@ -320,7 +318,7 @@ impl Sources {
     }
 }
 
-/// The model with this number, or with a hash that begins like this.
+/// Finds a model by number or hash prefix.
 fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAnswer, AnswerError> {
     let number = wanted.trim_start_matches('#').parse::<u32>().ok();
     let fits = |model: &&ModelAnswer| {

@@ -1,4 +1,4 @@
-//! Jobs that somebody holds and that get no further.
+//! Detects leased jobs that make no progress.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,10 @@ use riftmesh_statemachine::query::JobFilter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// Time between two looks.
+/// The interval between checks.
 const EVERY: Duration = Duration::from_secs(15);
-/// A job that has said nothing new for so long is worth a look. Where thousands of games are in play at once none is over before
-/// the end is near, which takes a GPU some minutes.
+/// A job is reported after this time without progress. It is long because thousands of concurrent games on a GPU all
+/// finish near the end of their job.
 const STALLED_AFTER: Duration = Duration::from_secs(30 * 60);
 
 /// A job without progress.
@@ -22,11 +22,11 @@ const STALLED_AFTER: Duration = Duration::from_secs(30 * 60);
 pub struct StalledJob {
     pub job: JobId,
     pub node: NodeId,
-    /// For how long, as far as this node has seen.
+    /// The time since this node last saw progress.
     pub since: Duration,
 }
 
-/// When each held job got further last, as this node has seen it. The state has no time for that.
+/// Tracks when each leased job last made progress, because the state does not record that.
 #[derive(Default)]
 pub struct StallWatch(Mutex<BTreeMap<JobId, Seen>>);
 
@@ -39,11 +39,11 @@ struct Seen {
 }
 
 impl StallWatch {
-    /// Looks until `stopping` turns true.
+    /// Checks periodically until `stopping` becomes true.
     pub async fn run(self: Arc<Self>, raft: RaftNode, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
             () = self.looks(&raft) => {}
-            // An error means that the node is gone, which is a stop as well.
+            // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -74,7 +74,7 @@ impl StallWatch {
         *known = seen;
     }
 
-    /// The jobs without progress, the worst first.
+    /// Returns the stalled jobs, longest stalled first.
     pub fn stalled(&self) -> Vec<StalledJob> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let jobs = known.iter().map(|(job, seen)| StalledJob {
@@ -103,7 +103,7 @@ fn progress(job: &JobRecord) -> Option<(JobId, Seen)> {
 mod tests {
     use super::*;
 
-    /// Progress and another grant begin the time anew; a job that is over is forgotten.
+    /// Progress or a new grant resets the timer. Finished jobs are dropped.
     #[tokio::test(start_paused = true)]
     async fn a_job_that_gets_no_further_is_found() {
         let watch = StallWatch::default();

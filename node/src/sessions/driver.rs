@@ -1,4 +1,4 @@
-//! Notes signs of life, and ends the sessions of workers that are gone, while this voter leads.
+//! Records keep-alives and expires the sessions of failed workers while this voter leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,14 +17,14 @@ use super::rule::{OpenSessionFact, SessionWatch};
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::leader::Office;
 
-/// Time between two looks.
+/// The interval between checks.
 const LOOK: Duration = Duration::from_millis(250);
-/// Hosts asked at a time whether a node that gossip counts out has left its port; the next ones in the next look.
+/// The maximum number of closed-port probes per check.
 const HOSTS_ASKED_MAX: usize = 32;
-/// The end of a session waits this long for its commit; the next look sees whether it came.
+/// The timeout for committing an expiry. The next check retries if necessary.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
-/// When this voter heard each worker, in the term it leads.
+/// The time of each session's last keep-alive in this leader's term.
 pub struct SignsOfLife {
     raft: RaftNode,
     clock: Arc<dyn Clock>,
@@ -32,7 +32,7 @@ pub struct SignsOfLife {
 }
 
 impl SignsOfLife {
-    /// Nobody was heard yet.
+    /// Creates an empty tracker.
     pub fn new(raft: RaftNode, clock: Arc<dyn Clock>) -> Self {
         Self {
             raft,
@@ -41,7 +41,7 @@ impl SignsOfLife {
         }
     }
 
-    /// Notes that the worker of this session is there, if this node leads.
+    /// Records a keep-alive, if this node leads.
     pub fn heard(&self, session: SessionId) {
         self.with_watch(|watch, clock| watch.heard(session, clock.now()));
     }
@@ -51,7 +51,7 @@ impl SignsOfLife {
         expired.unwrap_or_default()
     }
 
-    /// The memory of a leader begins with its term. On a node that does not lead there is none.
+    /// Runs `act` on the current term's watch, which starts empty. Returns `None` if this node does not lead.
     fn with_watch<T>(&self, act: impl FnOnce(&mut SessionWatch, &dyn Clock) -> T) -> Option<T> {
         let term = self.raft.term_led();
         let clock = &*self.clock;
@@ -75,7 +75,7 @@ impl SessionKeeper {
     pub async fn run(self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
             () = self.looks() => {}
-            // An error means that the node is gone, which is a stop as well.
+            // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -90,7 +90,7 @@ impl SessionKeeper {
                 continue;
             }
             let open = self.open_sessions().await;
-            // Together they are one entry of the log: a rack of machines may be gone.
+            // Propose concurrently, so that a mass failure is batched into one entry.
             let ends = self.signs.expire(&open).into_iter();
             join_all(ends.map(|(session, reason)| self.end(session, reason))).await;
         }
@@ -105,7 +105,7 @@ impl SessionKeeper {
         }
     }
 
-    /// The open sessions, with what gossip says of their nodes. Where it says that one is gone, its host is asked too.
+    /// Returns the open sessions with their gossip state. Probes the ports of nodes that gossip reports as gone.
     async fn open_sessions(&self) -> Vec<OpenSessionFact> {
         let members = self.mesh.members();
         let gone = members.iter().filter(|member| member.state.is_gone());
@@ -114,7 +114,7 @@ impl SessionKeeper {
             let sessions = state.sessions();
             sessions.map(|s| (s.id, end_of(s, &gone))).collect()
         });
-        // A host behind a relay cannot be asked.
+        // A host behind a relay cannot be probed.
         let asked = sessions.iter().filter_map(|(_, node)| *node);
         let asked = asked.filter(|node| relayed::route(node.address).is_none());
         let looks = asked.take(HOSTS_ASKED_MAX).map(async |node| {
@@ -131,8 +131,8 @@ impl SessionKeeper {
     }
 }
 
-/// Where the node of a session ended, if it is among those that are gone, with the life that opened the session or a later one: a node
-/// that was given up wrongly goes on under another generation, with its session.
+/// Returns the last address of the session's node, if it is gone in the session's generation or a later one. Later ones
+/// count because a node that was wrongly declared down keeps its session under a new generation.
 fn end_of(session: &SessionRecord, gone: &BTreeMap<NodeId, &MeshMember>) -> Option<Target> {
     let last = gone.get(&session.node)?;
     (last.generation >= session.generation).then_some(Target {
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
     use crate::gossip::MeshState;
 
-    /// The end of a later life is the end of the session, too; that of an earlier one, or of another node, says nothing about it.
+    /// The failure of an earlier generation, or of another node, does not affect the session.
     #[test]
     fn a_session_ends_with_the_newest_life() {
         let session = SessionRecord {

@@ -1,6 +1,6 @@
-//! Which sessions a leader ends now, from what it has heard and what gossip says. Pure: time comes in as an argument.
+//! The session expiry rule, based on keep-alives and gossip. It does no I/O and takes the time as an argument.
 //!
-//! The crate `riftmesh-tests` compiles this file too, for its mesh of a hundred simulated nodes.
+//! The crate `riftmesh-tests` also compiles this file, for its mesh of a hundred simulated nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,18 +8,18 @@ use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{Millis, SessionId};
 use riftmesh_statemachine::command::Loss;
 
-/// Silence after which the word of gossip alone ends a session.
+/// The time without keep-alives after which gossip alone expires a session.
 pub const SILENCE_WITH_EVIDENCE: Millis = Millis(8_000);
-/// A keep-alive that is later than this was missed, and not merely sent again.
+/// A keep-alive that is later than this counts as missed rather than retransmitted.
 const KEEPALIVE_LATE: Millis = Millis(500);
-/// Whoever was heard within this time is there: one keep-alive of two may be lost.
+/// A worker heard from within this time counts as alive. It allows for one lost keep-alive.
 const HEARD_LATELY: Millis = Millis(2 * KEEPALIVE_EVERY.0 + KEEPALIVE_LATE.0);
-/// A leader that hears few of its workers ends this many sessions in a minute on gossip's word, or 5 % of all, whichever is
-/// more.
+/// The limit on gossip-based expiries per minute while fewer than half of the workers are alive. It rises to 5 % of the
+/// sessions if that is more.
 const ENDED_A_MINUTE: usize = 10;
-/// After this silence a session ends although the leader hears nobody.
+/// After this time a session expires even if the leader hears from no worker.
 const HOPELESS: Millis = Millis(10 * SESSION_TTL.0);
-/// A leader that has not looked for longer than this was frozen, or could not act.
+/// A longer gap between checks means that the leader was paused or unable to act.
 const LOOKS_WITHIN: Millis = Millis(2_000);
 
 const _: () = assert!(
@@ -27,37 +27,36 @@ const _: () = assert!(
     "whoever was heard lately is not ended on the word of others"
 );
 
-/// When each session was last heard, on the leader's monotonic clock.
+/// The time of each session's last keep-alive, on the leader's monotonic clock.
 #[derive(Debug)]
 pub struct SessionWatch {
     looked: Millis,
     heard: BTreeMap<SessionId, Millis>,
-    /// When sessions were ended on gossip's word while few were heard.
+    /// The times of recent rate-limited expiries.
     doubtful: Vec<Millis>,
 }
 
-/// An open session as the state has it, with what gossip says of its node.
+/// An open session and the evidence that its node has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenSessionFact {
-    /// Which.
+    /// The session's id.
     pub session: SessionId,
-    /// Gossip counts out the life of the node that opened the session, or a later one.
+    /// True if gossip reports the node as gone, in the session's generation or a later one.
     pub down: bool,
-    /// The node's host told this leader that nobody listens at its address any more.
+    /// True if the node's host told this leader that the port is closed.
     pub refused: bool,
 }
 
 impl OpenSessionFact {
-    /// Whether the end of the node shows: to members, which told all others, to this leader's own eyes, and by a keep-alive that
-    /// did not come. Each word can be forged, or be about another machine with the node's address, and then the node goes on
-    /// speaking; and a job that is taken back wrongly costs its work, since its holder's token is good for nothing then.
+    /// True if gossip, a closed port and a missed keep-alive all indicate a failure. Either of the first two can be
+    /// wrong (forged, or a reused address), and expiring a live session throws its work away.
     fn is_evident(&self, silence: Millis) -> bool {
         self.down && self.refused && silence > KEEPALIVE_EVERY + KEEPALIVE_LATE
     }
 }
 
 impl SessionWatch {
-    /// The memory of a leader that took office at `now`.
+    /// Creates the watch for a term that starts at `now`.
     pub fn new(now: Millis) -> Self {
         Self {
             looked: now,
@@ -66,18 +65,18 @@ impl SessionWatch {
         }
     }
 
-    /// A sign of life.
+    /// Records a keep-alive.
     pub fn heard(&mut self, session: SessionId, now: Millis) {
         self.heard.insert(session, now);
     }
 
-    /// The sessions to end now, and why. Forgets sessions that are not open any more.
+    /// Returns the sessions to expire, with reasons. Drops the timers of closed sessions.
     pub fn expire(&mut self, open: &[OpenSessionFact], now: Millis) -> Vec<(SessionId, Loss)> {
         self.forgive_own_absence(now);
         let known: BTreeSet<_> = open.iter().map(|fact| fact.session).collect();
         self.heard.retain(|session, _| known.contains(session));
         let silence = |fact: &OpenSessionFact| {
-            // A session that was never heard counts from when this leader saw it first.
+            // Without any keep-alive, the timer starts when this leader first sees the session.
             let heard = self.heard.entry(fact.session).or_insert(now);
             (*fact, now.since(*heard))
         };
@@ -102,7 +101,7 @@ impl SessionWatch {
             if !is_sure && heard == 0 {
                 continue;
             }
-            // After its TTL a worker has stopped its jobs by itself; before that they would be lost if it lives.
+            // Rate-limit only before the TTL. After it, even a live worker has stopped its jobs.
             if !is_sure && !is_over && 2 * heard < open.len() {
                 if self.doubtful.len() >= ENDED_A_MINUTE.max(open.len() / 20) {
                     continue;
@@ -114,7 +113,7 @@ impl SessionWatch {
         verdicts
     }
 
-    /// What was said while this leader was frozen may not have been heard yet. So that time is nobody's silence.
+    /// Excludes a pause of the leader from all timers, because keep-alives may still be queued.
     fn forgive_own_absence(&mut self, now: Millis) {
         let absent = now.since(self.looked).since(LOOKS_WITHIN);
         self.looked = now;

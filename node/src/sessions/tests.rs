@@ -1,4 +1,4 @@
-//! The rule, by what a leader hears and sees.
+//! Tests of the session expiry rule.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use riftmesh_statemachine::command::Loss;
 
 use super::rule::{OpenSessionFact, SessionWatch};
 
-/// Time between two looks, as in a node.
+/// The check interval in milliseconds, as in a real node.
 const LOOK: u64 = 250;
 
-/// A leader with workers, the first of which speak and the others do not any more.
+/// A leader and its workers. Only the first `speaking` workers send keep-alives.
 struct Fleet {
     watch: SessionWatch,
     facts: Vec<OpenSessionFact>,
@@ -20,7 +20,7 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// All of them have just been heard.
+    /// Starts with a fresh keep-alive from every worker.
     fn new(workers: u64, speaking: usize) -> Self {
         let fact = |session| OpenSessionFact {
             session: SessionId(session),
@@ -38,7 +38,7 @@ impl Fleet {
         fleet
     }
 
-    /// What gossip and the hosts say of those who do not speak.
+    /// Sets the gossip and port evidence for the silent workers.
     fn silent_are(&mut self, down: bool, refused: bool) {
         for fact in self.facts.iter_mut().skip(self.speaking) {
             (fact.down, fact.refused) = (down, refused);
@@ -51,8 +51,7 @@ impl Fleet {
         }
     }
 
-    /// Looks until the last keep-alive of the silent is `seconds` old; gives how many sessions ended on the way. Those are
-    /// not open any more.
+    /// Runs checks until the time is `seconds`. Removes expired sessions and returns their number.
     fn until(&mut self, seconds: f64) -> usize {
         let end = Millis((seconds * 1_000.0) as u64);
         let before = self.facts.len();
@@ -69,8 +68,7 @@ impl Fleet {
     }
 }
 
-/// A provider takes back 40 of 100 machines, whose hosts are silent from then on. Ten a minute were given up once, so that the
-/// last jobs waited for more than three minutes.
+/// A provider reclaims 40 of 100 machines. The rate limit must not apply, because it would delay their jobs by minutes.
 #[test]
 fn many_silent_hosts_are_given_up_as_soon_as_gossip_counts_them_out() {
     let mut fleet = Fleet::new(100, 60);
@@ -80,7 +78,7 @@ fn many_silent_hosts_are_given_up_as_soon_as_gossip_counts_them_out() {
     assert_eq!(fleet.until(600.0), 0, "whoever speaks stays");
 }
 
-/// A leader whose own network is down hears from gossip that all others are gone.
+/// To a partitioned leader, gossip reports all other nodes as down.
 #[test]
 fn a_leader_that_hears_nobody_gives_up_nobody() {
     for workers in [1, 5, 100] {
@@ -91,8 +89,8 @@ fn a_leader_that_hears_nobody_gives_up_nobody() {
     }
 }
 
-/// Where most of the workers fall silent at once it is more likely the way to them. They are given up a few at a time, until
-/// they have given up themselves.
+/// If most workers go silent at once, a partition is likely. Expiries are rate-limited until the TTL and grace period
+/// have passed.
 #[test]
 fn a_leader_that_hears_few_is_careful() {
     let mut fleet = Fleet::new(100, 20);
@@ -101,7 +99,7 @@ fn a_leader_that_hears_few_is_careful() {
     assert_eq!(fleet.until(41.0), 70);
 }
 
-/// Gossip alone says nothing against a worker that the leader hears, and silence alone counts after the TTL and the grace.
+/// Gossip never expires a session that sends keep-alives. Silence alone does after the TTL and grace period.
 #[test]
 fn silence_without_gossip_takes_a_ttl_and_the_grace() {
     let mut fleet = Fleet::new(3, 2);
@@ -111,8 +109,8 @@ fn silence_without_gossip_takes_a_ttl_and_the_grace() {
     assert_eq!(fleet.until(100.0), 0);
 }
 
-/// A closed port next to gossip's word ends a session with the first keep-alive that is missed, however few are heard. By
-/// itself it says nothing, since the way to the node may be closed for this leader alone.
+/// A closed port plus gossip expires a session at the first missed keep-alive, without a rate limit. A closed port
+/// alone does not, because it may be blocked only for this leader.
 #[test]
 fn a_closed_port_that_gossip_knows_of_ends_a_session_soon() {
     let mut fleet = Fleet::new(30, 0);
@@ -125,7 +123,7 @@ fn a_closed_port_that_gossip_knows_of_ends_a_session_soon() {
     assert_eq!(fleet.until(3.0), 30);
 }
 
-/// A leader that was stopped for a minute, and its gossip with it, finds that nobody has spoken. They have; it was not there.
+/// A leader that was paused for a minute must not count that time against its workers.
 #[test]
 fn the_absence_of_the_leader_is_nobodys_silence() {
     let mut fleet = Fleet::new(100, 100);

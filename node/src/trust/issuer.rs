@@ -1,5 +1,5 @@
-//! A voter's part in letting nodes in: it checks what a stranger shows, has the token spent by the log, and certifies the
-//! stranger's key. Of an answer that was lost the repeat gets another certificate for the same key, and costs no use.
+//! The voter's side of joining: validates a join token, spends it through the log and certifies the new node's key. A
+//! retry with the same key gets another certificate without spending another use.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ use crate::client::Client;
 use crate::protocol::{JoinReply, JoinRequest, Response, SecretText};
 use riftmesh_api::client::CallFailure;
 
-/// A spent token waits this long for its commit; the stranger asks again after that.
+/// The timeout for committing a token use. The joining node then retries.
 const COMMIT_MAX: Duration = Duration::from_secs(8);
-/// A bad word is given only from a state that is surely current; finding that out takes this long at most.
+/// The timeout for the read barrier that precedes a rejection.
 const READ_MAX: Duration = Duration::from_secs(1);
 
-/// Issues certificates. Only nodes that hold the cluster's authority have one of these.
+/// Issues certificates. Exists only on nodes that hold the certificate authority.
 pub struct Issuer {
     pub ring: AuthorityRing,
     pub raft: RaftNode,
     pub client: Arc<Client>,
-    /// Counts those who were sent away.
+    /// Counts rejected requests.
     pub refusals: Arc<Refusals>,
 }
 
@@ -42,12 +42,12 @@ struct Certified {
     authority: Vec<u8>,
 }
 
-/// Why there is no certificate.
+/// The reason why no certificate was issued.
 #[derive(Debug, PartialEq, Eq)]
 enum NotIssued {
-    /// A word for the count, and the reason.
+    /// A permanent rejection, with its metric label and message.
     No(&'static str, String),
-    /// Asking again may help.
+    /// A temporary failure.
     Later(String),
 }
 
@@ -77,7 +77,7 @@ impl Issuer {
         self.certify(&key, request.node, Role::Worker, at)
     }
 
-    /// Certifies the key of a node anew, whose present certificate has shown who it is.
+    /// Renews the certificate of a peer, which its current certificate has authenticated.
     pub async fn renew(&self, from: Peer, request: &[u8]) -> Response {
         let node = from.node;
         let renewed = async {
@@ -110,7 +110,7 @@ impl Issuer {
         }
     }
 
-    /// Asks the own state, and if that objects, a state that has surely seen everything.
+    /// Checks against the local state. Repeats a failed check after a read barrier, because the state may be stale.
     async fn judge(
         &self,
         judge: impl Fn(&State) -> Result<(), JoinFault>,
@@ -150,13 +150,13 @@ impl Issuer {
         })
     }
 
-    /// The key of an authority, for a voter, which may hold it.
+    /// Returns an authority's private key. The caller must already be authorized as a voter.
     pub fn key_of(&self, authority: BlobHash) -> Response {
         match self.ring.get(authority) {
             Some(known) => Response::AuthorityKey {
                 key: SecretText::from(known.to_pem()),
             },
-            // Another voter may have it, or this one later.
+            // Let the caller retry: another voter may have the key, or this one may get it.
             None => Response::Overloaded {
                 retry_after: Millis::from(READ_MAX),
             },

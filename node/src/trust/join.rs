@@ -1,5 +1,5 @@
-//! How a node comes to its certificate when it starts: it issues one to itself if it has the cluster's credential,
-//! finds the one on its disk, or asks the voters for one with a join token.
+//! Obtains a node's certificate at startup: issues it from the cluster credential, loads it from disk, or requests it
+//! with a join token.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,33 +20,34 @@ use crate::NodeConfig;
 use crate::hosts::{HostList, NEEDED_AGE};
 use crate::protocol::{JoinReply, JoinRequest};
 
-/// In the data directory: the key a node made for itself, until it is certified.
+/// The file in the data directory that holds the node's key until it is certified.
 const KEY_FILE: &str = "node.key";
-/// In the data directory: key and certificate of a node that came with a token.
+/// The file in the data directory that holds the node's key and certificate.
 const CREDENTIAL_FILE: &str = "node.credential";
-/// In the data directory: the token that it came with. It says nothing new about who is to be trusted.
+/// The file in the data directory that holds the id of the token already used, so that it is not mistaken for a new
+/// one.
 const TOKEN_FILE: &str = "join.token";
-/// One voter has this long to answer.
+/// The timeout for a join request to one voter.
 const ASK_MAX: Duration = Duration::from_secs(12);
-/// All of them together; the node ends then, and whatever runs it starts it again.
+/// The total timeout for joining. The node then exits, and its supervisor restarts it.
 const JOIN_MAX: Duration = Duration::from_secs(60);
 /// Time between two rounds over the seeds.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// What a node proves who it is with.
+/// The credentials with which a node authenticates.
 pub struct Identity {
     /// Its key and certificate.
     pub credential: NodeCredential,
     /// The cluster's authority, on nodes that were given it.
     pub authority: Option<AuthorityRing>,
-    /// Where a certificate that others issued is kept.
+    /// The file that stores the key and certificate.
     pub file: PathBuf,
 }
 
-/// Finds or gets the node's certificate, and notes the cluster in its directory.
+/// Loads or obtains the node's certificate, and records the cluster id in its data directory.
 ///
 /// # Errors
-/// There is none and none is to be had; the text says why and what to do.
+/// Fails if there is no valid certificate and none can be obtained.
 pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<Identity> {
     let file = data.path().join(CREDENTIAL_FILE);
     if let Some(path) = &config.credential {
@@ -63,7 +64,7 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
         {
             match join(config, data, token, &file).await {
                 Ok(credential) => credential,
-                // One from before the authority was replaced: what is here is newer.
+                // The token may predate an authority rotation, so keep the stored certificate.
                 Err(error) => {
                     tracing::warn!("the join token is not used: {error:#}");
                     *held
@@ -97,8 +98,8 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
     })
 }
 
-/// Whether a token is of this cluster and of an authority that the certificate here knows nothing of: it was replaced
-/// meanwhile.
+/// True if the token is for this cluster but pins an authority that the node does not trust, as happens after a
+/// rotation.
 fn is_of_another_authority(held: &NodeCredential, token: &JoinToken) -> bool {
     let known = held.authorities();
     let mut known = known.iter().map(|authority| BlobHash::of(authority));
@@ -110,7 +111,7 @@ fn is_used(data: &DataDir, token: &JoinToken) -> bool {
     used == Some(token.id.to_string())
 }
 
-/// A node that holds the authority issues its certificate itself, and trusts whom it trusted when it ran last.
+/// Issues the node's certificate from the cluster credential, keeping the authorities trusted in its last run.
 fn certify_itself(
     role: Role,
     data: &mut DataDir,
@@ -136,11 +137,10 @@ fn certify_itself(
     })
 }
 
-/// What others know the node of a directory by, for whoever runs it; it does not run now. With the cluster's
-/// credential that is a certificate that was issued just now.
+/// Returns the credential of a stopped node, for its supervisor. With the cluster credential, issues a new certificate.
 ///
 /// # Errors
-/// There is none, or it cannot be used any more.
+/// Fails if the certificate is missing or no longer valid.
 pub fn present(data: &mut DataDir, credential: Option<&Path>) -> anyhow::Result<NodeCredential> {
     let file = data.path().join(CREDENTIAL_FILE);
     match credential {
@@ -149,7 +149,7 @@ pub fn present(data: &mut DataDir, credential: Option<&Path>) -> anyhow::Result<
     }
 }
 
-/// Whom the node trusted when it ran last; nobody, if an operator has given it another authority since.
+/// Returns the authorities trusted in the last run, or none if an operator has since supplied a different authority.
 fn still_trusted(ring: &AuthorityRing, trusted: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let issuer = trusted.first().map(|authority| BlobHash::of(authority));
     if issuer == Some(ring.present().fingerprint()) {
@@ -159,7 +159,7 @@ fn still_trusted(ring: &AuthorityRing, trusted: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     }
 }
 
-/// What lies in the data directory.
+/// The state of the stored certificate.
 enum Saved {
     Valid(Box<NodeCredential>),
     Expired,
@@ -192,7 +192,7 @@ fn check_same_cluster(
     Ok(())
 }
 
-/// Makes a key, has it certified, and keeps both.
+/// Has the node's key certified with `token`, and stores the credential.
 async fn join(
     config: &NodeConfig,
     data: &DataDir,
@@ -235,8 +235,8 @@ async fn join(
     Ok(credential)
 }
 
-/// The key to be certified: that of an expired certificate, one that waits for its first, or a new one. It is on the
-/// disk before anybody hears of it, so that a repeat after a crash is the same node's.
+/// Returns the key to certify: the old certificate's, a pending key, or a new one. A new key is stored before it is
+/// used, so that a retry after a crash presents the same key.
 fn pending_key(pending: &std::path::Path, file: &std::path::Path) -> anyhow::Result<NodeKey> {
     if file.exists() {
         return NodeKey::read(file).context("the key of this node");
@@ -249,8 +249,8 @@ fn pending_key(pending: &std::path::Path, file: &std::path::Path) -> anyhow::Res
     Ok(key)
 }
 
-/// Looks at what a voter gave before it is believed. Its authority need not be the one that the token pins: that one
-/// has shown who the voter is, and may be being replaced.
+/// Validates the issued certificate. During a rotation its issuer may differ from the token's pinned authority, which
+/// has already authenticated the voter.
 fn accept(
     key: &NodeKey,
     certificate: &[u8],
@@ -271,7 +271,7 @@ fn accept(
     Ok(credential)
 }
 
-/// What one seed said.
+/// The outcome of a join request to one seed.
 enum Said {
     Certified(Vec<u8>, Vec<u8>),
     No(String),

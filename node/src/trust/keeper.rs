@@ -1,4 +1,4 @@
-//! Keeps a node's certificate valid: renews it at half of its life, and when an operator asks.
+//! Renews the node's certificate at half of its lifetime, or on an operator's request.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,31 +23,31 @@ use crate::protocol::{Request, Response};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::client::CallFailure;
 
-/// An authority that lives no longer than this should be replaced.
+/// Warn when the certificate authority expires within this time.
 const AUTHORITY_WARNING: Millis = Millis::from_secs(180 * 24 * 3_600);
-/// The wall clock is looked at this often: it may have been set.
+/// The interval for rereading the wall clock, which may jump.
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
-/// Longest wait before a renewal that failed is tried again.
+/// The maximum delay before a failed renewal is retried.
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
-/// Shortest.
+/// The minimum delay before a failed renewal is retried.
 const RETRY_MIN: Duration = Duration::from_secs(10);
-/// The voters have this long for a renewal; a person who asked for it is promised an answer in two seconds.
+/// The timeout for a renewal, which leaves time to answer an operator within two seconds.
 const RENEWAL_MAX: Duration = Duration::from_millis(1_500);
 
-/// The log speaks of an authority that ends soon this often.
+/// The interval between log warnings about an expiring authority.
 const WARN_EVERY: Millis = Millis::from_secs(24 * 3_600);
 
-/// When what others trust a node by ends, in milliseconds since the Unix epoch.
+/// Expiry times, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expiries {
-    /// Its certificate.
+    /// The expiry of the node's certificate.
     pub certificate: Millis,
-    /// The authority that issued that.
+    /// The expiry of the issuing authority.
     pub authority: Millis,
 }
 
 impl Expiries {
-    /// Those of a credential.
+    /// Reads the expiry times from a credential.
     pub(super) fn of(credential: &NodeCredential) -> Self {
         let certificate = credential.expires();
         let authority = credential.authority_expires().inspect_err(
@@ -55,12 +55,12 @@ impl Expiries {
         );
         Self {
             certificate,
-            // Nothing of it is good for longer than this for all that is known.
+            // If the authority's expiry cannot be read, assume that it expires with the certificate.
             authority: authority.unwrap_or(certificate),
         }
     }
 
-    /// What to say about an authority that ends soon.
+    /// Returns a warning if the authority expires soon.
     pub fn authority_warning(&self, now: Millis) -> Option<String> {
         let left = self.authority.since(now);
         (left < AUTHORITY_WARNING).then(|| {
@@ -75,34 +75,33 @@ pub struct CertificateKeeper {
     pub(super) link: Arc<QuicLink>,
     pub(super) file: PathBuf,
     pub(super) renewal: Renewal,
-    /// For orders to the log, on a voter. Set once, after the parts that need this keeper.
+    /// A voter's client for rotation commands. Set after construction, because the client depends on this keeper.
     pub(super) orders: OnceLock<Client>,
-    /// Also says when a renewal may be under way: there is one at a time.
+    /// The current credential. The lock also serializes renewals.
     pub(super) credential: Mutex<NodeCredential>,
     pub(super) expires: watch::Sender<Expiries>,
-    /// What this node has said of itself in the rotation under way.
+    /// The last rotation phase that this node reported as completed.
     pub(super) reported: Mutex<Option<(BlobHash, RotationPhase)>>,
-    /// Held while an operator's order to replace the authority is carried out.
+    /// Held while an operator's request starts a rotation.
     pub(super) beginning: Mutex<()>,
-    /// Counts those who were sent away at the door.
+    /// Counts rejected join and renewal requests.
     refusals: Arc<Refusals>,
-    /// Wall-clock time.
     wall: WallClock,
 }
 
-/// Tells wall-clock time; another than the system's in tests.
+/// A wall clock that tests can replace.
 type WallClock = Box<dyn Fn() -> Millis + Send + Sync>;
 
-/// Who certifies the node anew.
+/// The issuer of renewed certificates.
 pub(super) enum Renewal {
     /// The node itself, which holds the authority.
     Own(AuthorityRing),
-    /// The voters.
+    /// A voter, reached through this client.
     Voters(Arc<Client>),
 }
 
 impl CertificateKeeper {
-    /// Keeps what the node started with, for as long as `link` uses it.
+    /// Creates a keeper for the identity that `link` was started with.
     pub fn new(name: String, identity: Identity, link: Arc<QuicLink>, client: Arc<Client>) -> Self {
         Self::with_clock(name, identity, link, client, Box::new(wall_clock))
     }
@@ -133,22 +132,22 @@ impl CertificateKeeper {
         }
     }
 
-    /// Puts orders about the authority into the log with `client` from now on. A second call changes nothing.
+    /// Sets the client for rotation commands. Later calls have no effect.
     pub fn order_with(&self, client: Client) {
         self.orders.get_or_init(|| client);
     }
 
-    /// Where the others that send somebody away count it.
+    /// Returns the shared counters of rejected requests.
     pub fn refusals(&self) -> Arc<Refusals> {
         Arc::clone(&self.refusals)
     }
 
-    /// When the present certificate and its authority expire, as that changes.
+    /// Subscribes to the expiry times of the current certificate and its authority.
     pub fn expires(&self) -> watch::Receiver<Expiries> {
         self.expires.subscribe()
     }
 
-    /// Renews the certificate at half of its life, for as long as the node runs.
+    /// Renews the certificate at half of its lifetime, for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         if let Err(error) = self.open_doors().await {
             tracing::error!(
@@ -165,9 +164,9 @@ impl CertificateKeeper {
             };
             let now = (self.wall)();
             let wait = due.since(now).duration();
-            // One that has yet to begin was issued by a clock that ran ahead, and nobody takes it.
+            // Renew at once if the certificate is not valid yet: its issuer's clock was ahead, and peers reject it.
             if wait > Duration::ZERO && begins <= now {
-                // In pieces, since the wall clock may be set meanwhile.
+                // Sleep in short steps, because the wall clock may jump.
                 sleep(wait.min(CLOCK_EVERY)).await;
                 continue;
             }
@@ -180,7 +179,7 @@ impl CertificateKeeper {
         }
     }
 
-    /// Says in the log that the authority ends soon, unless that was said lately.
+    /// Logs a rate-limited warning if the authority expires soon.
     fn warn(&self, said: &mut Option<Millis>) {
         let now = (self.wall)();
         if said.is_some_and(|said| now.since(said) < WARN_EVERY) {
@@ -212,7 +211,7 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// How often this node has turned somebody away since it started, by reason.
+    /// Returns the number of rejected connections and requests since startup, by reason.
     pub fn refused(&self) -> BTreeMap<String, u64> {
         let mut all = BTreeMap::new();
         for (word, count) in self
@@ -325,7 +324,7 @@ mod tests {
 
     const NODE: NodeId = NodeId(7);
 
-    /// Nobody is there to be asked; notes when somebody wanted to.
+    /// An empty voter directory that records the time of each lookup.
     #[derive(Clone, Default)]
     struct Nobody(Arc<StdMutex<Vec<Instant>>>);
 
@@ -342,12 +341,12 @@ mod tests {
         keeper: Arc<CertificateKeeper>,
         asked: Nobody,
         began: Instant,
-        /// Wall-clock time then.
+        /// The wall-clock time at `began`.
         wall: Millis,
     }
 
     impl World {
-        /// A node that certifies itself, or one that has to ask voters. The wall clock goes with tokio's.
+        /// Creates a node that holds the authority if `own` is true. The wall clock follows tokio's clock.
         fn new(own: bool) -> Self {
             let folder = tempfile::tempdir().unwrap();
             let (began, wall) = (Instant::now(), wall_clock());
@@ -394,7 +393,7 @@ mod tests {
         }
     }
 
-    /// A certificate is replaced when half of its life is over, again and again, and what replaces it is on the disk.
+    /// Renewal repeats, and each new certificate is stored on disk.
     #[tokio::test(start_paused = true)]
     async fn a_certificate_is_renewed_at_half_of_its_life() {
         let world = World::new(true);
@@ -421,7 +420,7 @@ mod tests {
         world.link.close().await;
     }
 
-    /// The authority's end is announced half a year ahead, and what is left of it is right.
+    /// The warning starts half a year before the authority expires.
     #[tokio::test(start_paused = true)]
     async fn the_authority_s_end_is_announced() {
         let world = World::new(true);
@@ -436,7 +435,7 @@ mod tests {
         world.link.close().await;
     }
 
-    /// A renewal that fails is tried again, more and more often as the end comes nearer, and never without a pause.
+    /// Retries become more frequent as the expiry approaches.
     #[tokio::test(start_paused = true)]
     async fn a_renewal_that_fails_is_tried_again() {
         let world = World::new(false);

@@ -1,4 +1,4 @@
-//! How a node proves who it is: where its certificate comes from, how it stays valid, and, on a voter, who else gets one.
+//! Node certificates: joining, issuing, renewal, revocation, authority rotation and authorization by role.
 
 mod issuer;
 mod join;

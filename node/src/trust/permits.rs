@@ -1,5 +1,5 @@
-//! What a certificate allows its holder to ask of a voter. Workers are other people's machines: they work, look, and
-//! hand on what their operators say about jobs and models. They decide nothing about nodes and trust.
+//! Authorizes requests by the role in the caller's certificate. Workers are less trusted: they may run jobs, read, and
+//! forward orders about jobs and models, but not manage nodes or certificates.
 
 use riftmesh_base::{NodeId, Role, SessionId};
 use riftmesh_statemachine::command::{Body, Command};
@@ -9,13 +9,13 @@ use riftmesh_statemachine::trust::TrustVerb;
 use crate::client::Caller;
 use crate::protocol::Request;
 
-/// Settings that begin like this decide who votes, and what other machines remove from their disks.
+/// Setting prefixes reserved for voters, because they control Raft membership and blob deletion on other nodes.
 const OF_MACHINES: [&str; 2] = ["autopilot.", "blobs."];
 
-/// Whether `caller` may ask `request`; `owner` knows whose a session is.
+/// Checks that `caller` may send `request`. `owner` maps a session to its node.
 ///
 /// # Errors
-/// The reason, for the caller and the log.
+/// Returns the reason for a denial.
 pub fn permit(
     caller: &Caller,
     request: &Request,
@@ -67,7 +67,7 @@ pub fn permit(
     })
 }
 
-/// A session that is not known is left to the state to refuse.
+/// True unless the session belongs to another node. The state machine refuses unknown sessions.
 fn is_own(
     worker: NodeId,
     session: SessionId,
@@ -76,14 +76,14 @@ fn is_own(
     owner(session).is_none_or(|node| node == worker)
 }
 
-/// Every command is named here, so that a new one is not allowed by accident.
+/// True if a worker may propose `body`. The match is exhaustive, so that a new command is not allowed by accident.
 fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option<NodeId>) -> bool {
     match body {
         Body::AdmitNode(record) => record.id == worker && record.role == Role::Worker,
         Body::OpenSession { node, .. }
         | Body::OpenWorker { node, .. }
         | Body::AddHolder { node, .. } => *node == worker,
-        // A network from outside, which it has to have itself.
+        // A worker may import only a model that it holds itself.
         Body::RegisterModel { model, .. } => model.holder == worker,
         Body::WriteSetting(write) => {
             let mut reserved = OF_MACHINES.into_iter();
@@ -92,19 +92,19 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         Body::ExpireSession { session, .. } | Body::Claim { session, .. } => {
             is_own(worker, *session, owner)
         }
-        // Of itself, that it follows the others to another authority.
+        // A worker may report only its own progress in an authority rotation.
         Body::Trust(TrustVerb::Rotate(RotationVerb::Adopt { node, .. })) => *node == worker,
-        // Of jobs they hold: the token decides.
+        // The fencing token authorizes these.
         Body::Progress { .. }
         | Body::Complete { .. }
         | Body::Fail { .. }
         | Body::Release { .. }
         | Body::TimedOut { .. }
-        // What an operator may say at any node.
+        // Operators may send these through any node.
         | Body::Submit { .. }
         | Body::SubmitWith { .. }
         | Body::SubmitJobs(_)
-        // A checkpoint carries the token, the rest is a submission.
+        // Either a checkpoint, which carries a fencing token, or a submission.
         | Body::Hold(_)
         | Body::Cancel { .. }
         | Body::Requeue { .. }
@@ -115,7 +115,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::PutBack { .. }
         | Body::Lock(_)
         | Body::SetTenant { .. } => true,
-        // The leader's own, and what concerns nodes and trust.
+        // Scheduler commands, and the management of nodes and certificates.
         Body::FoundCluster { .. }
         | Body::ForgetNode { .. }
         | Body::DrainNode { .. }
@@ -162,7 +162,7 @@ mod tests {
         })
     }
 
-    /// The authority's key goes from voter to voter and to nobody else.
+    /// Only voters may fetch the authority's private key.
     #[test]
     fn workers_never_get_the_authority() {
         let asked = |role| {
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(asked(Role::Voter), Ok(()));
     }
 
-    /// A rented machine cannot make itself a voter, speak for another one, or let anybody in; a voter can.
+    /// A worker cannot make itself a voter, act for another node or create join tokens. A voter can.
     #[test]
     fn workers_decide_nothing_about_trust() {
         let token = NewToken {
@@ -254,8 +254,8 @@ mod tests {
         }
     }
 
-    /// With two settings a rented machine could have a voter that starts anew removed for good, and with another one have all
-    /// nodes remove what they keep for an older snapshot. What a cluster learns it may say, as any operator.
+    /// With these settings a worker could get a restarting voter removed, or delete blobs that older snapshots need.
+    /// Learning settings are allowed.
     #[test]
     fn workers_decide_nothing_about_other_machines() {
         let set = |key: &str, value: Option<&str>| {

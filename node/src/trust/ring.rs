@@ -1,5 +1,4 @@
-//! The keys of the cluster's authority that this node holds: the one it certifies with, and, while another replaces it, the
-//! other one.
+//! The certificate authority keys that this node holds: the signing key and, during a rotation, a second one.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,23 +8,22 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId};
 use riftmesh_transport::{ClusterAuthority, CredentialError};
 
-/// In the data directory: the authority in force, on nodes that have seen one replaced. Elsewhere it is the file of
-/// `--credential`.
+/// The file in the data directory that holds the current authority after a rotation. Before that, `--credential` does.
 const PRESENT_FILE: &str = "authority.credential";
-/// In the data directory: the authority that is to replace it.
+/// The file in the data directory that holds the next authority during a rotation.
 const NEXT_FILE: &str = "authority.next";
 
-/// In the data directory: which authority the node had been given when another one replaced it. The file that it was given
-/// stays where it is, and is out of date.
+/// The file in the data directory that records the fingerprint of the `--credential` file that a rotation made
+/// obsolete.
 const OUTDATED_FILE: &str = "authority.outdated";
 
-/// The authorities of one node. Clones share them.
+/// A node's key ring of certificate authorities. Clones share it.
 #[derive(Clone)]
 pub struct AuthorityRing(Arc<Shared>);
 
 struct Shared {
     folder: PathBuf,
-    /// The one that the node was given.
+    /// The fingerprint of the authority in `--credential`.
     given: BlobHash,
     keys: Mutex<Keys>,
 }
@@ -36,12 +34,12 @@ struct Keys {
 }
 
 impl AuthorityRing {
-    /// The authority that the node was `given`, with those that lie in its data directory `folder`. It certifies with the
-    /// one that it certified with last, `used`, if that is among them; unless it was given another one since the last change, as after a
-    /// change that it has missed.
+    /// Loads the authorities in `folder` and adds `given`. Signs with `used`, the last signing authority, if it is
+    /// among them. But if `given` has changed since the last rotation, for example after a missed one, signs with
+    /// `given`.
     ///
     /// # Errors
-    /// A file cannot be used; the text says why.
+    /// Fails if a file is unreadable or belongs to another cluster.
     pub fn open(
         given: ClusterAuthority,
         folder: &Path,
@@ -55,7 +53,7 @@ impl AuthorityRing {
                 all.push(Arc::new(read(&path, cluster)?));
             }
         }
-        // None where there was no change yet.
+        // The file does not exist before the first rotation.
         let outdated = std::fs::read_to_string(folder.join(OUTDATED_FILE)).ok();
         let is_new = outdated.is_some_and(|outdated| outdated != fingerprint.to_string());
         let last = all
@@ -79,12 +77,12 @@ impl AuthorityRing {
         self.0.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The one that certifies.
+    /// Returns the current signing authority.
     pub fn present(&self) -> Arc<ClusterAuthority> {
         Arc::clone(&self.keys().present)
     }
 
-    /// The one with this fingerprint, if it is here.
+    /// Returns the authority with this fingerprint, if this node holds its key.
     pub fn get(&self, fingerprint: BlobHash) -> Option<Arc<ClusterAuthority>> {
         let keys = self.keys();
         let mut all = std::iter::once(&keys.present).chain(&keys.others);
@@ -92,11 +90,10 @@ impl AuthorityRing {
             .cloned()
     }
 
-    /// The authority that is to replace the present one: the one that was made for that before and is not among `trusted`,
-    /// or a new one. It is on the disk when this returns.
+    /// Returns the next authority, stored on disk. Reuses an earlier one that is not yet in `trusted`, or creates one.
     ///
     /// # Errors
-    /// No randomness, or the disk's.
+    /// Fails if key generation or disk access fails.
     pub fn next(&self, trusted: &[BlobHash]) -> anyhow::Result<Arc<ClusterAuthority>> {
         let cluster = self.present().cluster();
         let path = self.0.folder.join(NEXT_FILE);
@@ -111,10 +108,10 @@ impl AuthorityRing {
         self.keep(next)
     }
 
-    /// Takes the key of the next authority, which another voter gave.
+    /// Stores the next authority's key, received from another voter.
     ///
     /// # Errors
-    /// It is not the one with that fingerprint, or the disk's.
+    /// Fails if the key does not match `fingerprint` or cannot be written.
     pub fn take(&self, pem: &str, fingerprint: BlobHash) -> anyhow::Result<Arc<ClusterAuthority>> {
         let next = ClusterAuthority::from_pem(pem).context("the next authority")?;
         anyhow::ensure!(
@@ -135,7 +132,7 @@ impl AuthorityRing {
         next
     }
 
-    /// Certifies with the one that has this fingerprint from now on; false if it is not here.
+    /// Makes this authority the signing one. Returns false if the node does not hold its key.
     pub fn switch(&self, fingerprint: BlobHash) -> bool {
         let keys = &mut *self.keys();
         if keys.present.fingerprint() == fingerprint {
@@ -149,11 +146,11 @@ impl AuthorityRing {
         true
     }
 
-    /// Keeps the present one as the only one, since the other was replaced, or was not to replace it after all. False if
-    /// it was the only one before.
+    /// Drops all but the signing authority, after a completed or aborted rotation. Returns false if there was nothing
+    /// to drop.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on disk errors.
     pub fn settle(&self) -> Result<bool, CredentialError> {
         let keys = &mut *self.keys();
         let (present, next) = (
@@ -204,8 +201,7 @@ mod tests {
         ClusterAuthority::create(ClusterId([7; 16]), wall_clock()).unwrap()
     }
 
-    /// A node that is killed anywhere in a rotation starts again with the authority it certified with last, and finds the
-    /// key of the next one where it left it.
+    /// A restart at any point of a rotation restores the signing authority and the next key.
     #[test]
     fn a_rotation_survives_restarts() {
         let folder = tempfile::tempdir().unwrap();
@@ -220,7 +216,7 @@ mod tests {
         assert_eq!(ring.present().fingerprint(), old);
         let next = ring.next(&[]).unwrap().fingerprint();
         assert_ne!(next, old);
-        // The order got lost: asked again, it is the same one.
+        // A retry after a lost command reuses the same key.
         let ring = open(Some(old));
         assert_eq!(ring.present().fingerprint(), old);
         assert_eq!(ring.next(&[]).unwrap().fingerprint(), next);
@@ -231,12 +227,12 @@ mod tests {
         assert!(ring.settle().unwrap());
         assert!(!ring.settle().unwrap(), "there is nothing left to settle");
         assert!(ring.get(old).is_none());
-        // The file that the node was given is out of date from here on.
+        // The `--credential` file is obsolete from here on.
         let ring = open(Some(next));
         assert_eq!(ring.present().fingerprint(), next);
         let third = ring.next(&[next]).unwrap().fingerprint();
         assert!(![old, next].contains(&third));
-        // It was not to be.
+        // Abort the second rotation.
         let ring = open(Some(next));
         ring.settle().unwrap();
         let ring = open(Some(next));
@@ -244,7 +240,7 @@ mod tests {
         assert!(ring.get(third).is_none());
     }
 
-    /// A node that has missed a change is given the new authority's file. The old file does not bring the old one back.
+    /// A node that missed a rotation uses a new credential file. The old file does not restore the old authority.
     #[test]
     fn another_file_counts() {
         let folder = tempfile::tempdir().unwrap();
@@ -262,7 +258,6 @@ mod tests {
         assert_eq!(certifies(&third, third.fingerprint()), third.fingerprint());
     }
 
-    /// Another voter's word does not make an authority: what came has to be what was asked for.
     #[test]
     fn the_key_that_comes_is_looked_at() {
         let folder = tempfile::tempdir().unwrap();

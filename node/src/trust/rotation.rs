@@ -1,5 +1,5 @@
-//! A node's part in replacing the authority: it trusts whom the cluster trusts, gets a certificate of the authority that
-//! the cluster wants, and says when it has.
+//! A node's part in rotating the certificate authority: it updates its trust store, renews its certificate under the
+//! new authority, and reports each phase.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use crate::client::{Client, deadlines};
 use crate::http::AnswerError;
 use crate::protocol::{AuthorityNews, Request, Response};
 
-/// Authorities trusted at a time.
+/// The maximum number of trusted authorities.
 const TRUSTED_MAX: usize = 2;
-/// A voter waits this long for a state that is surely current.
+/// The timeout for the read barrier.
 const CURRENT_MAX: Duration = Duration::from_secs(2);
-/// A person who begins a rotation is promised an answer in two seconds.
+/// The timeout for starting a rotation, which leaves time to answer the operator within two seconds.
 const BEGIN_MAX: Duration = Duration::from_millis(1_400);
 
-/// What the cluster's state says about authorities.
+/// Reads the trusted authorities and the rotation phase from the state.
 pub fn news(state: &State) -> AuthorityNews {
     let rotation = state.rotation(wall_clock());
     AuthorityNews {
@@ -43,7 +43,7 @@ pub fn news(state: &State) -> AuthorityNews {
 }
 
 impl AuthorityNews {
-    /// Whether it can be what a voter says.
+    /// Checks the size limits, and that the next authority is among the trusted ones.
     fn check(&self) -> Result<(), String> {
         let trusted = &self.trusted;
         let small = |certificate: &Vec<u8>| certificate.len() <= AUTHORITY_BYTES_MAX;
@@ -55,7 +55,7 @@ impl AuthorityNews {
         Err("malformed news about authorities".to_owned())
     }
 
-    /// The authority that certificates are to be of, none as long as there never was another.
+    /// Returns the authority that should issue certificates, or `None` before the first rotation.
     fn wanted(&self) -> Option<BlobHash> {
         match self.rotation {
             Some((next, RotationPhase::Renewing)) => Some(next),
@@ -64,7 +64,7 @@ impl AuthorityNews {
     }
 }
 
-/// Follows a voter's own state until the node stops.
+/// Applies authority changes from a voter's local state until the node stops.
 pub async fn follow_own(
     keeper: Arc<CertificateKeeper>,
     raft: RaftNode,
@@ -72,7 +72,7 @@ pub async fn follow_own(
     stopping: watch::Receiver<bool>,
 ) {
     until_stopped(stopping, async {
-        // What was true before this node was stopped may be long over.
+        // Catch up first, because the state may be outdated after a restart.
         while raft.linearizable(CURRENT_MAX).await.is_err() {
             sleep(LOOK_EVERY).await;
         }
@@ -85,7 +85,7 @@ pub async fn follow_own(
     .await;
 }
 
-/// Asks the voters until the node stops.
+/// Polls the voters for authority changes until the node stops.
 pub async fn follow_asked(
     keeper: Arc<CertificateKeeper>,
     client: Client,
@@ -108,7 +108,7 @@ pub async fn follow_asked(
 }
 
 impl CertificateKeeper {
-    /// Does what the news ask for, as far as it can be done now; the next look goes on.
+    /// Brings this node in line with the cluster's authorities. The next poll retries after a failure.
     async fn heed(&self, news: &AuthorityNews, client: &Client) {
         if let Err(reason) = self.try_heed(news, client).await {
             tracing::warn!(
@@ -137,7 +137,7 @@ impl CertificateKeeper {
         }
     }
 
-    /// Trusts exactly these authorities besides the one of the node's own certificate.
+    /// Sets the trust store to `authorities` plus the issuer of the node's own certificate.
     async fn trust(&self, authorities: &[Vec<u8>]) -> Result<(), String> {
         let mut credential = self.credential.lock().await;
         let told = credential.trusting(authorities);
@@ -153,13 +153,13 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// Gets the key of the next authority from another voter, on a node that certifies.
+    /// Fetches the next authority's key from another voter, if this node issues certificates.
     async fn get_key(&self, next: BlobHash, client: &Client) -> Result<(), String> {
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(());
         };
         let role = self.credential.lock().await.facts().role;
-        // A worker that was given the credential by hand is given the next one by hand.
+        // Workers may not fetch keys, so an operator must copy the next credential to them.
         if role == Role::Worker || ring.get(next).is_some() {
             return Ok(());
         }
@@ -196,7 +196,7 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// Says once what this node has done.
+    /// Reports, once, that this node has completed `phase`.
     async fn report(
         &self,
         next: BlobHash,
@@ -222,13 +222,13 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// There is no rotation: what was kept for one is not needed.
+    /// Cleans up after a rotation has ended.
     async fn forget_rotation(&self) -> Result<(), String> {
         *self.reported.lock().await = None;
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(());
         };
-        // An operator's order may be on its way with a key that is on the disk already.
+        // Keep the next key if a command that starts a rotation is in flight.
         let credential = self.credential.lock().await;
         if self.beginning.try_lock().is_err()
             || ring.present().fingerprint() != credential.authority()
@@ -243,7 +243,8 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// Uses a credential, on the disk first: a node that starts again must not trust fewer than its peers expect.
+    /// Switches to a new credential. Stores it first, so that after a crash the node still trusts all authorities that
+    /// its peers expect.
     pub(super) fn use_from_now_on(
         &self,
         held: &mut NodeCredential,
@@ -258,7 +259,7 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// A node that starts in the middle of a rotation lets strangers of both authorities in, as it did before.
+    /// After a restart during a rotation, makes the join endpoint accept tokens of both authorities again.
     pub(super) async fn open_doors(&self) -> Result<(), String> {
         let credential = self.credential.lock().await;
         let others = self.others(&credential)?;
@@ -269,7 +270,7 @@ impl CertificateKeeper {
         opened.map_err(|error| error.to_string())
     }
 
-    /// What strangers are shown whose tokens pin another trusted authority than that of `credential`.
+    /// Issues the certificates to present to joining nodes whose tokens pin another trusted authority.
     fn others(&self, credential: &NodeCredential) -> Result<Vec<NodeCredential>, String> {
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(Vec::new());
@@ -290,10 +291,10 @@ impl CertificateKeeper {
             .collect()
     }
 
-    /// Begins to replace the authority, or finds that it is under way.
+    /// Starts an authority rotation, unless it is already in progress.
     ///
     /// # Errors
-    /// This node does not hold the authority, or the log did not take the order; the text says which.
+    /// Fails if this node is not a voter with the authority's key, or the proposal fails.
     pub(super) async fn begin(&self, trusted: &[BlobHash]) -> Result<(), AnswerError> {
         let (Renewal::Own(ring), Some(client)) = (&self.renewal, self.orders.get()) else {
             let reason = "this node is no voter with the cluster's authority; ask a voter's machine (--addr)";

@@ -1,4 +1,4 @@
-//! Tells the endpoint whom the cluster trusts no more: voters read it in the state, workers ask voters.
+//! Keeps the QUIC endpoint's revocation list current. Voters read it from the state, and workers poll the voters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use tokio::time::sleep;
 use crate::client::{Client, deadlines};
 use crate::protocol::{Request, Response};
 
-/// A voter looks this often.
+/// The interval at which a voter reads its state.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A worker asks this often.
+/// The interval at which a worker polls the voters.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(15);
 
 /// Reads the revocations in a voter's state until the node stops.
@@ -32,7 +32,7 @@ pub async fn follow_state(raft: RaftNode, link: Arc<QuicLink>, stopping: watch::
     .await;
 }
 
-/// Asks the voters for the revocations until the node stops. What was heard last stays in force while none answers.
+/// Polls the voters for revocations until the node stops. The last list stays in force while no voter responds.
 pub async fn follow_voters(client: Client, link: Arc<QuicLink>, stopping: watch::Receiver<bool>) {
     until_stopped(stopping, async {
         let mut known = BTreeSet::new();
@@ -51,8 +51,8 @@ pub async fn follow_voters(client: Client, link: Arc<QuicLink>, stopping: watch:
     .await;
 }
 
-/// A revocation is for ever, and the voter that answers may be behind: whom it does not name is not trusted again. Only
-/// beyond what a voter keeps itself counts the newest answer alone.
+/// Merges an answer into `known`, because revocations are permanent and the voter may be stale. If the union exceeds
+/// the state's own limit, keeps only the new answer.
 fn hear(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
     known.extend(&nodes);
     if known.len() > REVOCATIONS_MAX {
@@ -60,14 +60,14 @@ fn hear(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
     }
 }
 
-/// Works until the node stops.
+/// Runs `work` until the node stops.
 pub(super) async fn until_stopped(
     mut stopping: watch::Receiver<bool>,
     work: impl Future<Output = ()>,
 ) {
     tokio::select! {
         () = work => {}
-        // The sender ends with the node.
+        // The sender is dropped with the node.
         _ = stopping.changed() => {}
     }
 }
@@ -76,7 +76,7 @@ pub(super) async fn until_stopped(
 mod tests {
     use super::*;
 
-    /// A voter that had been away answers from the state it had then: who was revoked meanwhile stays out.
+    /// A stale voter's shorter list does not undo a revocation.
     #[test]
     fn who_was_revoked_stays_revoked() {
         let mut known = BTreeSet::new();

@@ -1,8 +1,8 @@
-//! What does not get into the log, whoever proposes it.
+//! Validates commands before they enter the log.
 //!
-//! The state machine refuses what breaks its rules, but every voter has the entry by then, and a rule that it lacks it can only be given with
-//! a new level: entries that exist go on meaning what they meant. A voter that is asked can refuse at once. So here are the bounds that the
-//! state machine leaves open. Without them one worker could make the state, or the time that an entry takes, as large as it likes.
+//! The state machine sees a command only after it is replicated, and a new rule there needs a new feature level. So the
+//! limits that it lacks are enforced here. Without them, one worker could grow the state, or the time to apply an
+//! entry, without bound.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,15 @@ use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::order::{JobOrder, OrderVerb};
 use riftmesh_statemachine::{State, check_name};
 
-/// Bytes for the errors of unfinished jobs, all together. The state's own bound on the queue does not count them, and with a full queue whose
-/// jobs all fail they would take most of a snapshot.
+/// The total size limit for the errors of unfinished jobs. The queue's own limit excludes them, and in a full queue of
+/// failing jobs they would fill most of a snapshot.
 const ERRORS_BYTES_MAX: usize = 32 << 20;
 
-/// Checks a command before it is proposed, and cuts the error of a failed attempt to `error_bytes_max`, which is asked for such an attempt
-/// alone. Bounds that the state machine has are left to it.
+/// Validates a command, and truncates the error of a `Fail` to `error_bytes_max()`. Does not repeat the state machine's
+/// checks.
 ///
 /// # Errors
-/// What is wrong with the command, in words. Proposing it again is of no use.
+/// Returns the reason why the command is invalid. Retrying will not help.
 pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result<(), String> {
     match body {
         Body::Lock(
@@ -63,12 +63,12 @@ pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result
     }
 }
 
-/// The refusal of a lock that is not held names it, and the state keeps refusals for clients that ask again.
+/// Limits lock names, because refusals quote them and are stored in the deduplication table.
 fn check_lock(name: &str) -> Result<(), String> {
     check_name("the name of a lock", name).map_err(|refusal| refusal.to_string())
 }
 
-/// The state enters every configuration that it hears of, has room for a few, and forgets none.
+/// Rejects unknown configurations, because the state has room for only a few and never removes any.
 fn check_configurations<'n>(
     names: impl IntoIterator<Item = &'n ConfigurationName>,
 ) -> Result<(), String> {
@@ -79,7 +79,7 @@ fn check_configurations<'n>(
     })
 }
 
-/// How long the error of an attempt may be now.
+/// Returns the current size limit for one attempt's error.
 pub fn error_bytes_max(state: &State) -> usize {
     let unfinished = JobPhase::ALL.into_iter().filter(|phase| !phase.is_final());
     let jobs: u64 = unfinished.map(|phase| state.jobs_in(phase)).sum();
@@ -109,7 +109,7 @@ mod tests {
         JobSpec::plain(JobKind::Selfplay, configuration, "{}")
     }
 
-    /// The state would keep the name with its refusal, for each of four thousand clients.
+    /// Otherwise the deduplication table could store a huge name for each of four thousand clients.
     #[test]
     fn locks_have_short_names_whatever_is_asked_of_them() {
         for (name, fits) in [("training", true), (&*"x".repeat(5 << 20), false)] {
@@ -137,7 +137,7 @@ mod tests {
         }
     }
 
-    /// Each name would take one of the few places for configurations, for ever.
+    /// Each unknown name would permanently take one of the few configuration slots.
     #[test]
     fn configurations_are_those_of_the_rules() {
         for (name, exists) in [("hex8_2p", true), ("mine_1", false)] {
@@ -177,7 +177,7 @@ mod tests {
         }
     }
 
-    /// Every job that is ready would be compared with the whole list.
+    /// Otherwise every ready job would be compared with a huge list.
     #[test]
     fn a_claim_names_no_more_kinds_than_there_are() {
         let claim = |kinds| Body::Claim {
@@ -189,7 +189,7 @@ mod tests {
         assert!(!is_admitted(claim(vec![JobKind::Train; 1 << 20])));
     }
 
-    /// With few jobs an error is kept as ever; those of a long queue share what a snapshot has room for.
+    /// A short queue keeps errors at full length. In a long queue they share a fixed total.
     #[test]
     fn errors_are_shorter_the_more_jobs_there_are() {
         let mut state = State::new();

@@ -1,5 +1,5 @@
-//! Every voter keeps the archive of ended jobs: the batches that the state hands out, and those that others were faster
-//! with.
+//! Stores the archive of finished jobs on every voter. New batches come from the state's outbox, and missed ones from
+//! other voters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use crate::client::{Client, deadlines};
 use crate::gossip::SharedMesh;
 use crate::protocol::Holder;
 
-/// Time between two looks at the state.
+/// The interval between checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// Batches read between two looks, so that a long archive does not hold up the new ones.
+/// The number of batches verified per check, so that a long archive does not delay new batches.
 const LOOKED_AT: usize = 64;
 
 /// The archive of one voter.
@@ -31,21 +31,21 @@ pub struct ArchiveKeeper {
     pub client: Client,
 }
 
-/// How far down the chain is known to be here.
+/// The progress of verifying the archive's hash chain.
 #[derive(Debug, Default)]
 struct Known {
-    /// All from here down to the first batch are.
+    /// This batch and all earlier ones are stored locally.
     whole: Option<ArchiveLink>,
-    /// The head that is being followed, and where to go on.
+    /// The head of the current walk, and the next link to verify.
     following: Option<(ArchiveLink, ArchiveLink)>,
 }
 
 impl ArchiveKeeper {
-    /// Keeps it until `stopping` turns true.
+    /// Runs until `stopping` becomes true.
     pub async fn run(self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
             () = self.keep() => {}
-            // An error means that the node is gone, which is a stop as well.
+            // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -68,7 +68,7 @@ impl ArchiveKeeper {
         }
     }
 
-    /// Keeps a batch that the state hands out, and says so.
+    /// Stores a batch from the outbox and registers this node as a holder.
     async fn store(&self, link: ArchiveLink, bytes: Vec<u8>) -> anyhow::Result<()> {
         self.blobs.keep_bytes(bytes).await?;
         let (blob, node) = (link.hash, self.raft.node());
@@ -77,7 +77,7 @@ impl ArchiveKeeper {
         Ok(())
     }
 
-    /// Looks down the chain for what is not here, a part of it at a time, and fetches that from other voters.
+    /// Verifies the next part of the chain, and fetches a missing batch from other voters.
     async fn follow(&self, head: ArchiveLink, known: &mut Known) {
         if known.whole == Some(head) {
             return;
@@ -129,7 +129,7 @@ impl ArchiveKeeper {
     }
 }
 
-/// Batches that the state hands out and this node has not said to have.
+/// Returns the outbox batches that do not list this node as a holder.
 fn handed_out(state: &State, own: NodeId) -> Vec<(ArchiveLink, Vec<u8>)> {
     if state.node(own).is_none() {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Keeps the set of voters healthy while this node leads: puts facts together, asks the rule, orders one step at a time.
+//! Drives autopilot, which replaces failed voters: gathers its inputs and executes one membership change at a time
+//! while this node leads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,39 +17,39 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use riftmesh_base::duration::parse_duration;
 
-/// Time between two looks at the voters.
+/// The interval between checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// A change waits this long for its commit; the next look sees whether it was made.
+/// The timeout for committing a change. The next check sees whether it was applied.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 
-/// `true` or `false`.
+/// The setting that enables autopilot: `true` or `false`.
 const ENABLED: &str = "autopilot.enabled";
-/// How many voters there should be; as many as there are unless set.
+/// The setting for the target number of voters. Defaults to the current number.
 const VOTERS: &str = "autopilot.voters";
-/// After how long a lost voter is replaced.
+/// The setting for the delay before a failed voter is replaced.
 const REPLACE_AFTER: &str = "autopilot.replace-after";
-/// After how long a lost voter is removed although nobody takes its place.
+/// The setting for the delay before a failed voter is removed without replacement.
 const REMOVE_AFTER: &str = "autopilot.remove-after";
 
-/// Most voters that make sense: each more makes every commit slower.
+/// The limit on the target, because each additional voter slows commits.
 const VOTERS_MAX: u16 = 9;
 const REPLACE_AFTER_DEFAULT: Millis = Millis::from_secs(300);
 const REMOVE_AFTER_DEFAULT: Millis = Millis::from_secs(72 * 3_600);
 
-/// The autopilot of one voter; it rests where it does not lead.
+/// A voter's autopilot. It idles on followers.
 pub struct Autopilot {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
-    /// What it says to people.
+    /// The status shown to operators.
     pub report: Arc<watch::Sender<AutopilotReport>>,
 }
 
 impl Autopilot {
-    /// Works until `stopping` turns true.
+    /// Runs until `stopping` becomes true.
     pub async fn run(self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
             () = self.rounds() => {}
-            // An error means that the node is gone, which is a stop as well.
+            // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -107,7 +108,7 @@ impl Autopilot {
         self.say(true, Some(problem), true);
     }
 
-    /// What was done last is told as long as this node leads.
+    /// Updates the report. The last action is kept only while this node leads.
     fn say(&self, enabled: bool, problem: Option<String>, leads: bool) {
         self.report.send_if_modified(|report| {
             let last = report.last.clone().filter(|_| leads);
@@ -139,7 +140,7 @@ fn standing_voters(state: &State) -> Vec<RosterVoter> {
     voters.collect()
 }
 
-/// Everybody in the roster who was started to vote, and every member of the group; where they stand is yet to be said.
+/// Describes all roster nodes with the voter role and all Raft members. The caller fills in the zones.
 fn facts(status: &RaftStatus, roster: &[RosterVoter], mesh: &[MeshMember]) -> Vec<VoterFact> {
     let known = roster.iter().map(|voter| voter.node);
     let members = status.members.iter().map(|member| member.node);
@@ -169,7 +170,7 @@ fn fact(node: NodeId, roster: &[RosterVoter], mesh: &[MeshMember]) -> VoterFact 
     }
 }
 
-/// What the settings say; none when autopilot is switched off.
+/// Reads the policy from the settings. Returns `None` if autopilot is disabled.
 fn policy(state: &State) -> Result<Option<AutopilotPolicy>, String> {
     let value = |key| state.setting(key).map(|setting| setting.value.as_str());
     let wrong = |key: &str, value: &str, expected: &str| {
@@ -215,7 +216,7 @@ mod tests {
         policy(story.state())
     }
 
-    /// Unset is a default; a value that makes no sense stops autopilot and is named.
+    /// Missing settings use defaults. An invalid value pauses autopilot, and the error names it.
     #[test]
     fn settings_are_read_or_refused_by_name() {
         let usual = with(&[]).unwrap().unwrap();

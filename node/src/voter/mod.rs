@@ -1,4 +1,4 @@
-//! What a voter answers on the client lane.
+//! A voter's handlers for requests on the client lane.
 
 mod admission;
 mod archive;
@@ -36,9 +36,9 @@ use super::trust::{Issuer, news, permit};
 use crate::leader::promotion::lineage;
 use crate::sessions::SignsOfLife;
 
-/// A command waits this long for its commit; the client repeats it after that.
+/// The timeout for committing a command. The client then retries.
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
-/// A read that decides something waits this long for a confirmed index.
+/// The timeout for a linearizable read barrier.
 const READ_MAX: Duration = Duration::from_secs(1);
 
 /// The voter's side of the client protocol.
@@ -49,13 +49,13 @@ pub struct VoterService {
     signs: Arc<SignsOfLife>,
     waiting: Arc<WaitingRoom>,
     introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
-    /// Set once, after the parts that need this service.
+    /// Set after construction, because the issuer depends on this service.
     issuer: OnceLock<Arc<Issuer>>,
 }
 
 impl VoterService {
-    /// Serves what `raft` knows, with a task of its own on the present runtime. `introduction` says what this node tells others
-    /// while a cluster is being formed.
+    /// Creates the service and spawns its background task on the current runtime. `introduction` returns this node's
+    /// bootstrap state.
     pub fn new(
         raft: RaftNode,
         mesh: SharedMesh,
@@ -91,7 +91,7 @@ impl VoterService {
         }
     }
 
-    /// Whether the caller may ask that; if not, why.
+    /// Authorizes a request. Logs and counts denials.
     fn check(&self, caller: Caller, request: &Request) -> Result<(), String> {
         let owner = |session| self.raft.read(|_, state| state.session_node(session));
         permit(&caller, request, owner).inspect_err(|reason| {
@@ -102,7 +102,7 @@ impl VoterService {
         })
     }
 
-    /// What this leader hears of its workers.
+    /// Returns the tracker of worker keep-alives.
     pub fn signs(&self) -> Arc<SignsOfLife> {
         Arc::clone(&self.signs)
     }
@@ -119,7 +119,7 @@ impl VoterService {
         if let Err(reason) = admit(&mut command.body, error_bytes_max) {
             return Response::Invalid { reason };
         }
-        // Once in the log it would stop this very node.
+        // Applying an unsupported level would halt this node.
         if matches!(command.body, Body::UpgradeTo { level, .. } if level > LEVEL) {
             let level = self.raft.read(|_, state| state.level());
             return Response::Invalid {
@@ -128,9 +128,9 @@ impl VoterService {
                 ),
             };
         }
-        // Nor may it stop voters of an older build.
+        // The command must not halt voters that run an older build either.
         if self.stops_others(&command.body).is_some() {
-            // Bad news only from a state that is up to date: a node that stands by has an empty one.
+            // Reject only after a read barrier, because a standby node's state is empty.
             if self.raft.linearizable(READ_MAX).await.is_err() {
                 return self.not_leader();
             }
@@ -162,7 +162,7 @@ impl VoterService {
         }
     }
 
-    /// Why a command must not be in the log yet: builds that do not know it, or the level it raises, would stop there.
+    /// Returns a refusal if some voter's build might not support the command or the level that it raises.
     fn stops_others(&self, body: &Body) -> Option<Refusal> {
         let checked = self.raft.read(|_, state| match body {
             Body::UpgradeTo { level, advertised } => state.check_upgrade(*level, advertised),
@@ -183,8 +183,8 @@ impl VoterService {
         }
     }
 
-    /// Whether this node's state is nobody's to ask for: it has no vote, or has lost it, and no leader feeds it. A voter
-    /// that hears of no leader still knows what the cluster knew last.
+    /// True if this node is neither a voter nor in contact with a leader, so that its state must not be served. A voter
+    /// without a leader still has the last known state.
     fn is_aside(&self) -> bool {
         let status = self.raft.status();
         let mut members = status.members.iter();
@@ -211,13 +211,13 @@ impl VoterService {
         }
     }
 
-    /// Tells a worker that its session goes on, which keeps it at work for a TTL from when it asked.
+    /// Acks a keep-alive, which lets the worker run for one TTL from when it sent the request.
     ///
-    /// A leader that is elected behind this one's back knows nothing of the answer. For silence it takes jobs back a TTL and the grace after it
-    /// took office, which was after this one's quorum last answered. So nothing runs twice if that is not longer ago than the grace, and it
-    /// is an election timeout at most.
+    /// A new leader may already exist and not know of this ack. It expires a silent session one TTL plus the grace
+    /// period after its election, which came after this leader's last quorum ack. That ack is at most an election
+    /// timeout old, which is less than the grace period, so no job runs twice.
     async fn keep_alive(&self, session: SessionId, held: Vec<(JobId, Token)>) -> Response {
-        // Noted in any case: should the quorum come back, the worker was there all the time.
+        // Record it even without a quorum, so that the session survives if the quorum returns.
         self.signs.heard(session);
         if !self.raft.leads() {
             return self.not_leader();
@@ -240,7 +240,7 @@ impl VoterService {
         if open && stop.is_empty() {
             return Response::KeptAlive { stop };
         }
-        // Bad news is given only from a state that is surely current: a new leader may not have applied everything.
+        // Stop jobs only after a read barrier, because a new leader may not have applied all entries.
         if self.raft.linearizable(READ_MAX).await.is_err() {
             return self.not_leader();
         }
@@ -250,7 +250,7 @@ impl VoterService {
         }
     }
 
-    /// An old state would have nodes trust whom the cluster does not trust any more.
+    /// Reads linearizably, because a stale state could make nodes trust a retired authority.
     async fn authorities(&self) -> Response {
         if self.raft.linearizable(READ_MAX).await.is_err() {
             let retry_after = Millis::from(READ_MAX);
@@ -262,7 +262,7 @@ impl VoterService {
     }
 
     async fn wait_work(&self, worker: IdleWorker) -> Response {
-        // Whoever waits here takes this node for its leader.
+        // The caller believes that this node is the leader. If it is not, redirect at once.
         if !self.raft.leads() {
             return self.not_leader();
         }
@@ -291,7 +291,7 @@ impl VoterService {
     }
 
     async fn named(&self, blobs: &[BlobHash]) -> Response {
-        // An answer of yesterday's state would have what was registered since removed.
+        // A stale state would let the caller delete recently registered blobs.
         if self.raft.linearizable(READ_MAX).await.is_err() {
             return self.not_leader();
         }

@@ -1,4 +1,4 @@
-//! The parts that only a voter has: consensus, its service, chores and copies of the models.
+//! Starts the components that only voters run: Raft, the client service, the scheduler and model replication.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,17 +22,17 @@ use crate::queries::Answers;
 use crate::sessions::SessionKeeper;
 use crate::trust::{Issuer, follow_own, follow_state};
 
-/// A voter confirms its state this often, so that reads that may be a little old need not ask anybody, and are
-/// answered while there is no leader.
+/// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
+/// election.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-/// Wait before asking again to be entered in the roster.
+/// The retry delay for registering in the roster.
 const ADMIT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Parts {
-    /// Starts consensus and everything around it.
+    /// Starts Raft and the components that depend on it.
     ///
     /// # Errors
-    /// What is on the disk cannot be used.
+    /// Fails if the stored log or snapshot is unusable.
     pub(crate) async fn voter(&self) -> anyhow::Result<Started> {
         let settings = RaftSettings {
             node: self.node,
@@ -61,7 +61,7 @@ impl Parts {
             Arc::new(VoterService::new(
                 raft.clone(),
                 Arc::clone(&self.mesh),
-                // A laptop that was closed for an hour must not end every session when it is opened.
+                // Exclude suspended time, so that a laptop does not expire all sessions when it wakes.
                 Arc::new(AwakeClock::start()),
                 Arc::clone(&answers),
                 introduction,
@@ -92,7 +92,7 @@ impl Parts {
         })
     }
 
-    /// Lets nodes in, if this one holds the cluster's authority.
+    /// Creates the issuer, if this node holds the certificate authority.
     fn issuer(&self, raft: &RaftNode, clients: &ClientFactory) -> Option<Arc<Issuer>> {
         let ring = self.authority.clone()?;
         Some(Arc::new(Issuer {
@@ -193,7 +193,7 @@ impl Parts {
         })
     }
 
-    /// Forms or joins the cluster, and reports the death of consensus.
+    /// Spawns the tasks that bootstrap the cluster, keep Raft up to date and report a fatal Raft error.
     fn watch_consensus(&self, raft: &RaftNode, known: &Arc<Introductions>) {
         let (failed, death) = (self.failed.clone(), raft.death());
         self.work.spawn(async move {
@@ -216,7 +216,7 @@ impl Parts {
         });
     }
 
-    /// Enters a voter in the roster; a worker does it with its session.
+    /// Registers this voter in the roster. Workers register when they open a session.
     fn admit(&self, clients: &ClientFactory) -> impl Future<Output = anyhow::Result<()>> + use<> {
         let (client, record, mut stopping) = (clients.make(), self.record(), self.stopping.clone());
         async move {
@@ -238,7 +238,7 @@ impl Parts {
     }
 }
 
-/// Tells consensus where gossip has met its members: an address in the log may be an old one.
+/// Passes addresses from gossip to Raft, because those in the log may be outdated.
 async fn note_addresses(raft: RaftNode, membership: Membership) {
     let mut views = membership.subscribe();
     while views.changed().await.is_ok() {

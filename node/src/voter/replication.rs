@@ -1,4 +1,4 @@
-//! Every voter keeps the models that matter, so that no worker's death takes a champion with it.
+//! Copies models to every voter, so that a champion is not lost with the worker that trained it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use crate::client::{Client, deadlines};
 use crate::gossip::SharedMesh;
 use crate::protocol::Holder;
 
-/// Time between two looks at the registry.
+/// The interval between checks of the registry.
 const EVERY: Duration = Duration::from_secs(1);
-/// In one of so many looks the files of what this node has said to have are looked for.
+/// One in this many checks also verifies that already copied files still exist.
 const THOROUGH_EVERY: u64 = 60;
 
-/// Largest file of weights that voters copy, four times that of the largest network there is.
+/// The size limit for copied weights: four times the largest network.
 const WEIGHTS_COPIED_MAX: u64 = 128 << 20;
 
 /// A model this voter should have.
 struct Wanted {
     weights: BlobHash,
-    /// As it was registered.
+    /// The registered size of the weights.
     bytes: u64,
     manifest: BlobHash,
-    /// Whether it has said to have it.
+    /// True if the state lists this node as a holder.
     is_said: bool,
     holders: Vec<(NodeId, Option<String>)>,
 }
@@ -46,7 +46,7 @@ pub async fn run(
 ) {
     tokio::select! {
         () = keep(&raft, &mesh, &blobs, &client) => {}
-        // An error means that the node is gone, which is a stop as well.
+        // An error means that the node was dropped, which also counts as a stop.
         _ = stopping.wait_for(|stop| *stop) => {}
     }
 }
@@ -54,7 +54,7 @@ pub async fn run(
 async fn keep(raft: &RaftNode, mesh: &SharedMesh, blobs: &BlobAccess, client: &Client) {
     let mut looks = interval(EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Models whose files are not what was said of them: asked for again, they would come again.
+    // Remember oversized models, so that they are not downloaded again.
     let mut refused = BTreeSet::new();
     for look in 0_u64.. {
         looks.tick().await;
@@ -117,8 +117,8 @@ async fn copy(
     Ok(())
 }
 
-/// Champions past and present, the latest model (training goes on from it) and candidates; only those of which this node is
-/// no holder, unless the look `is_thorough`.
+/// Returns the models to keep: current and former champions, candidates, and the latest model, which training continues
+/// from. Skips models that list this node as a holder, unless `is_thorough` is set.
 fn wanted(state: &State, node: NodeId, is_thorough: bool) -> Vec<Wanted> {
     if state.node(node).is_none() {
         return Vec::new();
@@ -161,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    /// Voters would leave a champion to the worker that trained it if its file were larger than they copy.
+    /// A champion above the size limit would exist only on the worker that trained it.
     #[test]
     fn every_network_is_copied() {
         for configuration in Configuration::ALL {

@@ -1,5 +1,4 @@
-//! Whole voters in one process, but for gossip and HTTP: consensus, the client lane and how a cluster begins, on
-//! paused time.
+//! Tests of Raft, the client lane and bootstrap, with in-process voters on paused time. Gossip and HTTP are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -45,14 +44,14 @@ use riftmesh_api::client::CallFailure;
 
 const ALL: [u64; 3] = [1, 2, 3];
 const CLUSTER: ClusterId = ClusterId([7; 16]);
-/// Of paused time, which costs nothing.
+/// A generous timeout, because paused time costs nothing.
 const SOON: Duration = Duration::from_secs(60);
 
 fn address(i: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 7_000 + u16::try_from(i).unwrap()))
 }
 
-/// As `node run --bootstrap-expect 3` would be told.
+/// The equivalent of `node run --bootstrap-expect 3`.
 fn config(i: u64) -> NodeConfig {
     NodeConfig {
         dir: PathBuf::new(),
@@ -79,7 +78,7 @@ fn config(i: u64) -> NodeConfig {
     }
 }
 
-/// A disk that keeps at once what it is given, and remembers every first entry.
+/// A disk that acks writes immediately and records every entry at index 0.
 struct Prompt {
     log: Arc<dyn LogEngine>,
     begun: Arc<Mutex<BTreeSet<Vec<u8>>>>,
@@ -108,7 +107,7 @@ impl Clock for PausedClock {
     }
 }
 
-/// Gossip that has heard of nobody.
+/// A mesh without members.
 struct Silence;
 
 impl MeshView for Silence {
@@ -161,14 +160,14 @@ impl VoterDirectory for NodeConfig {
     }
 }
 
-/// Three machines, whose disks outlive what runs on them.
+/// Three machines whose disks survive restarts.
 struct Machines {
     network: MemoryNetwork,
     clock: Arc<PausedClock>,
     stores: BTreeMap<u64, RaftStore>,
     blobs: Arc<BlobStore>,
     begun: Arc<Mutex<BTreeSet<Vec<u8>>>>,
-    /// Those that are up, and how they come to belong to a cluster.
+    /// The running voters and their bootstrap tasks.
     voters: BTreeMap<u64, (Arc<Voter>, JoinHandle<anyhow::Result<()>>)>,
 }
 
@@ -191,7 +190,7 @@ impl Machines {
         }
     }
 
-    /// With all three up.
+    /// Starts all three voters.
     async fn all(blobs: &Arc<BlobStore>) -> Self {
         let mut machines = Self::new(blobs);
         for i in ALL {
@@ -261,7 +260,7 @@ impl Machines {
         }
     }
 
-    /// The one of `among` that leads, once one does.
+    /// Waits until one of `among` leads, and returns it.
     async fn leader(&self, among: &[u64]) -> u64 {
         let leads = |i: &u64| self.voters[i].0.raft.status().leads();
         until("a leader", || among.iter().copied().find(leads)).await
@@ -279,16 +278,15 @@ async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Blobs that nobody asks for, in a directory that goes with the first of the two.
+/// Returns an empty blob store and the guard of its temporary directory.
 fn no_blobs() -> (tempfile::TempDir, Arc<BlobStore>) {
     let folder = tempfile::tempdir().unwrap();
     let blobs = Arc::new(BlobStore::open(folder.path()).unwrap());
     (folder, blobs)
 }
 
-/// A leader is cut off from the other voters, and a worker that reaches them all goes on talking to it. What it says
-/// must not keep the worker at work: the next leader hears nothing of it, and gives the worker's jobs to others. So
-/// it says no, and the worker finds the next one.
+/// A partitioned leader must not ack keep-alives, because the new leader would not see them and would regrant the jobs.
+/// It responds with `NotLeader`, and the worker finds the new leader.
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_keeps_no_worker_at_work() {
     let (_folder, blobs) = no_blobs();
@@ -353,11 +351,11 @@ async fn a_leader_without_a_quorum_keeps_no_worker_at_work() {
     }
     let next = client.ask_leader(alive(), deadlines::KEEPALIVE).await;
     assert_eq!(next, kept);
-    // What makes a late answer of the old leader harmless; see `VoterService::keep_alive`.
+    // This makes a late ack from the old leader harmless; see `VoterService::keep_alive`.
     assert!(RaftTimings::patient().election_max < SESSION_GRACE);
 }
 
-/// Whoever asks for all jobs gets as many as over HTTP, and does not hold up the state until every record is copied.
+/// The client lane has the same limit as HTTP, so that no listing holds the state lock for long.
 #[tokio::test(start_paused = true)]
 async fn nobody_gets_every_job_at_once() {
     let (_folder, blobs) = no_blobs();
@@ -384,7 +382,7 @@ async fn nobody_gets_every_job_at_once() {
     assert_eq!(answer.answer.len(), 1_000);
 }
 
-/// However many workers wait for work, one job brings a claim or two: each of them is an entry of the log. Five hundred claimed once.
+/// One job must not wake all 500 idle workers, because every claim is written to the log.
 #[tokio::test(start_paused = true)]
 async fn one_new_job_brings_few_claims() {
     let (_folder, blobs) = no_blobs();
@@ -464,8 +462,8 @@ async fn one_new_job_brings_few_claims() {
     assert_eq!(held, 1);
 }
 
-/// A cluster that has not been upgraded yet is told of a rollback in the words that it knows, and refuses this one for
-/// its own reasons.
+/// A cluster at an older level receives the older rollback command, so the refusal is about the unknown model and not
+/// the level.
 #[tokio::test(start_paused = true)]
 async fn an_older_cluster_hears_what_it_knows() {
     let (_folder, blobs) = no_blobs();
@@ -484,8 +482,7 @@ async fn an_older_cluster_hears_what_it_knows() {
     assert!(unknown, "{reply:?}");
 }
 
-/// Whoever asks a voter that is cut off, leader or not, hears that it has no quorum before a client with several
-/// addresses tries the next one.
+/// A partitioned leader or follower reports the missing quorum before an HTTP client would fail over.
 #[tokio::test(start_paused = true)]
 async fn who_is_cut_off_says_so_in_time() {
     let (_folder, blobs) = no_blobs();
@@ -513,8 +510,8 @@ async fn who_is_cut_off_says_so_in_time() {
     }
 }
 
-/// Three voters are started one after the other, in every order. At one step or another one of those that run is
-/// killed and started again. One cluster comes of it, with all three, and only one first entry was ever written.
+/// Starts three voters in every order, restarting one at each possible step. They must form one cluster and write only
+/// one initial entry.
 #[tokio::test(start_paused = true)]
 async fn however_three_voters_are_started_they_form_one_cluster() {
     let (_folder, blobs) = no_blobs();
@@ -535,7 +532,7 @@ async fn however_three_voters_are_started_they_form_one_cluster() {
                     machines.start(*i).await;
                 }
                 if step == at {
-                    // Over the orders each of them has its turn.
+                    // Vary the victim across the start orders.
                     let up = order.len().min(step + 1);
                     victim = order[(number + step) % up];
                     machines.kill(victim).await;
@@ -550,9 +547,9 @@ async fn however_three_voters_are_started_they_form_one_cluster() {
     }
 }
 
-/// Moments at which one is killed, from the first start until the cluster stands.
+/// The number of crash points between the first start and a formed cluster.
 const STEPS: usize = 7;
-/// Time between two of them.
+/// The time between crash points.
 const STEP: Duration = Duration::from_millis(260);
 
 async fn assert_one_cluster(mut machines: Machines, what: &str) {

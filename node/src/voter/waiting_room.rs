@@ -1,7 +1,7 @@
-//! Workers that wait at the leader until there is work for them.
+//! The long polls of idle workers at the leader.
 //!
-//! One task looks at the state for all of them, and calls as many as the ready jobs need. Whoever was called claims, and until
-//! that claim was answered, or did not come in time, nobody else is called for the same jobs.
+//! One task watches the state and wakes only as many workers as the ready jobs need. No other worker is woken for those
+//! jobs until the woken worker's claim is answered or times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,15 +13,15 @@ use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// A worker that was called and has not claimed within this time does not come.
+/// The time that a woken worker has to claim.
 const CLAIMS_WITHIN: Duration = Duration::from_secs(1);
-/// Between two looks at the state at least, while the log is busy: with many workers for whom there is nothing each look takes a
-/// while, and nothing is applied meanwhile.
+/// The minimum interval between checks. With many idle workers a check is slow, and it blocks the application of
+/// entries.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// Between two looks at most, for those who were called and did not come.
+/// The maximum wait on an idle log, so that missing claims are noticed.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// Workers that wait, and those that were called.
+/// The waiting workers, and the woken workers that have yet to claim.
 pub struct WaitingRoom {
     raft: RaftNode,
     workers: Mutex<Workers>,
@@ -29,9 +29,9 @@ pub struct WaitingRoom {
 
 #[derive(Default)]
 struct Workers {
-    /// By the order in which they came.
+    /// Keyed by arrival order.
     waiting: BTreeMap<u64, Waiting>,
-    /// With the time of the call.
+    /// The woken workers, with their wake-up times.
     called: BTreeMap<NodeId, (IdleWorker, Instant)>,
     came: u64,
 }
@@ -42,7 +42,7 @@ struct Waiting {
 }
 
 impl WaitingRoom {
-    /// An empty room. Its task runs on the present runtime, until the room is dropped.
+    /// Creates an empty room. Its task runs on the current runtime until the room is dropped.
     pub fn open(raft: RaftNode) -> Arc<Self> {
         let mut applied = raft.applied();
         let room = Arc::new(Self {
@@ -66,8 +66,7 @@ impl WaitingRoom {
         room
     }
 
-    /// Waits until this worker is called, at most until `end`; false if it was not. A worker waits once: with a second call the first one
-    /// is over.
+    /// Waits until there is work for this worker. Returns false at `end`, or if the same worker polls again.
     pub async fn wait(&self, worker: IdleWorker, end: Instant) -> bool {
         let (call, called) = oneshot::channel();
         let place = {
@@ -82,24 +81,24 @@ impl WaitingRoom {
             place
         };
         let _place = Place { room: self, place };
-        // There may be work already, and no entry may follow for long.
+        // Check now, because work may be ready and the log idle.
         self.look_for(place);
         matches!(timeout_at(end, called).await, Ok(Ok(())))
     }
 
-    /// The claim of a worker was answered, so that the jobs it left are for others.
+    /// Records that a worker's claim was answered, and offers the remaining jobs to others.
     pub fn claimed(&self, node: NodeId) {
         if self.workers().called.remove(&node).is_some() {
             self.look();
         }
     }
 
-    /// Calls those for whom there is work.
+    /// Wakes workers for the ready jobs.
     fn look(&self) {
         self.call(|_| true);
     }
 
-    /// The same where only the one at this place is new.
+    /// Considers only the new worker at `place`.
     fn look_for(&self, place: u64) {
         self.call(|other| other == place);
     }
@@ -122,7 +121,7 @@ impl WaitingRoom {
             let Some(Waiting { worker, call }) = workers.waiting.remove(&place) else {
                 continue;
             };
-            // Who has gone meanwhile is not waited for.
+            // Do not wait for a claim from a worker that has disconnected.
             if call.send(()).is_ok() {
                 workers.called.insert(worker.node, (worker, Instant::now()));
             }
@@ -134,7 +133,7 @@ impl WaitingRoom {
     }
 }
 
-/// Leaves the room when the call that waits is dropped.
+/// A guard that removes a waiting worker when its request is dropped.
 struct Place<'a> {
     room: &'a WaitingRoom,
     place: u64,

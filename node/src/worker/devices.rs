@@ -1,4 +1,4 @@
-//! Which job runs on which of a worker's devices, and which of them take none for now.
+//! Assigns jobs to a worker's devices and tracks device cooldowns.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,33 +10,32 @@ use riftmesh_statemachine::job::{DeviceNeed, Needs};
 use crate::gossip::metadata::RESTING_BYTES_MAX;
 use crate::job::fault::MachineFault;
 
-/// The longest rest.
+/// The maximum cooldown.
 const REST_MAX: Duration = Duration::from_secs(3_600);
 
-/// A worker's devices. Jobs are spread over them; one on which a job could not run rests.
+/// A worker's devices. Jobs are spread over them, and a machine fault starts a cooldown.
 #[derive(Debug)]
 pub struct WorkerDevices(Mutex<Vec<Place>>);
 
-/// One device.
 #[derive(Debug)]
 struct Place {
     name: String,
-    /// By their grants: the same job can be granted again before its last process is gone.
+    /// Keyed by fencing token, because a job can be granted again before its previous process has exited.
     jobs: BTreeMap<Token, Needs>,
     rest: Option<Rest>,
 }
 
-/// What came of jobs in a row that could not run.
+/// The backoff state after consecutive machine faults.
 #[derive(Debug)]
 struct Rest {
     failures: u32,
-    /// When the last of them failed.
+    /// The time of the last fault.
     failed: Instant,
     until: Instant,
     why: String,
 }
 
-/// A job's hold on a device, until it is dropped.
+/// A job's assignment to a device, released on drop.
 #[derive(Debug)]
 pub struct BoundDevice {
     devices: Arc<WorkerDevices>,
@@ -46,8 +45,7 @@ pub struct BoundDevice {
     since: Instant,
 }
 
-/// How long a device rests after the first job that could not run for this reason, and at most. What passes by itself within
-/// seconds is tried again soon.
+/// Returns the initial and maximum cooldown for a fault. Transient faults get a short one.
 fn rests(fault: MachineFault) -> (Duration, Duration) {
     match fault {
         MachineFault::CannotStart => (Duration::from_secs(5), REST_MAX),
@@ -60,7 +58,7 @@ fn rests(fault: MachineFault) -> (Duration, Duration) {
 }
 
 impl WorkerDevices {
-    /// These CUDA devices, or the CPU if there are none.
+    /// Uses the given CUDA devices, or the CPU if there are none.
     pub fn new(cuda: &[String]) -> Self {
         let place = |name: &str| Place {
             name: name.to_owned(),
@@ -73,8 +71,8 @@ impl WorkerDevices {
         }))
     }
 
-    /// Binds a job to the device that has least to do. A device on which a job runs that asked for CUDA comes after those that
-    /// only have jobs which would run anywhere; one that rests comes last.
+    /// Binds a job to the least loaded device. Prefers devices without a cooldown, then fewer jobs that require CUDA,
+    /// then fewer used slots.
     pub fn bind(self: &Arc<Self>, token: Token, needs: Needs, now: Instant) -> BoundDevice {
         let mut places = self.places();
         let load = |place: &Place| {
@@ -97,7 +95,7 @@ impl WorkerDevices {
         }
     }
 
-    /// Whether any of them can take a job.
+    /// True if at least one device is not in cooldown.
     pub fn any_fit(&self, now: Instant) -> bool {
         !self
             .places()
@@ -105,7 +103,7 @@ impl WorkerDevices {
             .all(|place| place.resting(now).is_some())
     }
 
-    /// Why devices take no jobs for now, for people; none if all take some.
+    /// Describes the current cooldowns for operators, or returns `None` if there are none.
     pub fn resting(&self, now: Instant) -> Option<String> {
         let places = self.places();
         let resting = places
@@ -125,7 +123,7 @@ impl WorkerDevices {
         Some(text)
     }
 
-    /// Each device with the number of jobs that it has.
+    /// Returns each device's name and number of jobs.
     pub fn jobs(&self) -> Vec<(String, usize)> {
         let places = self.places();
         let jobs = places
@@ -135,7 +133,7 @@ impl WorkerDevices {
     }
 
     fn places(&self) -> MutexGuard<'_, Vec<Place>> {
-        // No change to a place can be interrupted half way.
+        // Ignore poisoning, because no update can be interrupted halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -143,7 +141,7 @@ impl WorkerDevices {
 impl Place {
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
         let before = self.rest.as_ref().map_or(0, |rest| rest.failures);
-        // Jobs that were started together fail together, which says no more than one of them.
+        // Faults during a cooldown do not double it, because jobs that started together fail together.
         let failures = match self.resting(now) {
             Some(_) => before,
             None => before.saturating_add(1),
@@ -160,7 +158,7 @@ impl Place {
         rest
     }
 
-    /// Why it rests, if it does.
+    /// Returns the reason for the current cooldown, if any.
     fn resting(&self, now: Instant) -> Option<&str> {
         let rest = self.rest.as_ref().filter(|rest| now < rest.until)?;
         Some(&rest.why)
@@ -168,13 +166,13 @@ impl Place {
 }
 
 impl BoundDevice {
-    /// As `riftmesh node run --cuda` names it, or `cpu`.
+    /// Returns the name given to `riftmesh node run --cuda`, or `cpu`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The job could not run here; how long the machine takes no more of them. For a device that cannot be had or hangs the others
-    /// of the machine need not rest.
+    /// Starts a cooldown and returns its length. A missing or hung device affects only itself; other faults affect all
+    /// devices.
     pub fn fail(&self, fault: MachineFault, why: &str, now: Instant) -> Duration {
         let mut places = self.devices.places();
         match fault {
@@ -188,7 +186,7 @@ impl BoundDevice {
         }
     }
 
-    /// The job ran on it. That ends a rest only if the job began after the last one that could not run.
+    /// Records a success. It ends the cooldown only if the job started after the last fault.
     pub fn worked(&self) {
         let place = &mut self.devices.places()[self.index];
         if let Some(rest) = &place.rest
@@ -218,7 +216,6 @@ mod tests {
         Arc::new(WorkerDevices::new(&names))
     }
 
-    /// Every job was given the first device, however many there were.
     #[test]
     fn jobs_are_spread_over_the_devices() {
         let (devices, now) = (two(), Instant::now());
@@ -242,7 +239,7 @@ mod tests {
         );
     }
 
-    /// A device that could not be had gets no jobs for a while, each time longer, until one runs on it.
+    /// The cooldown doubles with each fault and resets after a success.
     #[test]
     fn a_device_that_fails_rests() {
         const FIRST: Duration = Duration::from_secs(60);
@@ -272,7 +269,7 @@ mod tests {
         assert_eq!(fail(&again, later), FIRST);
     }
 
-    /// A machine at its limit of processes still runs the jobs that began before. Their end says nothing about the next one.
+    /// A machine at its process limit can still finish running jobs, which does not show that a new one can start.
     #[test]
     fn an_older_job_ends_no_rest() {
         let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now());
@@ -288,7 +285,7 @@ mod tests {
         assert!(devices.any_fit(later));
     }
 
-    /// The reason is gossiped, and may be as long as an error text.
+    /// The reason is gossiped, so a long error message must be truncated.
     #[test]
     fn a_long_reason_is_cut() {
         let devices = Arc::new(WorkerDevices::new(&[]));

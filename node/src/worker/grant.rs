@@ -1,5 +1,5 @@
-//! One grant from its inputs to its last word. `prepare` brings what the job needs onto this disk, `supervise` follows its process,
-//! `report` stores what was made and tells the log.
+//! Runs one grant. `prepare` downloads the inputs, `supervise` monitors the job process, and `report` stores the output
+//! and proposes the result.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::client::Client;
 use crate::job::fault::MachineFault;
 use crate::job::wire::Assignment;
 
-/// How long the end of a job is still told when the node leaves.
+/// The time left for reporting a job's result once the session starts to close.
 pub const LAST_WORDS_MAX: Duration = Duration::from_millis(700);
 
-/// Everything one grant needs; used once.
+/// Runs a single grant.
 pub struct GrantRunner {
     pub client: Arc<Client>,
     pub blobs: Arc<BlobAccess>,
@@ -33,24 +33,25 @@ pub struct GrantRunner {
     pub program: JobProgram,
     pub work_dir: PathBuf,
     pub optimizers: PathBuf,
-    /// The job's own.
+    /// The device assigned to this job.
     pub device: BoundDevice,
-    /// How long the job may be silent at least before it counts as hung.
+    /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
 }
 
-/// What a session tells the runner of a grant.
+/// A signal from the session to a grant's runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantSignal {
     GoOn,
-    /// The log says that the grant is over, and may wait for the end of the job's process.
+    /// The grant was fenced or cancelled. A cancellation waits for the process to exit.
     Over,
     /// The session ends, and all its grants with it.
     Leaving,
 }
 
 impl GrantRunner {
-    /// Runs the grant, from where an earlier one stopped if there is such a place. Its child is dead and its scratch directory gone when this returns.
+    /// Runs the grant, resuming from its checkpoint if it has one. On return the job process has exited and the scratch
+    /// directory is removed.
     pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) {
         let (job, token) = (granted.grant.job, granted.grant.token);
         self.client.hear(token.index()).await;
@@ -117,12 +118,12 @@ impl GrantRunner {
             Followed::OverTime(limit) => GrantEnd::TimedOut(limit),
             Followed::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
         };
-        // Also a process that somebody has stopped with a signal.
+        // SIGKILL also ends a process that was suspended with SIGSTOP.
         child.kill().await;
         Ok(end)
     }
 
-    /// What the end of the job's process says about the job.
+    /// Converts the way the process ended into the grant's outcome.
     async fn conclude(
         &self,
         granted: &GrantedJob,
@@ -141,7 +142,8 @@ impl GrantRunner {
                 None => None,
             }),
             ChildEnd::Failed { error, retry } => {
-                // Voters have copies of networks. Games may be nowhere else, and training leaves damaged ones out.
+                // Drop only corrupt models, which voters can resupply. A segment may be the only copy, and training
+                // skips corrupt ones.
                 let (inputs, manifests) = (&assignment.inputs, &assignment.manifests);
                 let weights = manifests.keys().filter_map(|model| inputs.get(model));
                 let networks = weights.chain(manifests.values()).cloned().collect();
@@ -158,7 +160,7 @@ impl GrantRunner {
         })
     }
 
-    /// This machine cannot run the job now, and another one may. It takes no jobs for a while, longer each time in a row.
+    /// Starts a cooldown and releases the job, so that another machine can take it.
     fn cannot_run(&self, fault: MachineFault, why: String) -> GrantEnd {
         let rest = self.device.fail(fault, &why, Instant::now().into_std());
         let device = self.device.name();
@@ -172,18 +174,18 @@ impl GrantRunner {
     }
 }
 
-/// Ends a short while after the session began to leave.
+/// Completes [`LAST_WORDS_MAX`] after the session starts to close.
 async fn last_words_are_over(signal: &mut watch::Receiver<GrantSignal>) {
     let leaves = |signal: &GrantSignal| *signal == GrantSignal::Leaving;
-    // An error means that the session is gone, which is as good.
+    // An error means that the session was dropped, which also counts as closing.
     drop(signal.wait_for(leaves).await);
     tokio::time::sleep(LAST_WORDS_MAX).await;
 }
 
-/// Empties the scratch directory: what an earlier life of this node left there belongs to grants that are over.
+/// Empties the scratch directory, because files from an earlier run belong to expired grants.
 ///
 /// # Errors
-/// The directory cannot be made or emptied.
+/// Fails if the directory cannot be created or emptied.
 pub fn clear_work_dir(dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
         std::fs::remove_dir_all(dir).with_context(|| format!("cannot empty {}", dir.display()))?;

@@ -1,8 +1,8 @@
-//! The worker agent: opens a session, claims what its slots can take, runs it in children, reports, and stops in
-//! time when it cannot reach a leader.
+//! The worker agent: opens a session, claims jobs for its free slots, runs them in child processes and reports the
+//! results.
 //!
-//! It owns no authority. A grant exists because the log says so; silence longer than the TTL means that the log may
-//! say otherwise by now, so the children are killed by then, whatever they were doing.
+//! Only the log grants work. If no keep-alive is acked for a TTL, the jobs may be granted to others, so the agent kills
+//! their processes.
 
 mod devices;
 mod grant;
@@ -38,51 +38,51 @@ use super::client::{Client, deadlines};
 use super::protocol::{Request, Response, WORK_WAIT_MAX};
 use riftmesh_api::client::CallFailure;
 
-/// Wait after work was announced and not granted, or could not be asked for.
+/// The backoff after an empty or failed claim.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 
-/// A node that leaves is gone from its session after this time, whoever answers.
+/// The total timeout for closing the session at shutdown.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
-/// The part of it that is kept for the goodbye.
+/// The part of [`LEAVE_MAX`] reserved for proposing the session's end.
 const GOODBYE_MIN: Duration = Duration::from_millis(200);
 const _: () = assert!(LAST_WORDS_MAX.as_millis() + GOODBYE_MIN.as_millis() < LEAVE_MAX.as_millis());
 
-/// What an agent needs to know of the node it works for.
+/// The settings of a [`WorkerAgent`].
 pub struct AgentConfig {
-    /// The node, as it is entered in the roster.
+    /// The node's roster record.
     pub record: NodeRecord,
     /// Its generation in the mesh.
     pub generation: u64,
     /// Slots it offers.
     pub slots: u16,
-    /// Memory in MiB that jobs may be promised on its CUDA devices, zero for none.
+    /// The memory in MiB that jobs may reserve on the CUDA devices, or zero.
     pub gpu_memory_mib: u32,
     /// Labels it offers.
     pub labels: BTreeSet<String>,
-    /// Whether its devices are CUDA devices.
+    /// True if the devices are CUDA devices.
     pub cuda: bool,
-    /// What its jobs run on.
+    /// The devices that run jobs.
     pub devices: Arc<WorkerDevices>,
     /// Scratch space, emptied at start.
     pub work_dir: PathBuf,
     /// Optimiser states, kept from one training to the next.
     pub optimizers: PathBuf,
-    /// What runs jobs.
+    /// The program to start for each job.
     pub program: JobProgram,
-    /// How long a job may be silent at least before it counts as hung.
+    /// The minimum time without output before a job counts as hung.
     pub silence: Millis,
 }
 
-/// The agent of one node.
+/// Claims and runs jobs for one node.
 pub struct WorkerAgent {
     config: AgentConfig,
-    /// For commands that must not wait behind each other's long deadlines.
+    /// The client for session commands, which must not queue behind the jobs' slow commands.
     session_client: Arc<Client>,
     job_clients: Box<dyn Fn() -> Client + Send + Sync>,
     blobs: Arc<BlobAccess>,
 }
 
-/// A job in hand.
+/// A job that the session holds.
 struct Held {
     token: Token,
     slots: u16,
@@ -99,17 +99,17 @@ struct Session {
     jobs: JoinSet<(JobId, Token)>,
 }
 
-/// Why a session came to its end.
+/// The reason why a session ended.
 enum SessionEnd {
-    /// The leader does not know it any more, or nobody answered for a whole TTL.
+    /// The session expired, or no leader responded for a whole TTL.
     Over,
     /// The node is stopping.
     Stopping,
 }
 
 impl WorkerAgent {
-    /// An agent that has done nothing yet. `job_clients` makes a client for each job, so that they do not queue
-    /// behind one another.
+    /// Creates an agent. `job_clients` creates a client per job, so that their commands do not queue behind one
+    /// another.
     pub fn new(
         config: AgentConfig,
         session_client: Arc<Client>,
@@ -124,10 +124,10 @@ impl WorkerAgent {
         }
     }
 
-    /// Works until `stopping` turns true. Children are dead when this returns.
+    /// Runs until `stopping` becomes true. On return all job processes have been killed.
     ///
     /// # Errors
-    /// The scratch directory cannot be used.
+    /// Fails if the scratch directory is unusable.
     pub async fn run(self, mut stopping: watch::Receiver<bool>) -> anyhow::Result<()> {
         grant::clear_work_dir(&self.config.work_dir)?;
         while !*stopping.borrow() {
@@ -179,7 +179,8 @@ impl WorkerAgent {
         }
     }
 
-    /// A plain session unless the node offers more than that can say: builds from before there was more read it too.
+    /// Returns the command that opens a session. Uses `OpenSession`, which older builds understand, unless the node
+    /// offers labels or GPU memory.
     fn opening(&self) -> Body {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
@@ -254,7 +255,7 @@ impl WorkerAgent {
                 },
             }
         };
-        // A claim on its way would hold up the goodbye, and what it brings belongs to a session that is over.
+        // Abort pending claims: they would block the client, and their grants would belong to a closed session.
         claims.shutdown().await;
         let (id, begin) = (session.id, Instant::now());
         self.leave(session).await;
@@ -265,7 +266,7 @@ impl WorkerAgent {
         end
     }
 
-    /// Ends the session, so that nobody waits for a sign of life of it.
+    /// Closes the session, so that the leader need not wait for it to expire.
     async fn say_goodbye(&self, session: SessionId, within: Duration) {
         let reason = Loss::Left;
         let end = Body::ExpireSession { session, reason };
@@ -274,7 +275,7 @@ impl WorkerAgent {
         }
     }
 
-    /// Stops all jobs and waits until their children are dead. What is still being stored then is given up.
+    /// Stops all jobs and waits for their processes. Aborts runners that do not finish in time.
     async fn leave(&self, mut session: Session) {
         for held in session.held.values() {
             held.signal.send_replace(GrantSignal::Leaving);
@@ -341,7 +342,7 @@ impl WorkerAgent {
 }
 
 impl Session {
-    /// The process of a grant has ended. The job may have been granted here again before, and that goes on.
+    /// Removes a finished grant, unless the job has since been granted here again with a new token.
     fn ended(&mut self, job: JobId, token: Token) {
         if self.held.get(&job).is_some_and(|held| held.token == token) {
             self.held.remove(&job);
@@ -352,7 +353,8 @@ impl Session {
         self.acked.elapsed()
     }
 
-    /// Past 60 % of the TTL without an acknowledgement nothing new is started, because the jobs may be granted to others soon.
+    /// Past 60 % of the TTL without an acknowledgement nothing new is started, because the jobs may be granted to
+    /// others soon.
     fn may_launch(&self) -> bool {
         self.silence() < self.ttl * 6 / 10
     }
@@ -369,7 +371,7 @@ impl Session {
         }
     }
 
-    /// Takes in the answer to a keep-alive sent at `sent`.
+    /// Handles the response to a keep-alive sent at `sent`. Fails if the session has expired.
     fn beat(&mut self, sent: Instant, answer: Result<Response, CallFailure>) -> Result<(), ()> {
         match answer {
             Ok(Response::KeptAlive { stop }) => {
@@ -402,13 +404,13 @@ async fn keep_alive(
     (sent, client.ask_leader(request, deadlines::KEEPALIVE).await)
 }
 
-/// Between two claims that brought nothing although work was announced.
+/// Backs off in place of a claim.
 async fn pause() -> Result<Option<Vec<GrantedJob>>, CallFailure> {
     sleep(CLAIM_PAUSE).await;
     Ok(None)
 }
 
-/// Waits until there is work, then claims it; none if there was none to wait for.
+/// Long-polls for work, then claims it. Returns `None` if no claim was made.
 async fn claim(
     client: Arc<Client>,
     devices: Arc<WorkerDevices>,
@@ -424,11 +426,11 @@ async fn claim(
     };
     let patience = WORK_WAIT_MAX.duration() + Duration::from_secs(1);
     match client.ask_leader(wait, patience).await? {
-        // A job may have shown meanwhile that none can run here now.
+        // A cooldown may have started during the poll.
         Response::Work { ready: true } if devices.any_fit(Instant::now().into_std()) => {}
         _ => return Ok(None),
     }
-    // Repeated for as long as the session can live: grants that nobody heard of would stay leased to it.
+    // Retry for the whole TTL, because grants in a lost response would stay leased to this session.
     let claim = Body::Claim {
         session,
         kinds,

@@ -1,4 +1,4 @@
-//! Before a job's process starts: everything it needs is brought onto this disk.
+//! Downloads a job's inputs before its process starts.
 
 use std::path::{Path, PathBuf};
 
@@ -15,18 +15,18 @@ use crate::client::deadlines;
 use crate::job::wire::Assignment;
 use crate::protocol::{Request, Response};
 
-/// How much of a training run is lost with its process at most.
+/// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 
-/// What a job's process is given, and what is left to say of it.
+/// A job whose inputs are stored locally.
 pub struct PreparedJob {
     pub assignment: Assignment,
-    /// Segments that are on this disk now, and of which the cluster does not know that.
+    /// Local segments for which this node has yet to register as a holder.
     pub unlisted: Vec<BlobHash>,
 }
 
 impl GrantRunner {
-    /// Brings every input onto this disk and writes the assignment.
+    /// Downloads the inputs and builds the assignment.
     pub(super) async fn prepare(
         &self,
         granted: &GrantedJob,
@@ -88,7 +88,7 @@ impl GrantRunner {
         })
     }
 
-    /// The file from which the job goes on. None if nobody gives it in time: then the job begins anew.
+    /// Downloads the checkpoint. Returns `None` if it is unavailable, and the job then starts from scratch.
     async fn fetch_checkpoint(&self, grant: &Grant, from: &JobCheckpoint) -> Option<PathBuf> {
         let (job, configuration) = (grant.job, &grant.spec.configuration);
         let wanted = [from.blob];
@@ -108,8 +108,8 @@ impl GrantRunner {
         }
     }
 
-    /// The model that played the games so far, with its files brought here. All games of a segment are one model's, whoever is
-    /// champion by now.
+    /// Downloads the model that played a partial segment. A resumed job must keep it, because a segment holds one
+    /// model's games.
     async fn player_of(&self, grant: &Grant, games: &Path) -> anyhow::Result<Option<BlobHash>> {
         let model = segment_model(games.to_owned()).await?;
         let wanted: Vec<_> = model.into_iter().collect();
@@ -119,7 +119,7 @@ impl GrantRunner {
         Ok(model)
     }
 
-    /// The model that plays for itself now: a new network is picked up by the next job, not by a running one.
+    /// Asks the leader for the current self-play model. Running jobs keep the model that they started with.
     async fn champion(&self, grant: &Grant) -> anyhow::Result<Option<BlobHash>> {
         let request = Request::Champion {
             configuration: grant.spec.configuration.clone(),
@@ -131,7 +131,7 @@ impl GrantRunner {
     }
 }
 
-/// The model that played the games of a segment. Reads the file, which is not quick.
+/// Returns the model that played a segment. This reads the whole file.
 async fn segment_model(file: PathBuf) -> anyhow::Result<Option<BlobHash>> {
     let read = tokio::task::spawn_blocking(move || Segment::read(&file)).await?;
     Ok(read.context("the games so far")?.header.model)

@@ -1,4 +1,4 @@
-//! One job child: started, fed its assignment, listened to, and never left behind.
+//! Spawns a job process, exchanges messages with it, and makes sure that it exits.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -15,13 +15,13 @@ use crate::JOIN_VARIABLE;
 use crate::job::fault::MachineFault;
 use crate::job::wire::{Assignment, ChildLine, Made, SAVE_LINE, Saved};
 
-/// Longest line a child may print; one that prints more is broken.
+/// The length limit for a line of the child's stdout.
 const LINE_BYTES_MAX: u64 = 64 << 10;
-/// How much of a child's stderr is kept for the error text.
+/// The number of trailing stderr bytes kept for the error message.
 const STDERR_KEPT: usize = 2_000;
-/// How long a child has to take its assignment.
+/// The timeout for the child to read its assignment.
 const START_WAIT: Duration = Duration::from_secs(60);
-/// How long a child has to exit after its last line.
+/// The timeout for the child to exit after its last line.
 const EXIT_WAIT: Duration = Duration::from_secs(5);
 
 /// The program that runs jobs, and its arguments.
@@ -32,13 +32,13 @@ pub struct JobProgram {
 }
 
 impl JobProgram {
-    /// This very program. The link leads to the file that this process was started from, also when that was deleted, moved or
-    /// replaced since: after an upgrade in place a node does not start jobs of another build.
+    /// Returns the running binary. `/proc/self/exe` still works after the file is deleted or replaced, so an in-place
+    /// upgrade does not start jobs with another build.
     pub fn own() -> Self {
         Self::new("/proc/self/exe", ["job", "exec"])
     }
 
-    /// Another program, which does as `job exec` does.
+    /// Returns another program, which must speak the protocol of `job exec`.
     pub fn new<const N: usize>(file: impl Into<PathBuf>, arguments: [&str; N]) -> Self {
         Self {
             file: file.into(),
@@ -47,37 +47,36 @@ impl JobProgram {
     }
 }
 
-/// How a child ended.
+/// The outcome of a job process.
 #[derive(Debug)]
 pub enum ChildEnd {
-    /// It did the job.
+    /// The job completed.
     Done(Made),
-    /// It reported, or showed by exiting, that the job failed.
+    /// The process reported a failure or exited without a result.
     Failed {
-        /// What went wrong.
         error: String,
-        /// Whether another attempt could help.
+        /// True if another attempt could succeed.
         retry: bool,
     },
-    /// The job could not be done on this machine. The text says more.
+    /// This machine could not run the job. Holds the error message.
     Machine(MachineFault, String),
-    /// It stopped because it was asked to.
+    /// The job stopped on request, possibly with a checkpoint.
     Stopped(Option<Saved>),
-    /// A signal took it: nobody's fault here.
+    /// The process was killed by a signal, which is not the job's fault.
     Lost {
-        /// Which signal.
+        /// A message that names the signal.
         reason: String,
     },
 }
 
-/// What is heard of a running child.
+/// An event on the child's stdout.
 #[derive(Debug)]
 pub enum Heard {
-    /// A line.
+    /// A valid message.
     Line(ChildLine),
-    /// Its stdout closed without a last word.
+    /// Stdout closed without a final message.
     Closed,
-    /// Something that no child of ours says.
+    /// The output was unreadable or malformed.
     Nonsense(ChildEnd),
 }
 
@@ -87,26 +86,27 @@ pub struct JobChild {
     // Open for as long as the child may live: its end of file tells the child that the node is gone.
     stdin: ChildStdin,
     lines: BufReader<ChildStdout>,
-    /// What has been read of the next line.
+    /// The partially read next line.
     line: Vec<u8>,
-    /// Whether it has said anything so far.
+    /// True once the child has written to stdout.
     has_spoken: bool,
     errors: tokio::task::JoinHandle<String>,
 }
 
 impl JobChild {
-    /// Starts the program and hands it the assignment.
+    /// Starts the program and sends it the assignment.
     ///
-    /// Must be called from a runtime worker thread: the child asks the kernel to be killed with its parent *thread*.
+    /// Must be called from a runtime worker thread, because the child asks the kernel to kill it when its parent
+    /// *thread* exits.
     ///
     /// # Errors
-    /// The process could not be started or did not take its assignment: the machine is at fault, or the program.
+    /// Fails if the process cannot start or does not read the assignment.
     pub async fn start(program: &JobProgram, assignment: &Assignment) -> anyhow::Result<Self> {
         let mut process = Command::new(&program.file)
-            // People find jobs by this name in lists of processes.
+            // Show a recognizable name in process lists.
             .arg0("riftmesh")
             .args(&program.arguments)
-            // Jobs have no business with it.
+            // Do not leak the join token to jobs.
             .env_remove(JOIN_VARIABLE)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -130,7 +130,7 @@ impl JobChild {
         let written = timeout(START_WAIT, child.stdin.write_all(&line)).await;
         match written {
             Ok(Ok(())) => Ok(child),
-            // Its end says more than a broken pipe.
+            // The exit status explains more than the broken pipe.
             Ok(Err(error)) => {
                 let end = child.ended().await;
                 Err(error).with_context(|| format!("the process did not read its job: {end:?}"))
@@ -147,7 +147,7 @@ impl JobChild {
         self.process.id()
     }
 
-    /// Asks it to write down how far it is and to leave. A child that is about to end anyway does not hear it.
+    /// Asks the child to write a checkpoint and exit. A child that is already exiting may miss the request.
     pub async fn ask_to_save(&mut self) {
         let line = format!("{SAVE_LINE}\n");
         if let Err(error) = self.stdin.write_all(line.as_bytes()).await {
@@ -155,7 +155,7 @@ impl JobChild {
         }
     }
 
-    /// Waits for the next line, or for the end. May be dropped at any time: what was read of a line is kept.
+    /// Waits for the next line or the end of output. This is cancel safe: a partial line is kept.
     pub async fn hear(&mut self) -> Heard {
         let room = LINE_BYTES_MAX.saturating_sub(self.line.len() as u64);
         let read = (&mut self.lines)
@@ -172,7 +172,7 @@ impl JobChild {
         self.has_spoken |= !line.is_empty();
         match serde_json::from_slice(&line) {
             Ok(line) => Heard::Line(line),
-            // A line cut off by the child's death is not its last word.
+            // A line truncated by the child's death counts as end of output.
             Err(_) if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX => {
                 Heard::Closed
             }
@@ -183,7 +183,7 @@ impl JobChild {
         }
     }
 
-    /// How it ended, after the first thing heard of it that is not progress.
+    /// Waits for the child to exit after its final event, and returns the outcome.
     pub async fn end(&mut self, heard: Heard) -> ChildEnd {
         let end = match heard {
             Heard::Line(ChildLine::Done { made }) => ChildEnd::Done(made),
@@ -213,14 +213,14 @@ impl JobChild {
         end
     }
 
-    /// Kills it, stopped or not, and waits until it is gone.
+    /// Kills the process, even if it is suspended, and waits for it.
     pub async fn kill(&mut self) {
         if let Err(error) = self.process.kill().await {
             tracing::debug!(%error, "the job process was gone already");
         }
     }
 
-    /// Gives it a moment to leave by itself; none if it had to be killed.
+    /// Waits briefly for the process to exit. Returns `None` if it had to be killed.
     async fn exit_status(&mut self) -> Option<ExitStatus> {
         match timeout(EXIT_WAIT, self.process.wait()).await {
             Ok(Ok(status)) => Some(status),
@@ -235,7 +235,7 @@ impl JobChild {
         }
     }
 
-    /// Its stdout closed without a last word: a signal, or a crash.
+    /// Returns the outcome after stdout closed without a final message.
     async fn ended(&mut self) -> ChildEnd {
         let Some(status) = self.exit_status().await else {
             return ChildEnd::Failed {
@@ -248,11 +248,11 @@ impl JobChild {
                 reason: format!("its process was ended by signal {signal}"),
             };
         }
-        // Whatever it started may hold its stderr open.
+        // Use a timeout, because a grandchild may keep stderr open.
         let errors = timeout(EXIT_WAIT, &mut self.errors).await;
         let errors = errors.ok().and_then(Result::ok).unwrap_or_default();
         let error = format!("the job process left with {status}: {}", errors.trim());
-        // A job that began says how it ends. One whose program cannot be loaded says nothing.
+        // No output at all suggests that the binary could not be loaded, which is a machine fault.
         match self.has_spoken {
             true => ChildEnd::Failed { error, retry: true },
             false => ChildEnd::Machine(MachineFault::CannotStart, error),

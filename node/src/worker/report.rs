@@ -1,4 +1,4 @@
-//! The end of a grant: what the log is told, and what the node's own log.
+//! Stores a job's output and reports the outcome of its grant to the leader.
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::payload::Payload;
@@ -12,29 +12,28 @@ use super::grant::GrantRunner;
 use crate::client::deadlines;
 use crate::job::wire::{Assignment, Made};
 
-/// How a grant ended, before it is told to the log.
+/// The outcome of a grant.
 pub enum GrantEnd {
-    /// It did the job.
+    /// The job completed with these outputs.
     Outputs(Vec<Output>),
     /// The attempt failed.
     Fail {
-        /// What went wrong.
         error: String,
-        /// Whether another attempt could help.
+        /// True if another attempt could succeed.
         retry: bool,
     },
-    /// It was at work for longer than the job's time limit.
+    /// The job exceeded this time limit.
     TimedOut(Millis),
-    /// Nobody's fault, or this machine's: the job goes to another one and has all its attempts still. The text is why.
+    /// The job is not at fault and is released without using up an attempt. Holds a message for the node's log.
     Release(Loss, String),
-    /// Asked to give way; from where another grant can go on, if it can.
+    /// The job was preempted, possibly with a checkpoint.
     GaveWay(Option<JobCheckpoint>),
-    /// The grant is over by the log's own word; nothing to tell.
+    /// The grant was fenced or cancelled, or the session is closing.
     Stopped,
 }
 
 impl GrantRunner {
-    /// Puts what was made into the blob store, where its hash names it.
+    /// Stores the job's output files as blobs and returns their record.
     pub(super) async fn store(
         &self,
         assignment: &Assignment,
@@ -108,17 +107,17 @@ impl GrantRunner {
         let word = last_word(grant, end);
         let mut told = self.client.propose(word.clone(), patience).await;
         if let Err(CallFailure::Unknown(_)) = &told {
-            // If it was heard after all, the grant is over and this is fenced.
+            // If the first proposal was applied, this retry is fenced.
             told = self.client.propose(word.clone(), patience).await;
         }
-        // As long as the session goes on nobody takes the job back: it ends this when it ends.
+        // Keep retrying, because the job stays leased while the session lives. Closing the session cancels this.
         while let Err(CallFailure::Unavailable(why)) = &told {
             tracing::warn!(%job, why, "the end of the job cannot be told yet");
             told = self.client.propose(word.clone(), patience).await;
         }
         match told {
             Ok(_) => tracing::info!(%job, "told the log"),
-            // The grant stands and its outcome does not: without another word the job would be held for ever.
+            // The outcome was refused but the lease remains, so fail the attempt to free the job.
             Err(CallFailure::Refused(
                 refusal @ (Refusal::Invalid(_) | Refusal::Conflict(_) | Refusal::Full { .. }),
             )) => {
@@ -134,8 +133,8 @@ impl GrantRunner {
         }
     }
 
-    /// Names the place from which the next grant goes on. If that does not get through, the job begins anew, or where it
-    /// began this time.
+    /// Records a checkpoint for the next grant. If this fails, that grant uses the previous checkpoint or starts from
+    /// scratch.
     pub(super) async fn tell_checkpoint(
         &self,
         grant: &Grant,
@@ -154,7 +153,7 @@ impl GrantRunner {
         told
     }
 
-    /// The log does not have the outcome, though the grant may be current: the attempt has failed.
+    /// Fails an attempt whose outcome could not be recorded and whose lease may still be held.
     async fn fail_untold(&self, grant: &Grant, why: String, retry: bool) {
         let job = grant.job;
         tracing::warn!(%job, why, "the attempt has failed");
@@ -174,7 +173,7 @@ impl GrantRunner {
     }
 }
 
-/// What the log is told at the end of a grant.
+/// Returns the command that ends a grant.
 pub fn last_word(grant: &Grant, end: GrantEnd) -> Body {
     let (job, token) = (grant.job, grant.token);
     match end {
@@ -206,7 +205,7 @@ pub fn last_word(grant: &Grant, end: GrantEnd) -> Body {
             let reason = Loss::Left;
             Body::Release { job, token, reason }
         }
-        // If it is being cancelled the log still waits for this; if it was fenced the log refuses, harmlessly.
+        // A cancellation waits for this release. If the grant was fenced, the release is refused harmlessly.
         GrantEnd::Stopped => Body::Release {
             job,
             token,
@@ -215,7 +214,7 @@ pub fn last_word(grant: &Grant, end: GrantEnd) -> Body {
     }
 }
 
-/// Says what is to be known of a job's work besides its outcome.
+/// Logs a finished job's device utilization and check results.
 pub fn report(grant: &Grant, made: &Made) {
     let job = grant.job;
     match made {
@@ -251,7 +250,7 @@ pub fn report(grant: &Grant, made: &Made) {
     }
 }
 
-/// Cuts an error text to what the state keeps.
+/// Truncates an error message to the state's limit.
 pub fn cut(mut error: String) -> String {
     let mut end = error.len().min(riftmesh_base::limits::NOTE_BYTES_MAX);
     while !error.is_char_boundary(end) {
@@ -268,7 +267,6 @@ mod tests {
 
     use super::*;
 
-    /// A job whose device could not be had has all its attempts still: it was dead after the first one.
     #[test]
     fn a_job_given_back_burns_no_attempt() {
         let grant = Grant {

@@ -1,56 +1,56 @@
-//! When a running job counts as hung, and when it has taken too long. Pure: time comes in as an argument.
+//! Detects hung jobs and exceeded time limits. It does no I/O and takes the time as an argument.
 
 use riftmesh_base::Millis;
 
-/// A job is given back after this many of its usual steps without a sign of life.
+/// A job counts as hung after this many of its average heartbeat intervals without output.
 const STEPS_MAX: u64 = 10;
-/// Time between two looks at a job.
+/// The interval between checks.
 pub const LOOK_EVERY: Millis = Millis(1_000);
-/// What counts of the time between two looks at most. When more has passed the machine slept, or the node was stopped
-/// together with its jobs.
+/// The most time counted between two checks. A longer gap means that the machine slept, or the node and its jobs were
+/// suspended.
 const GAP_MAX: Millis = Millis(5 * LOOK_EVERY.0);
 
-/// How long a job may run, and be silent.
+/// A job's stall timeout and time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobLimits {
-    /// A job is never given back for a shorter silence.
+    /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
-    /// The job fails after so much time at work; none for no limit.
+    /// The limit on running time, if any.
     pub time: Option<Millis>,
 }
 
-/// What a look at a job finds.
+/// The result of checking a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobPace {
-    /// It works.
+    /// The job is within its limits.
     Working,
-    /// It is hung: silent for too long.
+    /// The job has produced no output for too long.
     Stalled {
-        /// For how long.
+        /// The time since the last output.
         silent: Millis,
-        /// The usual time between two signs of life of this job; none if there was none.
+        /// The job's average heartbeat interval, or `None` if it has sent none.
         usual: Option<Millis>,
     },
-    /// It worked for longer than it may.
+    /// The job has exceeded its time limit.
     OverTime,
 }
 
-/// Follows one job.
+/// The watchdog of one job.
 #[derive(Debug)]
 pub struct ProgressWatch {
     limits: JobLimits,
-    /// When it was looked at last.
+    /// The time of the last update.
     looked: Millis,
-    /// How long it has been at work.
+    /// The running time, excluding suspensions.
     worked: Millis,
-    /// The same at its last sign of life.
+    /// The value of `worked` at the last heartbeat.
     heard: Millis,
-    /// Signs of life so far.
+    /// The number of heartbeats so far.
     signs: u64,
 }
 
 impl ProgressWatch {
-    /// A job that starts `now`, on any clock that does not go back.
+    /// Starts watching a job. `now` may come from any monotonic clock.
     pub fn new(limits: JobLimits, now: Millis) -> Self {
         Self {
             limits,
@@ -61,14 +61,14 @@ impl ProgressWatch {
         }
     }
 
-    /// The job gives a sign of life.
+    /// Records a heartbeat. Any output counts as one.
     pub fn hear(&mut self, now: Millis) {
         self.pass(now);
         self.heard = self.worked;
         self.signs += 1;
     }
 
-    /// Whether the job may go on. To be called every [`LOOK_EVERY`].
+    /// Checks the limits. Call this every [`LOOK_EVERY`].
     pub fn look(&mut self, now: Millis) -> JobPace {
         self.pass(now);
         if self.limits.time.is_some_and(|limit| self.worked >= limit) {
@@ -95,7 +95,7 @@ mod tests {
 
     const MINUTE: u64 = 60;
 
-    /// A job under watch, with the seconds of its clock.
+    /// A watchdog with a fake clock in seconds.
     struct Watched {
         watch: ProgressWatch,
         now: u64,
@@ -111,7 +111,7 @@ mod tests {
             Self { watch, now: 0 }
         }
 
-        /// Lets so many seconds pass, with a look at each and a sign of life `every` so many.
+        /// Advances by `seconds`, with a check each second and a heartbeat at the interval `every`.
         fn pass(&mut self, seconds: u64, every: Option<u64>) -> JobPace {
             for second in 1..=seconds {
                 self.now += 1;
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(mute.pass(MINUTE * MINUTE, None), hung);
     }
 
-    /// A job that speaks every five minutes is silent for fifty before anything is wrong.
+    /// A job that reports every five minutes counts as hung only after fifty.
     #[test]
     fn a_slow_job_has_more_patience() {
         let mut job = Watched::new(None);
@@ -155,7 +155,7 @@ mod tests {
         assert!(matches!(job.pass(1, None), JobPace::Stalled { .. }));
     }
 
-    /// The night in which a laptop was closed is neither silence nor work, nor is the time in which somebody had stopped the node.
+    /// Suspended time counts towards neither the stall timeout nor the time limit.
     #[test]
     fn sleep_does_not_count() {
         let mut job = Watched::new(Some(30 * MINUTE));

@@ -1,4 +1,4 @@
-//! While a job's process runs: it is listened to, its progress is handed on, and it is given up when it hangs.
+//! Monitors a running job process: forwards progress and checkpoints, and handles preemption and hangs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,36 +20,36 @@ use super::stall::{JobLimits, JobPace, LOOK_EVERY, ProgressWatch};
 use crate::client::{Client, deadlines};
 use crate::job::wire::{ChildLine, Saved};
 
-/// Progress goes through the log, so it is said rarely.
+/// The minimum interval between progress commands, because each is written to the log.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// Said even if there is none: the answer tells that the job is to give way.
+/// Unchanged progress is resent at this interval, because the reply signals preemption.
 const PROGRESS_SAID_AGAIN: Duration = Duration::from_secs(10);
-/// How long a child has to write down how far it is. The rest of the grace is for getting that into the log.
+/// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
 const SAVE_MAX: Duration = Duration::from_secs(YIELD_GRACE.0 / 1_000 * 3 / 4);
 
-/// Why a job's process is followed no longer.
+/// The reason why supervision ended. Except for `Ended`, the process is still running.
 pub enum Followed {
-    /// It has ended.
+    /// The process has exited.
     Ended(ChildEnd),
-    /// The log says that the grant is over. The process runs on, as in the cases below.
+    /// The grant was fenced or cancelled, or a preempted process did not stop in time.
     GrantOver,
-    /// It hangs; the text is for people.
+    /// The process is hung. Holds a message for operators.
     Stalled(String),
-    /// It worked for longer than the job may take.
+    /// The job exceeded this time limit.
     OverTime(Millis),
 }
 
-/// What the log wants of a running job.
+/// The state machine's instruction in reply to a progress command.
 enum Heed {
     GoOn,
     /// The grant is over.
     Stop,
-    /// Save and stop.
+    /// The job is preempted: write a checkpoint and stop.
     GiveWay,
 }
 
 impl GrantRunner {
-    /// Listens to the child until it ends, hands on how far it is, and asks it to stop when the job has to give way.
+    /// Monitors the child until it exits or must be killed. Forwards its progress, and asks it to stop on preemption.
     pub(super) async fn follow(
         &self,
         granted: &GrantedJob,
@@ -57,7 +57,7 @@ impl GrantRunner {
         child: &mut JobChild,
     ) -> Followed {
         let grant = &granted.grant;
-        // Ends with this function. What is not told by then is told by the next training here.
+        // Aborted on return. The next training job on this node registers any remaining segments.
         let mut telling = JoinSet::new();
         telling.spawn(list(Arc::clone(&self.client), self.node, unlisted.to_vec()));
         let begin = Instant::now();
@@ -71,7 +71,7 @@ impl GrantRunner {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut done, mut said) = ((0, 0), ((0, 0), Instant::now()));
-        // Far away until the child is asked.
+        // The timer is effectively off until the job is preempted.
         let save = sleep_until(Instant::now() + Duration::from_secs(u64::from(u32::MAX)));
         tokio::pin!(save);
         let (mut asked, mut passed_on) = (false, None);
@@ -88,7 +88,7 @@ impl GrantRunner {
                         heard => return Followed::Ended(child.end(heard).await),
                     }
                 }
-                // A job that gives way has a limit of its own.
+                // A preempted job has its own deadline.
                 _ = looks.tick(), if !asked => match watch.look(clock()) {
                     JobPace::Working => {}
                     JobPace::OverTime => {
@@ -123,7 +123,7 @@ impl GrantRunner {
         }
     }
 
-    /// Names what a child wrote as the place to go on from. What was named `before` is of no use then.
+    /// Stores and records a checkpoint, then discards the previous one (`before`).
     async fn pass_on(&self, grant: &Grant, saved: Saved, before: &mut Option<BlobHash>) {
         let checkpoint = match self.keep(saved).await {
             Ok(checkpoint) => checkpoint,
@@ -136,7 +136,7 @@ impl GrantRunner {
         let useless = match self.tell_checkpoint(grant, checkpoint).await {
             Ok(_) => before.replace(blob).filter(|before| *before != blob),
             Err(CallFailure::Refused(_)) => Some(blob),
-            // It may be named by now.
+            // Keep both, because the proposal may have been applied.
             Err(_) => None,
         };
         if let Some(useless) = useless {
@@ -144,7 +144,7 @@ impl GrantRunner {
         }
     }
 
-    /// Puts what a child wrote into the blob store.
+    /// Stores a checkpoint file as a blob.
     pub(super) async fn keep(&self, saved: Saved) -> anyhow::Result<JobCheckpoint> {
         let (blob, bytes) = self.blobs.keep(saved.file).await?;
         Ok(JobCheckpoint {
@@ -155,7 +155,7 @@ impl GrantRunner {
         })
     }
 
-    /// Reports progress; what the log says to that.
+    /// Reports progress and returns the instruction in the reply.
     async fn progress(&self, grant: &Grant, (done, total): (u64, u64)) -> Heed {
         let body = Body::Progress {
             job: grant.job,
@@ -184,13 +184,13 @@ impl GrantRunner {
     }
 }
 
-/// Tells the log that `node` has these segments, so that they are not lost with the worker that played them.
+/// Registers `node` as a holder of these segments, so that they survive the worker that played them.
 async fn list(client: Arc<Client>, node: NodeId, segments: Vec<BlobHash>) {
     for blob in segments {
         let body = Body::AddHolder { blob, node };
         match client.propose(body, deadlines::COMMAND).await {
             Ok(_) => {}
-            // It fell out of the window meanwhile.
+            // The state has dropped the segment meanwhile.
             Err(CallFailure::Refused(refusal)) => {
                 tracing::debug!(blob = blob.short(), %refusal, "not listed");
             }

@@ -1,4 +1,4 @@
-//! Grants from beginning to end, with a leader that is played, and shells in the place of job processes.
+//! Tests of whole grants, with a fake leader and shell scripts as job processes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ fn address(node: NodeId) -> SocketAddr {
     ([10, 0, 0, node.0 as u8], 7_700).into()
 }
 
-/// Says yes to everything, and remembers what it was told.
+/// A fake leader that accepts and records every command.
 #[derive(Default)]
 struct Leader {
     told: Mutex<Vec<Body>>,
@@ -106,7 +106,7 @@ impl VoterDirectory for Only {
     }
 }
 
-/// Gives whoever asks what it has.
+/// Serves blobs to any peer.
 struct Giver(BlobStore);
 
 impl Handler for Giver {
@@ -119,7 +119,7 @@ impl Handler for Giver {
     }
 }
 
-/// A worker without its node.
+/// A worker's components, without a node around them.
 struct Desk {
     folder: tempfile::TempDir,
     network: MemoryNetwork,
@@ -149,7 +149,7 @@ impl Desk {
         Client::new(link, Arc::new(Only), Some((LEADER, leader)), 1)
     }
 
-    /// Runs a job whose process is a shell with this script. Gives what the log was told last.
+    /// Runs a job with `script` as its process. Returns the last proposed command.
     async fn run(&self, payload: &Payload, script: &str) -> Body {
         let shell = JobProgram::new("/bin/sh", ["-c", script]);
         self.run_with(payload, shell, None).await
@@ -208,7 +208,7 @@ fn a_match() -> Payload {
     }
 }
 
-/// The job's attempt is not used up, and the reason is in the log.
+/// True if the command releases the job for `fault`, which does not use up an attempt.
 fn is_given_back(told: &Body, fault: MachineFault) -> bool {
     matches!(told, Body::Release { job: JobId(7), reason, .. } if *reason == fault.loss())
 }
@@ -238,7 +238,7 @@ async fn what_a_process_made_is_told() {
     assert!(!desk.is_resting());
 }
 
-/// Every attempt of every job was used up within seconds when a worker's program file had been deleted.
+/// Otherwise a worker with a missing binary would use up all attempts of all jobs within seconds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_cannot_start_costs_no_attempt() {
     let desk = Desk::new(Leader::default());
@@ -248,7 +248,7 @@ async fn a_process_that_cannot_start_costs_no_attempt() {
     assert!(desk.is_resting());
     let resting = desk.devices.resting(Instant::now().into_std()).unwrap();
     assert!(resting.contains("No such file"), "{resting}");
-    // As the loader does when a library is missing.
+    // The dynamic loader exits like this when a library is missing.
     let desk = Desk::new(Leader::default());
     let told = desk.run(&a_match(), "exit 127").await;
     assert!(is_given_back(&told, MachineFault::CannotStart), "{told:?}");
@@ -269,7 +269,7 @@ async fn a_job_that_fails_uses_an_attempt() {
     assert!(is_given_back(&told, MachineFault::NoSpace), "{told:?}");
 }
 
-/// A process that somebody has stopped does not end by itself, whatever it is asked.
+/// A suspended process cannot react to a request to stop.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hung_process_is_ended_and_its_job_given_back() {
     let desk = Desk::new(Leader::default());
@@ -299,7 +299,7 @@ async fn a_job_ends_at_its_time_limit() {
     assert!(!desk.is_resting());
 }
 
-/// Segments on a node that is gone are left out; what was fetched is listed, so that it does not go with the next node.
+/// Segments on a dead node are skipped. Fetched segments are returned for registration as copies.
 #[tokio::test(start_paused = true)]
 async fn a_training_goes_without_lost_games_and_lists_the_others() {
     let theirs = tempfile::tempdir().unwrap();
@@ -325,7 +325,7 @@ async fn a_training_goes_without_lost_games_and_lists_the_others() {
     assert_eq!(obtained.missing, [lost].into());
     assert_eq!(obtained.unlisted, [kept].into());
     assert_eq!(std::fs::read(&obtained.files[&kept]).unwrap(), b"games");
-    // What a job cannot do without is this machine's trouble as long as another node has it, and the job's if none does.
+    // A missing required input is a machine fault if some node holds it, and the job's fault otherwise.
     let error = gather(vec![lost], Vec::new()).await.unwrap_err();
     assert_eq!(MachineFault::of(&error), Some(MachineFault::MissingInput));
     let unknown = BlobHash::of(b"never played");
@@ -362,7 +362,7 @@ async fn a_trainer_tells_which_segments_it_has() {
     assert!(desk.leader.told().contains(&holder));
 }
 
-/// A claim that nobody answers held up the goodbye of a node for half a minute.
+/// An unanswered claim must not delay shutdown.
 #[tokio::test(start_paused = true)]
 async fn a_worker_leaves_within_a_second() {
     let desk = Desk::new(Leader {

@@ -1,7 +1,7 @@
-//! What no champion may lose again: how often it beats players that never change.
+//! Minimum win rates against fixed opponents.
 //!
-//! A candidate that has beaten the champion may still have forgotten how to beat others. So it has to reach every floor that the
-//! champion clears before it takes its place. A floor that no champion has cleared yet holds nobody up.
+//! A candidate can beat the champion and still have become worse against others. So before promotion it must meet every
+//! requirement that the champion clears. The other requirements are not binding.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::query::PairView;
 use serde::{Deserialize, Serialize};
 
-/// Who plays the same for ever.
+/// A fixed opponent whose strength never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Yardstick {
@@ -22,7 +22,7 @@ pub enum Yardstick {
 }
 
 impl Yardstick {
-    /// All of them.
+    /// All baseline opponents.
     pub const ALL: [Self; 2] = [Self::Random, Self::Heuristic];
 
     /// The player as match records name it.
@@ -43,33 +43,34 @@ impl fmt::Display for Yardstick {
     }
 }
 
-/// A bar for the share of games won.
+/// A minimum win rate against a baseline opponent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Floor {
-    /// Against whom.
+    /// The opponent to measure against.
     pub against: Yardstick,
-    /// Of the games, which the model plays [alone](crate::job::judge::seating); 100 over the number of players is chance.
+    /// The required win rate with [a single seat](crate::job::judge::seating). Chance is 100 divided by the number of
+    /// players.
     pub percent: u32,
-    /// After so many games the share itself counts, and no interval.
+    /// After this many games the observed win rate decides, instead of the confidence interval.
     pub games_max: u32,
 }
 
-/// Whether a model reaches a floor.
+/// A model's result for a baseline requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FloorStanding {
-    /// Beyond doubt: the whole 95 % interval lies above it. Such a floor holds for successors.
+    /// The whole 95 % interval is above the threshold. For a champion, this makes the requirement binding.
     Clear,
-    /// As far as so many games can say.
+    /// The win rate meets the threshold after `games_max` games.
     Reached,
-    /// Below it, beyond doubt.
+    /// The whole interval is below the threshold, or the win rate is after `games_max` games.
     Missed,
-    /// It takes more games to say.
+    /// More games are needed.
     Open,
 }
 
 impl Floor {
-    /// For so many players: what wins 85 % and 60 % against one opponent, random and heuristic.
+    /// Returns the defaults: 85 % against random and 60 % against the heuristic, scaled to the number of players.
     pub fn usual(players: usize) -> Vec<Self> {
         let floor = |against, percent| Self {
             against,
@@ -82,7 +83,7 @@ impl Floor {
         ]
     }
 
-    /// What `score` says.
+    /// Compares `score` with this requirement.
     pub fn standing(&self, score: MatchScore) -> FloorStanding {
         let bar = f64::from(self.percent) / 100.0;
         let (low, high) = score.wilson();
@@ -99,14 +100,14 @@ impl Floor {
     }
 }
 
-/// What wins `percent` of its games against one opponent wins this much alone against all others of `players`, if each of
-/// them is as good as that one: 85 becomes 74 and 65, 60 becomes 43 and 33.
+/// Converts a two-player win rate to the rate against `players - 1` copies of that opponent. For three and four
+/// players, 85 becomes 74 and 65, and 60 becomes 43 and 33.
 fn alone(percent: u32, players: usize) -> u32 {
     let (ours, theirs) = (f64::from(percent), f64::from(100 - percent));
     (100.0 * ours / (ours + theirs * (players as f64 - 1.0))).round() as u32
 }
 
-/// What `model`, searched with so many simulations, has won and lost against `opponent`.
+/// Returns the score of `model`, with this search budget, against `opponent`.
 pub fn score(
     model: BlobHash,
     simulations: u32,
@@ -137,7 +138,7 @@ pub fn score(
 mod tests {
     use super::*;
 
-    /// The least wins whose 95 % interval lies above a floor clear it; what is in doubt is decided by the share of games in the end.
+    /// The lower end of the 95 % interval clears a requirement. At the game limit, the win rate decides.
     #[test]
     fn floors_are_cleared_by_the_lower_end() {
         let [random, heuristic] = Floor::usual(2)[..] else {
@@ -159,8 +160,7 @@ mod tests {
         assert_eq!(of(heuristic, 69, 100), FloorStanding::Open);
     }
 
-    /// Whoever plays no better than the opponents has to be lucky by more than two standard deviations to reach a floor,
-    /// however many play.
+    /// For any number of players, a score two standard deviations above chance still misses the requirements.
     #[test]
     fn floors_lie_above_chance() {
         let percents = |players| Floor::usual(players).into_iter().map(|f| f.percent);

@@ -1,4 +1,4 @@
-//! What stands between a candidate that has beaten the champion and its place.
+//! The checks that a candidate must pass in addition to beating the champion.
 
 use super::baseline::FloorStanding;
 use riftmesh_statemachine::models::{RejectReason, WEIGHTS_LOST};
@@ -6,19 +6,19 @@ use riftmesh_statemachine::models::{RejectReason, WEIGHTS_LOST};
 use crate::leader::plan::{LoopFacts, ModelFact, is_held};
 use crate::leader::settings::LoopSettings;
 
-/// Whether a verdict on a candidate may be asked for.
+/// The decision whether to request a verdict on a candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FloorGate {
-    /// It has not beaten the champion, or reaches what that clears.
+    /// The candidate meets all binding requirements, or has not beaten the champion yet.
     Open,
-    /// It takes more games to say.
+    /// More baseline games are needed.
     Waits,
-    /// It does not, or does clearly worse, or cannot be had; the reason, and the same in words.
+    /// The candidate misses a requirement, has regressed or has lost its weights. Holds the reason and its description.
     Shut(RejectReason, String),
 }
 
-/// Looks which floors hold for a candidate, and whether it reaches them and does no worse than the champion otherwise. None
-/// does before it has beaten the champion.
+/// Checks a candidate for lost weights and, once it has beaten the champion, for regressions and missed baseline
+/// requirements.
 pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -> FloorGate {
     let mut gate = FloorGate::Open;
     if candidate.is_lost {

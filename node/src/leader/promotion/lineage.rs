@@ -1,8 +1,7 @@
-//! Which networks the loop goes on with, judged or not.
+//! Tracks which networks may be used for self-play and further training.
 //!
-//! A network plays for itself and is trained on as soon as it is there; only the crown waits for a verdict. What keeps that from
-//! going astray is the verdict on some of them: once a network turns out to be worse than the champion, so are those that learned from it
-//! ([why](../../../docs/adr/0041-the-newest-network-plays.md)).
+//! A new network is used at once; only promotion waits for a verdict. Some networks are evaluated, and if one is worse
+//! than the champion, its descendants are abandoned with it. See `docs/adr/0041-the-newest-network-plays.md`.
 
 use std::collections::BTreeMap;
 
@@ -10,36 +9,35 @@ use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_learning::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelEntry, ModelState, RejectReason};
 
-/// Networks that learned from one and went astray, after which that one has, too, unless it was judged itself. A single one may have had
-/// bad luck.
+/// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
 const CHILDREN_ASTRAY: u32 = 2;
 
-/// What is known of a network by those it learned from, itself included.
+/// The most recent verdict among a network and its ancestors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Descent {
-    /// The last of them that was judged was or is champion, or won at least half of its games against one. The latter keeps a line known
-    /// that outlives what the registry remembers of its champion's successors.
+    /// The last judged network is or was champion, or won at least half of its games against one. The second case keeps
+    /// a long lineage trusted after the registry has dropped its link to the champion.
     Crowned,
-    /// Nobody has judged any of them.
+    /// Neither the network nor any ancestor has been judged.
     Open,
-    /// The last of them that was judged was clearly worse than the champion, or refused for what it has unlearned or by a person; or
-    /// nobody has judged it, and what learned from it came to that again and again.
+    /// The last judged network was clearly worse than the champion, regressed, or was rejected by an operator. Also
+    /// applies to an unjudged network with several rejected children.
     Astray,
 }
 
-/// How a network stands to the others.
+/// A network's place in its lineage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kin {
-    /// What is known of those it comes from.
+    /// The network's own or inherited verdict.
     pub descent: Descent,
-    /// It has learned from the network that was registered before it, as the loop's own do. Others begin a line.
+    /// True if the parent is the previously registered network, as is usual in the learning loop.
     pub goes_on: bool,
-    /// A later one has learned from it.
+    /// True if a later network was trained from this one.
     pub is_followed: bool,
 }
 
-/// The kin of each of these models, which come oldest first. Parents are what trainers said: one that is younger than its child
-/// does not count.
+/// Returns the lineage of each model. `models` must be oldest first. Parents are reported by workers, so a parent that
+/// is newer than its child is ignored.
 pub fn kin(models: &[ModelEntry]) -> BTreeMap<BlobHash, Kin> {
     let reigning = models.iter().find(|m| m.state == ModelState::Promoted);
     let mut family = Family {
@@ -59,7 +57,7 @@ pub fn kin(models: &[ModelEntry]) -> BTreeMap<BlobHash, Kin> {
     members.map(|(hash, member)| (hash, member.kin)).collect()
 }
 
-/// The networks of a configuration, as far as they have been looked at.
+/// The networks of a configuration that have been visited so far.
 struct Family<'a> {
     shapes: BTreeMap<BlobHash, &'a str>,
     /// The champion's number.
@@ -100,12 +98,12 @@ impl Family<'_> {
         self.members.insert(model.record.hash, member);
     }
 
-    /// What its own verdict says of a network, if that says anything.
+    /// Returns the ancestry that follows from the model's own verdict, if that is conclusive.
     fn own(&self, model: &ModelEntry) -> Option<Descent> {
         match &model.state {
             ModelState::Candidate => return None,
             ModelState::Promoted => return Some(Descent::Crowned),
-            // A later one than the champion was skipped on the way back to that.
+            // A former champion that is newer than the current one was skipped by a rollback.
             ModelState::Superseded if self.reigning.is_some_and(|now| model.number > now) => {
                 return Some(Descent::Astray);
             }
@@ -115,7 +113,7 @@ impl Family<'_> {
         }
         match model.rejected_for {
             Some(RejectReason::Outplayed) => {}
-            // Nobody has judged it.
+            // These reasons say nothing about the model's strength.
             Some(
                 RejectReason::Overtaken | RejectReason::PassedOver | RejectReason::WeightsLost,
             ) => return None,
@@ -131,14 +129,14 @@ impl Family<'_> {
         let opponent = evidence.opponent.and_then(|hash| self.shapes.get(&hash));
         let is_like = opponent.is_none_or(|shape| *shape == model.record.shape);
         if score.wilson().1 < 0.5 {
-            // Who begins with another shape has all to learn that the champion knows.
+            // A network of another shape starts from random weights, so losing does not mean that its lineage is bad.
             return is_like.then_some(Descent::Astray);
         }
         (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Descent::Crowned)
     }
 
-    /// Counts one more that went astray after `parent`. Without this the loop would return for ever to a network that nobody has judged,
-    /// and from which it goes downhill. A step back each time leads to the champion in the end.
+    /// Counts a rejected child against `parent`, and propagates upwards if that rejects the parent. Otherwise training
+    /// would keep returning to a bad unjudged network instead of backing up towards the champion.
     fn blame(&mut self, mut parent: Option<BlobHash>) {
         while let Some(member) = parent.and_then(|parent| self.members.get_mut(&parent)) {
             member.children_astray += 1;
@@ -152,8 +150,8 @@ impl Family<'_> {
     }
 }
 
-/// Who plays for itself now, of these models, oldest first: the newest network that comes from a champion, is of the present
-/// champion's shape and can be had. None while there is no champion. `voters` are those of now.
+/// Returns the model for self-play: the newest replicated network that has the champion's shape and promoted ancestry,
+/// or else the champion. Returns `None` without a champion. `models` must be oldest first.
 pub fn player(
     models: &[ModelEntry],
     champion: Option<BlobHash>,
@@ -172,8 +170,8 @@ pub fn player(
     Some(newest.map_or(champion, |model| model.record.hash))
 }
 
-/// Whether so many voters have the weights that one of them is there while there is a quorum. The worker that made a network may be gone
-/// at any moment, and everybody would wait for it; voters have copied it a moment later.
+/// True if every quorum includes a voter that holds the weights. Until then self-play would depend on the worker that
+/// trained the model, which may fail at any time.
 fn is_kept(model: &ModelEntry, voters: &[NodeId]) -> bool {
     let keepers = voters.iter().filter(|voter| model.holders.contains(voter));
     2 * keepers.count() >= voters.len().max(1)
@@ -187,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// Who plays in a state, by the first byte of its hash.
+    /// Returns the first hash byte of the self-play model.
     fn plays(state: &State, voters: &[NodeId]) -> Option<u8> {
         let name = "hex8_2p".parse().unwrap();
         let models: Vec<_> = state.models(&name).cloned().collect();
@@ -195,7 +193,7 @@ mod tests {
         Some(model.0[0])
     }
 
-    /// Who plays after each of these lines.
+    /// Returns the self-play model after each script line.
     fn players(lines: &[&str]) -> Vec<Option<u8>> {
         let mut story = Script::new();
         let mut told = |line: &&str| {
@@ -205,7 +203,7 @@ mod tests {
         lines.iter().map(&mut told).collect()
     }
 
-    /// All networks are made at the first.
+    /// The script registers all models with node 1 as their holder.
     const VOTERS: [NodeId; 1] = [NodeId(1)];
 
     const FOUNDED: [&str; 4] = [
@@ -219,13 +217,13 @@ mod tests {
     fn the_newest_network_from_a_champion_plays() {
         let mut story = FOUNDED.to_vec();
         story.extend(["register hex8_2p a2:a1", "register hex8_2p a3:a2"]);
-        // From somewhere else: it has to hold its own first.
+        // A model without a parent must be evaluated first.
         story.push("register hex8_2p b1");
         let (a1, a2, a3) = (Some(0xa1), Some(0xa2), Some(0xa3));
         assert_eq!(players(&story), [None, None, None, a1, a2, a3, a3]);
     }
 
-    /// One that turns out to be worse takes those with it that learned from it; one that is about as good does not.
+    /// A clearly worse network is abandoned with its descendants. An equally strong one is not.
     #[test]
     fn a_verdict_ends_a_line_that_went_astray() {
         let mut story = FOUNDED.to_vec();
@@ -242,7 +240,7 @@ mod tests {
         assert_eq!(players(&story)[8..], [Some(0xa4), Some(0xa5)]);
     }
 
-    /// The registry forgets the oldest networks; the line to the champion is not to be forgotten with them.
+    /// The lineage stays trusted when the registry drops its oldest networks.
     #[test]
     fn a_long_line_without_a_new_champion_goes_on() {
         let mut story = vec!["bounds models_kept=6"];
@@ -261,7 +259,7 @@ mod tests {
         assert_eq!(players(&story)[5..], models);
     }
 
-    /// What a verdict says of networks, by the first byte of the hash.
+    /// Returns each model's ancestry, by the first byte of its hash.
     fn descents(lines: &[&str]) -> BTreeMap<u8, Descent> {
         let mut story = Script::new();
         lines
@@ -273,8 +271,7 @@ mod tests {
         kin.map(|(model, kin)| (model.0[0], kin.descent)).collect()
     }
 
-    /// The decline may have begun with a network that was passed over: its children fail, one after the other, and it would be gone back to
-    /// for ever.
+    /// A decline may start at a network that was never evaluated. Training must not return to it for ever.
     #[test]
     fn children_that_fail_lead_back_to_the_champion() {
         let lost = |n: u8, parent: &str| {
@@ -298,7 +295,7 @@ mod tests {
         assert_eq!(after(3), [true, false, false]);
     }
 
-    /// One of another shape begins from nothing, so that it loses to the champion for long. It is gone on with all the same.
+    /// A new shape starts from random weights, so its lineage survives losses to the champion.
     #[test]
     fn another_shape_has_time_to_learn() {
         let mut story = FOUNDED.to_vec();
@@ -309,7 +306,7 @@ mod tests {
         assert_eq!(descents(&story)[&0xb1], Descent::Astray);
     }
 
-    /// Whatever the score was: a person who rejects a network knows something that games do not tell.
+    /// An operator's rejection counts regardless of the score.
     #[test]
     fn what_a_person_rejects_is_not_gone_on_with() {
         let mut story = FOUNDED.to_vec();
@@ -321,7 +318,7 @@ mod tests {
         let lost = format!("reject hex8_2p a2 {WEIGHTS_LOST}");
         story[5] = &lost;
         assert_eq!(descents(&story)[&0xa2], Descent::Crowned);
-        // From level 8 on the words of a person are never taken for anything else.
+        // From level 8, an operator's text is never parsed as a built-in reason.
         let levels = (2..=8).map(|level| format!("upgrade {level} n9"));
         let upgrade = levels.collect::<Vec<_>>().join(" ; ");
         story.insert(0, &upgrade);
@@ -329,7 +326,7 @@ mod tests {
         assert_eq!(descents(&story)[&0xa2], Descent::Astray);
     }
 
-    /// Who goes back over several champions does not want those in between either.
+    /// A rollback over several champions also abandons those in between.
     #[test]
     fn champions_that_were_skipped_on_the_way_back_are_out() {
         let mut story = FOUNDED.to_vec();
@@ -341,7 +338,7 @@ mod tests {
         assert_eq!(players(&story)[4..], [0xa2, 0xa3, 0xa1].map(Some));
     }
 
-    /// Only what voters have can be had for certain.
+    /// A model is reliably available only once voters hold it.
     #[test]
     fn a_network_that_only_its_maker_has_does_not_play() {
         let mut story = Script::new();

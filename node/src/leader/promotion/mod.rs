@@ -1,4 +1,4 @@
-//! Which networks may follow the champion: the promotion test and its conditions, and which networks the loop goes on with.
+//! The conditions for promotion, and the choice of networks for self-play and training.
 
 pub mod baseline;
 pub mod gate;

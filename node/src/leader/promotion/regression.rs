@@ -1,19 +1,18 @@
-//! Who has beaten the champion, and lost what that could.
+//! Finds models that beat the champion but score worse than it does against fixed opponents.
 //!
-//! Two networks can circle round each other's weaknesses, and both get worse against everybody else. The players that never
-//! change tell: random play, which is nobody's weakness but which every champion beats nearly always, and the heuristic, against
-//! which there is more to lose. Those games are played for the [floors](super::baseline).
+//! Successive networks can exploit each other's weaknesses while getting worse overall. The [baseline](super::baseline)
+//! matches reveal this. Every champion nearly always beats random play, so the heuristic is the more sensitive test.
 
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::query::PairView;
 
 use super::baseline::{Yardstick, score};
 
-/// Fewer games than this say nothing about either.
+/// The minimum number of games per model for a comparison.
 const GAMES_MIN: u32 = 40;
 
-/// Why `later` is not to stand above `earlier`, if so: searched with as many simulations, it does worse against a player that
-/// never changes, beyond the 95 % intervals of both.
+/// Returns a description if `later` scores worse than `earlier` against a baseline at the same budget, with disjoint 95
+/// % intervals.
 pub fn regression(
     later: BlobHash,
     earlier: BlobHash,
@@ -65,7 +64,7 @@ mod tests {
         }
     }
 
-    /// Chance alone never takes a crown, nor do games at another budget, nor games that were not played.
+    /// Small differences, games at another budget and too few games are not regressions.
     #[test]
     fn only_a_clear_loss_counts() {
         let judge = |pairs: &[PairView]| regression(NEW, OLD, 16, pairs);
@@ -82,7 +81,7 @@ mod tests {
         assert_eq!(judge(&[met(OLD, 16, 20, 0), met(NEW, 16, 0, 20)]), None);
     }
 
-    /// Both beat random play nearly always, so only the heuristic tells that something was lost.
+    /// Both models nearly always beat random play.
     #[test]
     fn the_heuristic_tells_what_random_play_cannot() {
         let heuristic = |model, wins, losses| against(Player::Heuristic, model, 16, wins, losses);
