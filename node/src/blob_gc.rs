@@ -16,7 +16,7 @@ use riftmesh_storage::{BlobStore, StorageError};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::client::{Client, deadlines};
+use super::client::{NodeClient, deadlines};
 use super::protocol::{LOCATE_BLOBS_MAX, Request, Response};
 use riftmesh_base::duration::parse_duration;
 
@@ -32,7 +32,7 @@ const EVERY_MAX: Duration = Duration::from_secs(600);
 ///
 /// # Errors
 /// Fails if the setting is not a valid duration.
-pub fn keep_unnamed(state: &State) -> Result<Millis, String> {
+pub fn retention(state: &State) -> Result<Millis, String> {
     let Some(setting) = state.setting(KEEP_UNNAMED) else {
         return Ok(KEEP_DEFAULT);
     };
@@ -42,19 +42,19 @@ pub fn keep_unnamed(state: &State) -> Result<Millis, String> {
 }
 
 /// A node's blob garbage collector.
-pub struct Sweeper {
+pub struct BlobCollector {
     pub store: Arc<BlobStore>,
-    pub client: Client,
+    pub client: NodeClient,
 }
 
 /// The local blobs, split into referenced and unreferenced, and the retention period.
-struct Found {
-    named: Vec<BlobHash>,
-    unnamed: BTreeSet<BlobHash>,
+struct Classified {
+    referenced: Vec<BlobHash>,
+    unreferenced: BTreeSet<BlobHash>,
     keep: Millis,
 }
 
-impl Sweeper {
+impl BlobCollector {
     /// Sweeps until `stopping` turns true.
     pub async fn run(self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
@@ -69,7 +69,7 @@ impl Sweeper {
         loop {
             let keep = match self.sweep(&before).await {
                 Ok(found) => {
-                    before = found.unnamed;
+                    before = found.unreferenced;
                     found.keep
                 }
                 Err(error) => {
@@ -83,62 +83,67 @@ impl Sweeper {
 
     /// Runs one sweep. A blob is removed only if it was also unreferenced in the previous sweep (`before`), so that a
     /// clock jump cannot remove a new blob that is about to be referenced.
-    async fn sweep(&self, before: &BTreeSet<BlobHash>) -> anyhow::Result<Found> {
+    async fn sweep(&self, before: &BTreeSet<BlobHash>) -> anyhow::Result<Classified> {
         let store = Arc::clone(&self.store);
         let here = tokio::task::spawn_blocking(move || store.list()).await??;
         let here: Vec<_> = here.into_iter().map(|(hash, _)| hash).collect();
-        let found = self.look(&here).await?;
-        let doubtful: Vec<_> = found.unnamed.intersection(before).copied().collect();
-        let (store, named, keep) = (Arc::clone(&self.store), found.named.clone(), found.keep);
-        let settled = move || settle(&store, &named, &doubtful, wall_clock(), keep);
-        let removed = tokio::task::spawn_blocking(settled).await??;
+        let found = self.classify(&here).await?;
+        let candidates: Vec<_> = found.unreferenced.intersection(before).copied().collect();
+        let (store, referenced, keep) = (
+            Arc::clone(&self.store),
+            found.referenced.clone(),
+            found.keep,
+        );
+        let removal =
+            move || touch_and_remove(&store, &referenced, &candidates, wall_clock(), keep);
+        let removed = tokio::task::spawn_blocking(removal).await??;
         if removed > 0 {
             tracing::info!(removed, "removed blobs that nothing has named for {keep}");
         }
         Ok(found)
     }
 
-    async fn look(&self, here: &[BlobHash]) -> anyhow::Result<Found> {
-        let mut found = Found {
-            named: Vec::new(),
-            unnamed: here.iter().copied().collect(),
+    async fn classify(&self, here: &[BlobHash]) -> anyhow::Result<Classified> {
+        let mut found = Classified {
+            referenced: Vec::new(),
+            unreferenced: here.iter().copied().collect(),
             keep: KEEP_DEFAULT,
         };
         // Send a request even without blobs, because the response determines the sweep interval.
         let nothing = here.is_empty().then_some(here);
         for blobs in here.chunks(LOCATE_BLOBS_MAX).chain(nothing) {
             let blobs = blobs.to_vec();
-            let request = Request::Named { blobs };
+            let request = Request::Referenced { blobs };
             match self.client.ask_leader(request, deadlines::COMMAND).await? {
-                Response::Named { blobs, keep } => {
-                    found.named.extend(blobs);
+                Response::Referenced { blobs, keep } => {
+                    found.referenced.extend(blobs);
                     found.keep = keep;
                 }
                 Response::Invalid { reason } => bail!(reason),
                 other => bail!("unexpected answer {other:?}"),
             }
         }
-        for blob in &found.named {
-            found.unnamed.remove(blob);
+        for blob in &found.referenced {
+            found.unreferenced.remove(blob);
         }
         Ok(found)
     }
 }
 
-/// Touches the `named` blobs, and removes the `doubtful` blobs that are older than `keep` and not part of the job
-/// archive. Returns the number removed.
-fn settle(
+/// Touches the `referenced` blobs, and removes the `candidates` blobs that are older than `keep` and not part of the
+/// job archive. Returns the number removed.
+fn touch_and_remove(
     store: &BlobStore,
-    named: &[BlobHash],
-    doubtful: &[BlobHash],
+    referenced: &[BlobHash],
+    candidates: &[BlobHash],
     now: Millis,
     keep: Millis,
 ) -> Result<usize, StorageError> {
-    for blob in named.iter().filter(|blob| store.contains(blob)) {
+    for blob in referenced.iter().filter(|blob| store.contains(blob)) {
         store.touch(blob)?;
     }
     let mut removed = 0;
-    for blob in doubtful.iter().filter(|blob| store.contains(blob)) {
+    for blob in candidates.iter().filter(|blob| store.contains(blob)) {
         let is_old = now.since(store.last_use(blob)?) >= keep;
         if is_old && !store.begins_with(blob, ArchiveBatch::begins())? {
             store.remove(blob)?;
@@ -171,7 +176,7 @@ mod tests {
 
     /// Referenced blobs are touched, and archive batches are never removed.
     #[test]
-    fn only_what_is_of_no_use_goes() {
+    fn only_old_unreferenced_blobs_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let store = BlobStore::open(dir.path()).unwrap();
         let old = KEEP + Millis(1);
@@ -183,20 +188,23 @@ mod tests {
             jobs: Vec::new(),
         };
         let archived = put(&store, &batch.to_bytes(), old);
-        let [named, useless] = [b"named", b"loose"].map(|bytes| put(&store, bytes, old));
+        let [referenced, useless] = [b"named", b"loose"].map(|bytes| put(&store, bytes, old));
         let young = put(&store, b"young", KEEP.since(Millis(1)));
         let news = put(&store, b"not looked at twice", old);
-        let doubtful = [archived, useless, young];
-        assert_eq!(settle(&store, &[named], &doubtful, NOW, KEEP).unwrap(), 1);
+        let candidates = [archived, useless, young];
+        assert_eq!(
+            touch_and_remove(&store, &[referenced], &candidates, NOW, KEEP).unwrap(),
+            1
+        );
         let here: BTreeSet<_> = store
             .list()
             .unwrap()
             .into_iter()
             .map(|(hash, _)| hash)
             .collect();
-        assert_eq!(here, BTreeSet::from([archived, named, young, news]));
+        assert_eq!(here, BTreeSet::from([archived, referenced, young, news]));
         // Touching uses the real clock, so only check that the time has changed.
-        assert_ne!(store.last_use(&named).unwrap(), NOW.since(old));
+        assert_ne!(store.last_use(&referenced).unwrap(), NOW.since(old));
         let head = ArchiveLink {
             number: 1,
             hash: archived,
@@ -206,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_that_is_put_again_is_young() {
+    fn storing_a_blob_again_resets_its_age() {
         let dir = tempfile::tempdir().unwrap();
         let store = BlobStore::open(dir.path()).unwrap();
         let blob = put(&store, b"again", NOW);

@@ -13,7 +13,7 @@ use riftmesh_transport::CallError;
 use riftmesh_transport::link::{SharedLink, Target};
 use tokio::time::{Instant, sleep};
 
-use super::client::{Client, deadlines};
+use super::client::{NodeClient, deadlines};
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located};
 use crate::job::fault::MachineFault;
 
@@ -98,7 +98,7 @@ impl BlobAccess {
     ///
     /// # Errors
     /// Fails on disk errors.
-    pub async fn keep_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
+    pub async fn put_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
         let store = Arc::clone(&self.store);
         Ok(tokio::task::spawn_blocking(move || store.put(&bytes)).await??)
     }
@@ -152,27 +152,28 @@ impl BlobAccess {
     /// Fails if a blob cannot be downloaded in time.
     pub async fn obtain(
         &self,
-        client: &Client,
+        client: &NodeClient,
         configuration: &ConfigurationName,
         wanted: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
         self.gather(client, configuration, wanted, &[]).await
     }
 
-    /// Like [`Self::obtain`], but the `spare` blobs are optional: unavailable ones are listed in [`Obtained::missing`].
+    /// Like [`Self::obtain`], but the `optional` blobs are optional: unavailable ones are listed in
+    /// [`Obtained::missing`].
     ///
     /// # Errors
     /// Fails if a `needed` blob cannot be downloaded in time.
     pub async fn gather(
         &self,
-        client: &Client,
+        client: &NodeClient,
         configuration: &ConfigurationName,
         needed: &[BlobHash],
-        spare: &[BlobHash],
+        optional: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
         let end = Instant::now() + OBTAIN_MAX;
         let mut obtained = Obtained::default();
-        let mut open: Vec<_> = needed.iter().chain(spare).copied().collect();
+        let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
         loop {
             let tried = self
                 .try_each(client, configuration, &open, &mut obtained)
@@ -207,7 +208,7 @@ impl BlobAccess {
     /// Tries once to fetch each blob. Returns the errors by blob.
     async fn try_each(
         &self,
-        client: &Client,
+        client: &NodeClient,
         configuration: &ConfigurationName,
         wanted: &[BlobHash],
         obtained: &mut Obtained,
@@ -362,9 +363,9 @@ mod tests {
     use super::*;
 
     /// Serves blobs to any peer.
-    struct Giver(Arc<BlobStore>);
+    struct BlobServer(Arc<BlobStore>);
 
-    impl Handler for Giver {
+    impl Handler for BlobServer {
         fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
             Box::pin(async { Err(Refused("it gives blobs and nothing else".to_owned())) })
         }
@@ -377,7 +378,7 @@ mod tests {
     /// A worker can register files of any size, and every voter copies them. An oversized download is discarded, but a
     /// blob that was already stored is kept.
     #[tokio::test]
-    async fn a_blob_that_is_too_large_does_not_stay() {
+    async fn oversized_download_is_discarded() {
         let folders = [1, 2].map(|_| tempfile::tempdir().unwrap());
         let [theirs, ours] = [0, 1].map(|i| {
             let store = BlobStore::open(folders[i].path()).unwrap();
@@ -385,8 +386,8 @@ mod tests {
         });
         let network = MemoryNetwork::new(Seed(1));
         let address = |i: u16| SocketAddr::from(([127, 0, 0, 1], 7_000 + i));
-        let giver = network.link(NodeId(1), address(1));
-        giver.serve(Arc::new(Giver(Arc::clone(&theirs))));
+        let server = network.link(NodeId(1), address(1));
+        server.serve(Arc::new(BlobServer(Arc::clone(&theirs))));
         let link = network.link(NodeId(2), address(2));
         let blobs = BlobAccess::new(Arc::clone(&ours), link, NodeId(2));
         let holders = [Holder {

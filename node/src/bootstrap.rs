@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::NodeConfig;
 use super::protocol::{Request, Response};
-use crate::hosts::{HostList, NEEDED_AGE};
+use crate::hosts::{HostList, SHORT_TTL};
 use crate::reach::Reach;
 
 /// Time between two rounds of introductions.
@@ -138,7 +138,7 @@ pub async fn join(
 async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
     let request = Bytes::from(riftmesh_base::encode(&Request::Introduce));
     let own = known.own_addresses().clone();
-    let seeds = known.hosts.fresh(NEEDED_AGE).await.into_iter();
+    let seeds = known.hosts.fresh(SHORT_TTL).await.into_iter();
     let others: Vec<_> = seeds.filter(|seed| !own.contains(seed)).collect();
     let calls = others.iter().map(|seed| {
         let target = Target::anybody_at(*seed);

@@ -64,8 +64,8 @@ fn cpu_time(mounted_at: &Path, own: &str) -> Option<Duration> {
                 .ok()
         };
         if controllers.is_empty() {
-            let told = read(mounted_at, "cpu.stat")?;
-            let used = told
+            let stat = read(mounted_at, "cpu.stat")?;
+            let used = stat
                 .lines()
                 .find_map(|line| line.strip_prefix("usage_usec "))?;
             return Some(Duration::from_micros(used.parse().ok()?));
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_that_of_the_container() {
+    fn memory_respects_the_cgroup_limit() {
         let machine = (1_000, 600);
         let group = |total_memory, rss| CGroupLimits {
             total_memory,
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn processor_time_is_that_of_the_own_group() {
+    fn cpu_time_is_read_from_the_own_cgroup() {
         let folder = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = folder.path().join(path);

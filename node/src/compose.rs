@@ -20,26 +20,28 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::NodeConfig;
-use super::blob_gc::Sweeper;
+use super::blob_gc::BlobCollector;
 use super::blobs::BlobAccess;
 use super::client::LocalService;
 use super::gossip::SharedMesh;
-use super::gossip::{address_watch, twins};
+use super::gossip::{address_watch, duplicates};
 use super::hardware;
-use super::http::{self, Answerer, CertificateDesk, Edge};
-use super::router::{NoVoter, NodeHandler};
-use super::trust::{self, AuthorityRing, CertificateKeeper, Issuer, follow_asked, follow_voters};
+use super::http::{self, CertificateService, HttpHandlers, QueryService};
+use super::router::{NodeHandler, NonVoterService};
+use super::trust::{
+    self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
+};
 use super::worker::{AgentConfig, JobProgram, WorkerAgent, WorkerDevices};
 use crate::client::factory::ClientFactory;
 use crate::gossip::event_log::MeshLog;
-use crate::gossip::metadata::{NodeBody, PROTOCOLS};
+use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
-use crate::http::commands::Desk;
+use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
-use crate::http::mesh::MeshDesk;
-use crate::http::metrics::MetricsDesk;
-use crate::http::models::ModelDesk;
-use crate::queries::forward::Relay;
+use crate::http::mesh::MeshHandler;
+use crate::http::metrics::MetricsHandler;
+use crate::http::models::ModelHandler;
+use crate::queries::forward::QueryForwarder;
 use crate::reach::Reach;
 
 /// The file in the data directory that holds the restart counter.
@@ -48,7 +50,7 @@ pub(super) const GENERATION_FILE: &str = "generation";
 pub(super) const PEERS_FILE: &str = "peers";
 
 /// The interval for checking whether the blob store has failed.
-const BLOBS_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
+const BLOB_STORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running node.
 pub struct Node {
@@ -85,7 +87,7 @@ pub(super) struct Parts {
     pub keeper: Arc<CertificateKeeper>,
     pub membership: Membership,
     pub mesh: SharedMesh,
-    pub desk: Arc<MeshDesk>,
+    pub mesh_handler: Arc<MeshHandler>,
     pub blobs: Arc<BlobAccess>,
     /// The devices that run this node's jobs.
     pub devices: Arc<WorkerDevices>,
@@ -117,7 +119,7 @@ pub async fn start(
     let blobs = Arc::new(BlobAccess::new(Arc::clone(&store), Arc::clone(&link), node));
     let listener = work.spawn(http::bind(config.http)).await??;
     let (failed, failures) = watch::channel(None);
-    twins::give_way_again(data.path(), &link, node, reach.address).await?;
+    duplicates::ensure_duplicate_gone(data.path(), &link, node, reach.address).await?;
     let membership = start_membership(&config, &reach, &data, &link)?;
     // Sessions need this node's generation, which appears in the view after the mesh's first step.
     let mut views = membership.subscribe();
@@ -127,12 +129,12 @@ pub async fn start(
         .map(drop)
         .context("the mesh did not start")?;
     let mesh: SharedMesh = Arc::new(Gossip::new(membership.clone(), Arc::clone(&quic)));
-    let desk = {
+    let mesh_handler = {
         let (log, link) = (MeshLog::default(), Arc::clone(&link));
         tokio::spawn(log.clone().follow(membership.clone()));
         let (name, mesh) = (config.name.clone(), Arc::clone(&mesh));
-        let desk = MeshDesk::new(node, name, link, mesh, log, mesh_settings(&config));
-        Arc::new(desk)
+        let mesh_handler = MeshHandler::new(node, name, link, mesh, log, mesh_settings(&config));
+        Arc::new(mesh_handler)
     };
     let keeper = {
         let asking = ClientFactory {
@@ -165,7 +167,7 @@ pub async fn start(
         keeper,
         membership: membership.clone(),
         mesh,
-        desk,
+        mesh_handler,
         blobs,
         devices,
         consensus,
@@ -181,35 +183,35 @@ pub async fn start(
     let Started {
         raft,
         clients,
-        edge,
+        http_handlers,
         mut tasks,
     } = started;
     let devices = Arc::clone(&parts.devices);
-    let resting = move || devices.resting(Instant::now().into_std());
-    let telling = hardware::tell(
+    let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
+    let publishing = hardware::publish_metadata(
         membership.clone(),
         parts.body(),
-        resting,
+        cooldown_reason,
         parts.stopping.clone(),
     );
     tasks.push(work.spawn(async move {
-        telling.await.inspect_err(|error| {
+        publishing.await.inspect_err(|error| {
             tracing::error!("others hear no more of this node's load: {error:#}")
         })
     }));
     let (failed, watched) = (parts.failed.clone(), Arc::clone(&store));
     work.spawn(async move {
         while !watched.is_stopped() {
-            sleep(BLOBS_LOOKED_AT_EVERY).await;
+            sleep(BLOB_STORE_CHECK_INTERVAL).await;
         }
         let reason = "the disk did not keep a blob; a new process can look what it has";
         failed.send_replace(Some(reason.to_owned()));
     });
-    let sweeper = Sweeper {
+    let collector = BlobCollector {
         store,
         client: clients.make(),
     };
-    let sweeping = sweeper.run(parts.stopping.clone());
+    let sweeping = collector.run(parts.stopping.clone());
     tasks.push(work.spawn(async move {
         sweeping.await;
         Ok(())
@@ -217,19 +219,19 @@ pub async fn start(
     tasks.extend(parts.agent(clients)?);
     let (failed, addresses) = (parts.failed.clone(), address_watch::of(&parts.reach));
     work.spawn(async move {
-        address_watch::lost(|| addresses.iter().copied().any(address_watch::is_here)).await;
-        failed.send_replace(Some(address_watch::farewell(addresses[0])));
+        address_watch::lost(|| addresses.iter().copied().any(address_watch::is_local)).await;
+        failed.send_replace(Some(address_watch::exit_message(addresses[0])));
     });
-    let give_way = twins::give_way(
+    let wait_for_duplicate = duplicates::wait_for_duplicate(
         membership.clone(),
         raft.clone(),
         parts.data.path().to_owned(),
     );
     let failed = parts.failed.clone();
-    work.spawn(async move { failed.send_replace(Some(give_way.await)) });
+    work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
     let (failed, is_open) = (parts.failed.clone(), parts.config.http_open);
     work.spawn(async move {
-        if let Err(error) = http::serve(listener, edge, is_open).await {
+        if let Err(error) = http::serve(listener, http_handlers, is_open).await {
             failed.send_replace(Some(format!("HTTP: {error}")));
         }
     });
@@ -238,7 +240,7 @@ pub async fn start(
         membership,
         raft,
         tasks,
-        leaving: parts.desk.leaving(),
+        leaving: parts.mesh_handler.leaving(),
         failures,
         _data: parts.data,
     })
@@ -294,37 +296,37 @@ pub(super) type Task = JoinHandle<anyhow::Result<()>>;
 pub(super) struct Started {
     pub raft: Option<RaftNode>,
     pub clients: ClientFactory,
-    pub edge: Edge,
+    pub http_handlers: HttpHandlers,
     pub tasks: Vec<Task>,
 }
 
 impl Parts {
     fn worker(&self) -> Started {
-        self.serve(None, Arc::new(NoVoter), None);
+        self.serve(None, Arc::new(NonVoterService), None);
         let clients = self.clients(None);
         let (client, quic) = (clients.make(), Arc::clone(&self.quic));
-        let revoked = follow_voters(client, quic, self.stopping.clone());
+        let revoked = poll_revocations(client, quic, self.stopping.clone());
         let revoked = self.work.spawn(async move {
             revoked.await;
             Ok(())
         });
         let keeper = Arc::clone(&self.keeper);
-        let authorities = follow_asked(keeper, clients.make(), self.stopping.clone());
+        let authorities = poll_authorities(keeper, clients.make(), self.stopping.clone());
         let authorities = self.work.spawn(async move {
             authorities.await;
             Ok(())
         });
-        let relay = Relay {
+        let forwarder = QueryForwarder {
             node: self.node,
             name: self.config.name.clone(),
             client: Arc::new(clients.make()),
             mesh: Arc::clone(&self.mesh),
         };
-        let edge = self.edge(Arc::new(relay), &clients);
+        let http_handlers = self.http_handlers(Arc::new(forwarder), &clients);
         Started {
             raft: None,
             clients,
-            edge,
+            http_handlers,
             tasks: vec![revoked, authorities],
         }
     }
@@ -348,8 +350,12 @@ impl Parts {
     }
 
     /// Builds the HTTP handlers.
-    pub(super) fn edge(&self, answerer: Arc<dyn Answerer>, clients: &ClientFactory) -> Edge {
-        let desk = Desk {
+    pub(super) fn http_handlers(
+        &self,
+        queries: Arc<dyn QueryService>,
+        clients: &ClientFactory,
+    ) -> HttpHandlers {
+        let commands = CommandHandler {
             node: self.node,
             name: self.config.name.clone(),
             client: Arc::new(clients.make()),
@@ -357,25 +363,25 @@ impl Parts {
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
             watchers: Watchers::default(),
         };
-        let models = ModelDesk {
+        let models = ModelHandler {
             node: self.node,
             name: self.config.name.clone(),
             blobs: Arc::clone(&self.blobs),
-            client: Arc::clone(&desk.client),
-            answerer: Arc::clone(&answerer),
-            learns: desk
+            client: Arc::clone(&commands.client),
+            queries: Arc::clone(&queries),
+            learns: commands
                 .loops
                 .iter()
                 .map(|settings| settings.configuration.clone())
                 .collect(),
         };
-        Edge {
-            answerer,
+        HttpHandlers {
+            queries,
             models: Arc::new(models),
-            desk: Arc::new(desk),
-            certificates: Arc::clone(&self.keeper) as Arc<dyn CertificateDesk>,
-            mesh: Arc::clone(&self.desk),
-            metrics: Arc::new(MetricsDesk {
+            commands: Arc::new(commands),
+            certificates: Arc::clone(&self.keeper) as Arc<dyn CertificateService>,
+            mesh: Arc::clone(&self.mesh_handler),
+            metrics: Arc::new(MetricsHandler {
                 keeper: Arc::clone(&self.keeper),
                 mesh: Arc::clone(&self.mesh),
                 link: Arc::clone(&self.quic),
@@ -410,8 +416,8 @@ impl Parts {
     }
 
     /// Returns this node's metadata body, without the hardware report.
-    fn body(&self) -> NodeBody {
-        NodeBody {
+    fn body(&self) -> MetadataBody {
+        MetadataBody {
             zone: self.config.zone.clone(),
             labels: self.config.labels.iter().cloned().collect(),
             slots: self.config.slots,
@@ -419,7 +425,7 @@ impl Parts {
             protocols: PROTOCOLS,
             http: self.config.http,
             report: None,
-            resting: None,
+            cooldown_reason: None,
         }
     }
 
@@ -474,7 +480,7 @@ impl Node {
     }
 
     /// Waits until the node is asked to leave.
-    pub async fn told_to_leave(&self) {
+    pub async fn leave_requested(&self) {
         let mut leaving = self.leaving.clone();
         if leaving.wait_for(|leaving| *leaving).await.is_err() {
             std::future::pending().await

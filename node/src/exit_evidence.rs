@@ -21,12 +21,12 @@ use super::compose::{GENERATION_FILE, PEERS_FILE};
 use super::trust;
 
 /// The number of members to notify. One would gossip it to the rest, but might crash first.
-const WITNESSES: usize = 2;
+const ACKS_NEEDED: usize = 2;
 /// The number of concurrent notifications.
-const AT_A_TIME: usize = 8;
+const CONCURRENCY: usize = 8;
 /// The total timeout. It is short because the supervisor is about to restart the node, which also ends the old
 /// generation.
-const WITHIN: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A supervisor's description of the node that it runs.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl Supervision {
         let credential = trust::present(&mut data, self.credential.as_deref())?;
         let members = self.members(data.path(), data.node());
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(tell(&credential, members, generation))
+        runtime.block_on(send_goodbyes(&credential, members, generation))
     }
 
     /// Returns the members to notify: known peers with all their addresses, then the remaining seeds.
@@ -89,7 +89,7 @@ impl From<Target> for Member {
     }
 }
 
-async fn tell(
+async fn send_goodbyes(
     credential: &NodeCredential,
     members: Vec<Member>,
     generation: u64,
@@ -103,7 +103,7 @@ async fn tell(
     let listen = SocketAddr::new(any, 0);
     let link = QuicLink::bind(listen, credential, QuicSettings::default())
         .context("cannot open a socket to testify")?;
-    let told = members.into_iter().map(|Member { node, addresses }| {
+    let calls = members.into_iter().map(|Member { node, addresses }| {
         let link = Arc::clone(&link);
         async move {
             let address = addresses[0];
@@ -111,24 +111,24 @@ async fn tell(
                 link.note_addresses(node, addresses);
             }
             let member = Target { node, address };
-            let heard = link.call(member, Lane::Mesh, goodbye(generation), WITHIN);
-            let heard = heard.await;
-            heard.inspect_err(|error| tracing::debug!(%error, "a goodbye was not heard"))
+            let response = link.call(member, Lane::Mesh, goodbye(generation), TIMEOUT);
+            let response = response.await;
+            response.inspect_err(|error| tracing::debug!(%error, "a goodbye was not heard"))
         }
     });
-    let mut told = stream::iter(told).buffer_unordered(AT_A_TIME);
-    let mut witnesses = 0;
+    let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
+    let mut acks = 0;
     let enough = async {
-        while witnesses < WITNESSES
-            && let Some(heard) = told.next().await
+        while acks < ACKS_NEEDED
+            && let Some(response) = calls.next().await
         {
-            witnesses += usize::from(heard.is_ok());
+            acks += usize::from(response.is_ok());
         }
     };
     // On timeout, return the acks received so far.
-    timeout(WITHIN, enough).await.ok();
+    timeout(TIMEOUT, enough).await.ok();
     link.close().await;
-    Ok(witnesses)
+    Ok(acks)
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
 
     /// No exit is announced for a node that is running or has never run.
     #[test]
-    fn only_the_dead_are_testified_to() {
+    fn exit_is_announced_only_for_a_stopped_node() {
         let folder = tempfile::tempdir().unwrap();
         let supervision = Supervision {
             dir: folder.path().to_owned(),

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::cgroup::{self, CpuShare};
-use crate::gossip::metadata::{NodeBody, is_news};
+use crate::gossip::metadata::{MetadataBody, is_significant_change};
 use riftmesh_api::answers::{DEVICES_MAX, DeviceReport, LoadReport, NodeReport, REPORT_EVERY};
 
 /// The versioned library name, which ships with the driver. The unversioned name needs the development package.
 const NVML: &str = "libnvidia-ml.so.1";
 /// The retry interval for loading NVML, because a driver may be installed while the node runs.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const NVML_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
 /// Measures the machine, or the part of it that the node's container may use.
@@ -41,7 +41,7 @@ impl Gauges {
     fn read(&mut self) -> NodeReport {
         self.system.refresh_cpu_usage();
         if let Err(since) = self.nvml
-            && since.elapsed() > LOOK_AGAIN
+            && since.elapsed() > NVML_RETRY_INTERVAL
         {
             self.nvml = open_nvml(true);
         }
@@ -104,8 +104,8 @@ fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> 
     let busy = device.utilization_rates().map(|busy| busy.gpu).ok();
     Ok(DeviceReport {
         index: device.index()?,
-        model: cut(device.name()?),
-        driver: cut(driver.to_owned()),
+        model: truncate(device.name()?),
+        driver: truncate(driver.to_owned()),
         memory_mib: memory.as_ref().map_or(0, |memory| mib(memory.total)),
         memory_used_mib: memory.as_ref().map_or(0, |memory| mib(memory.used)),
         busy_percent: busy.map(|busy| percent(f64::from(busy))),
@@ -113,7 +113,7 @@ fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> 
 }
 
 /// Truncates text to the limit for reports.
-fn cut(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     let end = text.floor_char_boundary(DeviceReport::TEXT_BYTES_MAX);
     text.truncate(end);
     text
@@ -131,40 +131,42 @@ fn percent(value: f64) -> u8 {
 ///
 /// # Errors
 /// Fails if the metadata exceeds a limit or the machine cannot be measured. Peers then get no more updates.
-pub async fn tell(
+pub async fn publish_metadata(
     membership: Membership,
-    body: NodeBody,
-    resting: impl Fn() -> Option<String>,
+    body: MetadataBody,
+    cooldown_reason: impl Fn() -> Option<String>,
     mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     body.check().context("what this node says of itself")?;
     membership.publish(body.to_bytes().into()).await?;
     let mut gauges = Gauges::new()?;
     tokio::select! {
-        told = keep_told(membership, body, resting, move || gauges.read()) => told,
+        published = publish_changes(membership, body, cooldown_reason, move || gauges.read()) => published,
         // The sender is dropped with the node.
         _ = stopping.changed() => Ok(()),
     }
 }
 
 /// Measures periodically and publishes significant changes.
-async fn keep_told(
+async fn publish_changes(
     membership: Membership,
-    mut body: NodeBody,
-    resting: impl Fn() -> Option<String>,
-    mut look: impl FnMut() -> NodeReport + Send + 'static,
+    mut body: MetadataBody,
+    cooldown_reason: impl Fn() -> Option<String>,
+    mut measure: impl FnMut() -> NodeReport + Send + 'static,
 ) -> anyhow::Result<()> {
     loop {
         let looking = tokio::task::spawn_blocking(move || {
-            let report = look();
-            (look, report)
+            let report = measure();
+            (measure, report)
         });
         let (back, report) = looking.await?;
-        look = back;
-        let (told, resting) = (body.report.as_ref(), resting());
-        if resting != body.resting || told.is_none_or(|told| is_news(told, &report)) {
+        measure = back;
+        let (published, cooldown_reason) = (body.report.as_ref(), cooldown_reason());
+        if cooldown_reason != body.cooldown_reason
+            || published.is_none_or(|published| is_significant_change(published, &report))
+        {
             body.report = Some(report);
-            body.resting = resting;
+            body.cooldown_reason = cooldown_reason;
             membership.publish(body.to_bytes().into()).await?;
         }
         sleep(REPORT_EVERY.duration()).await;
@@ -190,9 +192,9 @@ mod tests {
 
     /// Routes incoming messages to the membership agent.
     #[derive(Default)]
-    struct Door(OnceLock<Membership>);
+    struct MeshRouter(OnceLock<Membership>);
 
-    impl Handler for Door {
+    impl Handler for MeshRouter {
         fn call(
             &self,
             from: Peer,
@@ -216,7 +218,7 @@ mod tests {
         let address = |node: u8| ([10, 1, 1, node], 7_000).into();
         let start = |node: u8| {
             let link = network.link(NodeId(node.into()), address(node));
-            let door = Arc::new(Door::default());
+            let router = Arc::new(MeshRouter::default());
             let membership = Membership::start(
                 MembershipSettings::default(),
                 link.clone(),
@@ -230,16 +232,16 @@ mod tests {
                 },
                 vec![address(1)],
             );
-            door.0.set(membership.unwrap()).ok();
-            link.serve(Arc::clone(&door) as Arc<dyn Handler>);
-            door.0.get().unwrap().clone()
+            router.0.set(membership.unwrap()).ok();
+            link.serve(Arc::clone(&router) as Arc<dyn Handler>);
+            router.0.get().unwrap().clone()
         };
         (1..=MEMBERS).map(start).collect()
     }
 
-    fn told_percent(view: &MembershipView) -> Option<u8> {
+    fn published_percent(view: &MembershipView) -> Option<u8> {
         let body = view.get(NodeId(1))?.body.as_ref()?;
-        let report = NodeBody::from_bytes(&body.bytes).unwrap().report?;
+        let report = MetadataBody::from_bytes(&body.bytes).unwrap().report?;
         Some(report.load.cpu_percent)
     }
 
@@ -249,7 +251,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let members = members(&folder);
         let busy = Arc::new(AtomicU8::new(1));
-        let body = NodeBody {
+        let body = MetadataBody {
             zone: None,
             labels: Vec::new(),
             slots: 1,
@@ -257,10 +259,10 @@ mod tests {
             protocols: PROTOCOLS,
             http: ([127, 0, 0, 1], 7_700).into(),
             report: None,
-            resting: None,
+            cooldown_reason: None,
         };
         let gauge = Arc::clone(&busy);
-        let look = move || NodeReport {
+        let measure = move || NodeReport {
             devices: Vec::new(),
             load: LoadReport {
                 cores: 2,
@@ -269,7 +271,7 @@ mod tests {
                 memory_used_mib: 100,
             },
         };
-        tokio::spawn(keep_told(members[0].clone(), body, || None, look));
+        tokio::spawn(publish_changes(members[0].clone(), body, || None, measure));
         for (percent, seen) in [(1, 1), (90, 90), (95, 90), (2, 2)] {
             busy.store(percent, Ordering::SeqCst);
             let changed = tokio::time::Instant::now();
@@ -278,7 +280,7 @@ mod tests {
             }
             for member in &members {
                 let mut views = member.subscribe();
-                let known = views.wait_for(|view| told_percent(view) == Some(seen));
+                let known = views.wait_for(|view| published_percent(view) == Some(seen));
                 let node = member.node();
                 let known = tokio::time::timeout(Duration::from_secs(60), known).await;
                 known
@@ -308,9 +310,9 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_cut_between_letters() {
-        assert_eq!(cut("H200".to_owned()), "H200");
-        assert_eq!(cut("é".repeat(64)).len(), DeviceReport::TEXT_BYTES_MAX);
-        assert_eq!(cut(format!("x{}", "é".repeat(64))).len(), 63);
+    fn text_is_truncated_at_a_char_boundary() {
+        assert_eq!(truncate("H200".to_owned()), "H200");
+        assert_eq!(truncate("é".repeat(64)).len(), DeviceReport::TEXT_BYTES_MAX);
+        assert_eq!(truncate(format!("x{}", "é".repeat(64))).len(), 63);
     }
 }

@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 /// The time to wait for the resolver. A later answer still updates the cache.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The cache lifetime while the node depends on the names.
-pub const NEEDED_AGE: Duration = Duration::from_secs(2);
+pub const SHORT_TTL: Duration = Duration::from_secs(2);
 /// The cache lifetime while the node knows other members.
-const USUAL_AGE: Duration = Duration::from_secs(60);
+const LONG_TTL: Duration = Duration::from_secs(60);
 /// The interval for checking whether the seed addresses have changed.
 const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 
@@ -34,14 +34,14 @@ struct Shared {
     resolver: Box<Resolver>,
     found: Mutex<Found>,
     /// Held during a lookup, so that a hanging resolver is not called again.
-    looking: Arc<tokio::sync::Mutex<()>>,
+    lookup_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Found {
     /// One result per host, in the same order.
     hosts: Vec<FoundHost>,
     /// The time of the last lookup.
-    looked: Option<Instant>,
+    last_lookup: Option<Instant>,
 }
 
 #[derive(Clone, Default)]
@@ -87,13 +87,13 @@ impl HostList {
         };
         let found = Found {
             hosts: hosts.iter().map(known).collect(),
-            looked: None,
+            last_lookup: None,
         };
         Self(Arc::new(Shared {
             hosts,
             resolver,
             found: Mutex::new(found),
-            looking: Arc::default(),
+            lookup_lock: Arc::default(),
         }))
     }
 
@@ -129,7 +129,7 @@ impl HostList {
     /// Like [`HostList::addresses`], but refreshes the cache first if it is older than `age`.
     pub async fn fresh(&self, age: Duration) -> Vec<SocketAddr> {
         if self.is_older(age)
-            && let Ok(turn) = Arc::clone(&self.0.looking).try_lock_owned()
+            && let Ok(turn) = Arc::clone(&self.0.lookup_lock).try_lock_owned()
         {
             let hosts = self.clone();
             let look = tokio::spawn(async move {
@@ -146,22 +146,22 @@ impl HostList {
     /// Like [`HostList::addresses`], but resolves every name first. Blocks on the system's resolver.
     pub fn look_up_now(&self) -> Vec<SocketAddr> {
         for index in 0..self.0.hosts.len() {
-            let answer = self.ask(index);
+            let answer = self.resolve(index);
             self.note(index, answer);
         }
         self.addresses()
     }
 
-    /// Keeps the mesh's seed addresses up to date. `told` are the addresses that it started with.
-    pub async fn follow(self, mut told: Vec<SocketAddr>, membership: Membership) {
+    /// Keeps the mesh's seed addresses up to date. `current` are the addresses that it started with.
+    pub async fn follow(self, mut current: Vec<SocketAddr>, membership: Membership) {
         while self.has_names() {
             let view = membership.view();
             let is_alone = view.active().all(|node| node.id == view.local);
-            let age = if is_alone { NEEDED_AGE } else { USUAL_AGE };
+            let age = if is_alone { SHORT_TTL } else { LONG_TTL };
             let now = self.fresh(age).await;
-            if now != told {
+            if now != current {
                 membership.update_seeds(now.clone()).await;
-                told = now;
+                current = now;
             }
             sleep(FOLLOW_EVERY).await;
         }
@@ -177,14 +177,14 @@ impl HostList {
     }
 
     fn is_older(&self, age: Duration) -> bool {
-        let looked = self.found().looked;
-        self.has_names() && looked.is_none_or(|looked| looked.elapsed() >= age)
+        let last_lookup = self.found().last_lookup;
+        self.has_names() && last_lookup.is_none_or(|last_lookup| last_lookup.elapsed() >= age)
     }
 
     async fn look_up(&self) {
         let answers = (0..self.0.hosts.len()).map(|index| {
             let hosts = self.clone();
-            spawn_blocking(move || hosts.ask(index))
+            spawn_blocking(move || hosts.resolve(index))
         });
         for (index, answer) in join_all(answers).await.into_iter().enumerate() {
             // An error means that the runtime is shutting down.
@@ -192,11 +192,11 @@ impl HostList {
                 self.note(index, answer);
             }
         }
-        self.found().looked = Some(Instant::now());
+        self.found().last_lookup = Some(Instant::now());
     }
 
     /// Resolves the host at `index`. Returns `None` if it is an IP address.
-    fn ask(&self, index: usize) -> Option<Result<Vec<SocketAddr>, String>> {
+    fn resolve(&self, index: usize) -> Option<Result<Vec<SocketAddr>, String>> {
         let HostAddress::Name(name, port) = &self.0.hosts[index] else {
             return None;
         };
@@ -268,7 +268,7 @@ mod tests {
     async fn names_are_looked_up_again_while_they_are_needed() {
         let names = Names::default();
         let seeds = hosts(&["10.0.0.1", "node-b", "all:7710"], &names);
-        assert_eq!(texts(seeds.fresh(NEEDED_AGE).await), ["10.0.0.1:7700"]);
+        assert_eq!(texts(seeds.fresh(SHORT_TTL).await), ["10.0.0.1:7700"]);
         assert_eq!(
             seeds.missing(),
             [
@@ -280,19 +280,19 @@ mod tests {
             ("node-b", vec!["10.0.0.2"]),
             ("all", vec!["10.0.0.3", "fd00::4"]),
         ]);
-        assert_eq!(texts(seeds.fresh(NEEDED_AGE).await), ["10.0.0.1:7700"]);
-        sleep(NEEDED_AGE).await;
+        assert_eq!(texts(seeds.fresh(SHORT_TTL).await), ["10.0.0.1:7700"]);
+        sleep(SHORT_TTL).await;
         let all = [
             "10.0.0.1:7700",
             "10.0.0.2:7700",
             "10.0.0.3:7710",
             "[fd00::4]:7710",
         ];
-        assert_eq!(texts(seeds.fresh(NEEDED_AGE).await), all);
+        assert_eq!(texts(seeds.fresh(SHORT_TTL).await), all);
         assert!(seeds.missing().is_empty());
         names.lock().unwrap().clear();
-        sleep(NEEDED_AGE).await;
-        assert_eq!(texts(seeds.fresh(NEEDED_AGE).await), all);
+        sleep(SHORT_TTL).await;
+        assert_eq!(texts(seeds.fresh(SHORT_TTL).await), all);
         names.lock().unwrap().insert("node-b", vec!["10.0.0.9"]);
         assert_eq!(texts(seeds.look_up_now())[1], "10.0.0.9:7700");
     }
@@ -312,7 +312,7 @@ mod tests {
         let list = ["10.0.0.1", "node-b"].map(|host| host.parse().unwrap());
         let seeds = HostList::with(list.to_vec(), Box::new(resolver));
         for _ in 0..2 {
-            assert_eq!(texts(seeds.fresh(NEEDED_AGE).await), ["10.0.0.1:7700"]);
+            assert_eq!(texts(seeds.fresh(SHORT_TTL).await), ["10.0.0.1:7700"]);
         }
         assert_eq!(asked.load(std::sync::atomic::Ordering::SeqCst), 1);
         drop(let_go);

@@ -139,7 +139,7 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
                 Ok(())
             }
             reason = node.failure() => Err(anyhow::anyhow!(reason)),
-            () = node.told_to_leave() => {
+            () = node.leave_requested() => {
                 tracing::info!("leaving, as somebody asked over HTTP");
                 Ok(())
             }

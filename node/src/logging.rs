@@ -9,7 +9,7 @@ const LOG: &str = "RIFTMESH_LOG";
 /// The variable for the log format.
 const FORMAT: &str = "RIFTMESH_LOG_FORMAT";
 /// The default filter.
-const USUAL: &str = "info,openraft=warn";
+const DEFAULT_FILTER: &str = "info,openraft=warn";
 
 /// A node's log filter and format.
 #[derive(Debug)]
@@ -24,18 +24,22 @@ impl LogSettings {
     /// # Errors
     /// Fails if a variable is invalid.
     pub fn from_environment() -> anyhow::Result<Self> {
-        let said = |name| {
+        let variable = |name| {
             let text = std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());
             text.filter(|text| !text.is_empty())
         };
-        Self::parse(said(LOG).as_deref(), said(FORMAT).as_deref())
+        Self::parse(variable(LOG).as_deref(), variable(FORMAT).as_deref())
     }
 
     fn parse(log: Option<&str>, format: Option<&str>) -> anyhow::Result<Self> {
-        let parts: Vec<_> = log.unwrap_or(USUAL).split(',').map(str::trim).collect();
+        let parts: Vec<_> = log
+            .unwrap_or(DEFAULT_FILTER)
+            .split(',')
+            .map(str::trim)
+            .collect();
         for part in &parts {
             ensure!(
-                means_something(part),
+                is_valid_directive(part),
                 "{LOG}: `{part}` is no level (error, warn, info, debug, trace or off), and no part of the program with its level, \
                  such as `riftmesh_raft=debug`"
             );
@@ -67,7 +71,7 @@ impl LogSettings {
 
 /// True if `part` is a valid directive. A bare word must be a level, because `EnvFilter` would treat a misspelt level
 /// as a target and log nothing.
-fn means_something(part: &str) -> bool {
+fn is_valid_directive(part: &str) -> bool {
     let is_about_a_part = part.contains(['=', '[']);
     match is_about_a_part {
         true => part.parse::<Directive>().is_ok(),
@@ -80,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_of_the_finger_is_named() {
+    fn misspelt_log_settings_are_rejected() {
         for good in [
             "debug",
             "INFO, riftmesh_raft=trace",

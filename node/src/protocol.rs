@@ -39,7 +39,7 @@ pub enum Request {
         cuda: bool,
     },
     /// Asks for the model that self-play should use now.
-    Champion { configuration: ConfigurationName },
+    SelfplayModel { configuration: ConfigurationName },
     /// Asks for the holders of segments and models. Answered by any voter.
     Locate {
         /// The configuration that the blobs belong to.
@@ -75,7 +75,7 @@ pub enum Request {
         authority: BlobHash,
     },
     /// Asks which of these blobs the state references.
-    Named {
+    Referenced {
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
     },
@@ -83,7 +83,7 @@ pub enum Request {
 
 /// The trusted certificate authorities and the state of their rotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuthorityNews {
+pub struct AuthorityState {
     /// The DER certificates of the trusted authorities, the current one first. Empty until the first rotation.
     pub trusted: Vec<Vec<u8>>,
     /// The fingerprint of the next authority and the rotation's phase.
@@ -127,7 +127,7 @@ impl<'de> Deserialize<'de> for SecretText {
 
 /// Longest wait of one [`Request::WaitWork`].
 pub const WORK_WAIT_MAX: Millis = Millis(2_000);
-/// The maximum number of blobs per [`Request::Locate`] or [`Request::Named`].
+/// The maximum number of blobs per [`Request::Locate`] or [`Request::Referenced`].
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
 
 /// The answer to a [`Request`].
@@ -152,8 +152,8 @@ pub enum Response {
         /// A claim would probably be granted.
         ready: bool,
     },
-    /// The answer to [`Request::Champion`].
-    Champion {
+    /// The answer to [`Request::SelfplayModel`].
+    SelfplayModel {
         /// The model's hash, or `None` while there is no champion.
         model: Option<BlobHash>,
     },
@@ -214,15 +214,15 @@ pub enum Response {
     /// The answer to [`Request::Authorities`].
     Authorities {
         /// The authorities according to this voter's state.
-        news: AuthorityNews,
+        authority_state: AuthorityState,
     },
     /// The answer to [`Request::AuthorityKey`].
     AuthorityKey {
         /// Key and certificate, as `ClusterAuthority::to_pem` writes them.
         key: SecretText,
     },
-    /// The answer to [`Request::Named`].
-    Named {
+    /// The answer to [`Request::Referenced`].
+    Referenced {
         /// The requested blobs that are referenced.
         blobs: Vec<BlobHash>,
         /// The retention period for unreferenced blobs.
@@ -282,9 +282,9 @@ pub enum JoinReply {
         authority: Vec<u8>,
     },
     /// The request was rejected. Retrying will not help.
-    No { reason: String },
+    Rejected { reason: String },
     /// A temporary failure. Retry, possibly at another voter.
-    Later { reason: String },
+    RetryLater { reason: String },
 }
 
 /// The location of a segment or of a model's weights.
@@ -311,7 +311,7 @@ mod tests {
 
     /// A request round-trips. Truncated requests and newer versions are rejected with a reason.
     #[test]
-    fn join_requests_are_read_with_care() {
+    fn malformed_join_requests_are_rejected() {
         let request = JoinRequest {
             cluster: ClusterId([1; 16]),
             token: JoinTokenId(2),

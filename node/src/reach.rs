@@ -10,11 +10,11 @@ use riftmesh_membership::{ADVERTISED_MAX, can_advertise};
 use tokio::time::{Instant, sleep};
 
 use crate::NodeConfig;
-use crate::gossip::address_watch::is_here;
-use crate::hosts::{HostList, NEEDED_AGE};
+use crate::gossip::address_watch::is_local;
+use crate::hosts::{HostList, SHORT_TTL};
 
 /// The timeout for resolving names at startup. The node then exits, and its supervisor restarts it.
-const FIND_MAX: Duration = Duration::from_secs(60);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node's own addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,10 +36,10 @@ impl Reach {
         let listen = match &config.listen {
             Some(HostAddress::Ip(address)) => *address,
             Some(name) => {
-                let found = complete(&[name.clone()].into_iter().collect()).await;
+                let found = resolve_all(&[name.clone()].into_iter().collect()).await;
                 own(name, &found.context("--listen")?).context("--listen")?
             }
-            None => SocketAddr::new(towards(&config.seeds).await?, NODE_PORT),
+            None => SocketAddr::new(source_address_for_seeds(&config.seeds).await?, NODE_PORT),
         };
         if config.dial_out {
             return Ok(Self {
@@ -49,13 +49,13 @@ impl Reach {
             });
         }
         let advertise = config.advertise.iter().cloned().collect();
-        let mut addresses = complete(&advertise).await.context("--advertise")?;
+        let mut addresses = resolve_all(&advertise).await.context("--advertise")?;
         // A wildcard cannot be advertised. Without `--advertise`, use the local address that routes to a seed.
         if !listen.ip().is_unspecified() {
             addresses.retain(|address| *address != listen);
             addresses.insert(0, listen);
         } else if addresses.is_empty() {
-            let ip = towards(&config.seeds).await?;
+            let ip = source_address_for_seeds(&config.seeds).await?;
             addresses.push(SocketAddr::new(ip, listen.port()));
         }
         let mut seeds = config.seeds.addresses().into_iter();
@@ -96,7 +96,7 @@ pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
 
 /// Returns the first local address in `found`.
 fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
-    let here = found.iter().copied().find(|address| is_here(*address));
+    let here = found.iter().copied().find(|address| is_local(*address));
     here.with_context(|| {
         let found: Vec<_> = found
             .iter()
@@ -110,32 +110,32 @@ fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
 }
 
 /// Waits until all names resolve, and returns their addresses.
-async fn complete(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
-    let end = Instant::now() + FIND_MAX;
+async fn resolve_all(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
+    let end = Instant::now() + RESOLVE_TIMEOUT;
     loop {
-        let addresses = hosts.fresh(NEEDED_AGE).await;
+        let addresses = hosts.fresh(SHORT_TTL).await;
         let missing = hosts.missing();
         if missing.is_empty() {
             return Ok(addresses);
         }
         ensure!(Instant::now() < end, "{}", missing.join("; "));
-        sleep(NEEDED_AGE).await;
+        sleep(SHORT_TTL).await;
     }
 }
 
 /// Returns the local address that routes to the seeds. Sends no packets to them.
-async fn towards(seeds: &HostList) -> anyhow::Result<IpAddr> {
-    let end = Instant::now() + FIND_MAX;
+async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
+    let end = Instant::now() + RESOLVE_TIMEOUT;
     loop {
-        let mut addresses = seeds.fresh(NEEDED_AGE).await;
+        let mut addresses = seeds.fresh(SHORT_TTL).await;
         // The machine's own name is often among the seeds, and often a loopback address.
         addresses.sort_by_key(|seed| seed.ip().is_loopback());
         let missing = seeds.missing();
         let is_elsewhere = |seed: &SocketAddr| !seed.ip().is_loopback();
         if missing.is_empty() || addresses.first().is_some_and(is_elsewhere) {
-            let mut found = addresses
-                .iter()
-                .map(|seed| way(*seed).with_context(|| format!("no way to {seed}: give --listen")));
+            let mut found = addresses.iter().map(|seed| {
+                source_address(*seed).with_context(|| format!("no way to {seed}: give --listen"))
+            });
             let first = found.next().context("there are no seeds")?;
             return first.or_else(|error| found.find_map(Result::ok).ok_or(error));
         }
@@ -144,11 +144,11 @@ async fn towards(seeds: &HostList) -> anyhow::Result<IpAddr> {
             "{}; give --listen to start without",
             missing.join("; ")
         );
-        sleep(NEEDED_AGE).await;
+        sleep(SHORT_TTL).await;
     }
 }
 
-fn way(seed: SocketAddr) -> io::Result<IpAddr> {
+fn source_address(seed: SocketAddr) -> io::Result<IpAddr> {
     let any: SocketAddr = match seed {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),

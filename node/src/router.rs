@@ -17,9 +17,9 @@ use super::protocol::{Request, Response};
 use super::trust::Issuer;
 
 /// Answers client calls on a node that does not vote.
-pub struct NoVoter;
+pub struct NonVoterService;
 
-impl LocalService for NoVoter {
+impl LocalService for NonVoterService {
     fn handle(&self, _caller: Caller, _request: Request) -> BoxFuture<'_, Response> {
         let response = Response::NotLeader {
             hint: None,

@@ -43,7 +43,7 @@ fn main() -> anyhow::Result<()> {
     let (mut answers, mut longest) = (0, Duration::ZERO);
     for _ in 0..rounds {
         alone.write(&address, TURN);
-        let askers: Vec<_> = (0..ASKERS).map(|_| Questions::start(&address)).collect();
+        let askers: Vec<_> = (0..ASKERS).map(|_| QueryLoop::start(&address)).collect();
         asked.write(&address, TURN);
         for asker in askers {
             let (count, slowest) = asker.stop()?;
@@ -110,12 +110,12 @@ impl Writes {
 }
 
 /// A client that queries the status in a closed loop.
-struct Questions {
+struct QueryLoop {
     stop: Arc<AtomicBool>,
     asking: JoinHandle<(u32, Duration)>,
 }
 
-impl Questions {
+impl QueryLoop {
     fn start(address: &str) -> Self {
         let (stop, asker) = (
             Arc::new(AtomicBool::new(false)),

@@ -20,7 +20,7 @@ use crate::history::{CLUSTER, CONFIGURATIONS};
 
 /// The timeout for forming the cluster. A new node must be healthy for ten seconds before it becomes a voter.
 const SOON: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct Voters {
     /// The voters' HTTP addresses.
@@ -93,10 +93,10 @@ impl Voters {
     pub fn leader(&self) -> anyhow::Result<(String, u64)> {
         until("a leader", || {
             let asker = Asker::new(&self.http);
-            let told = asker.get::<LeaderAnswer>("/v1/leader").ok()?.answer;
-            let leader = told.node.filter(|_| told.confirmed)?;
+            let answer = asker.get::<LeaderAnswer>("/v1/leader").ok()?.answer;
+            let leader = answer.node.filter(|_| answer.confirmed)?;
             let place = usize::try_from(leader.0).ok()?.checked_sub(1)?;
-            Some((self.http.get(place)?.clone(), told.term))
+            Some((self.http.get(place)?.clone(), answer.term))
         })
     }
 }
@@ -116,7 +116,7 @@ fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> anyhow::Result<T
         if let Some(found) = fact() {
             return Ok(found);
         }
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(CHECK_INTERVAL);
     }
     bail!("waited in vain: {what}");
 }

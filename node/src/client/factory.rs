@@ -1,4 +1,4 @@
-//! Creates [`Client`]s for the components of a node.
+//! Creates [`NodeClient`]s for the components of a node.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::{SharedLink, Target};
 
-use super::{Client, LocalService, VoterDirectory};
+use super::{LocalService, NodeClient, VoterDirectory};
 use crate::gossip::SharedMesh;
 use crate::hosts::HostList;
 
@@ -25,7 +25,7 @@ pub struct ClientFactory {
 
 impl ClientFactory {
     /// Creates a client with a random id.
-    pub fn make(&self) -> Client {
+    pub fn make(&self) -> NodeClient {
         let directory = Directory {
             mesh: Arc::clone(&self.mesh),
             raft: self.own.as_ref().map(|(_, raft)| raft.clone()),
@@ -35,7 +35,7 @@ impl ClientFactory {
             .own
             .as_ref()
             .map(|(service, _)| (self.node, Arc::clone(service)));
-        Client::new(
+        NodeClient::new(
             Arc::clone(&self.link),
             Arc::new(directory),
             local,

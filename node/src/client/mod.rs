@@ -17,7 +17,7 @@ use riftmesh_transport::link::{BoxFuture, CallError, Lane, Peer, SharedLink, Tar
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use self::rounds::{ATTEMPT_MAX, Attempt, Next, Rounds};
+use self::rounds::{ATTEMPT_TIMEOUT, Attempt, Next, Rounds};
 use super::protocol::{Holder, Located, Request, Response};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::orders::Levels;
@@ -48,7 +48,7 @@ const LEVELS_WAIT: Duration = Duration::from_millis(500);
 
 /// Sends requests to the voters, with leader discovery and retries. At most one command is outstanding, and each has
 /// its own sequence number.
-pub struct Client {
+pub struct NodeClient {
     link: SharedLink,
     directory: Arc<dyn VoterDirectory>,
     local: Option<(NodeId, Arc<dyn LocalService>)>,
@@ -57,7 +57,7 @@ pub struct Client {
     sequence: Mutex<Sequence>,
 }
 
-impl Client {
+impl NodeClient {
     /// Creates a client. `id` must be random and never used before.
     pub fn new(
         link: SharedLink,
@@ -196,7 +196,7 @@ impl Client {
         let end = Instant::now() + deadline;
         match self.attempt(target, request, &bytes, end).await {
             Attempt::Answer(response) => Some(response),
-            Attempt::Elsewhere(_) | Attempt::Lost(_) => None,
+            Attempt::NotDone(_) | Attempt::Lost(_) => None,
         }
     }
 
@@ -213,9 +213,9 @@ impl Client {
         let mut attempts = FuturesUnordered::new();
         loop {
             let until = match rounds.next(Instant::now()) {
-                Next::Over(outcome) => return outcome,
+                Next::Finish(outcome) => return outcome,
                 Next::Wait(until) => until,
-                Next::Look => {
+                Next::StartRound => {
                     rounds.begin(self.targets().await);
                     continue;
                 }
@@ -231,8 +231,8 @@ impl Client {
             }
             let Ok(Some((target, attempt))) = timeout_at(until, attempts.next()).await else {
                 // Do not start the next call with an unresponsive voter.
-                for silent in rounds.silent() {
-                    self.forget(*silent).await;
+                for in_flight in rounds.in_flight() {
+                    self.forget(*in_flight).await;
                 }
                 continue;
             };
@@ -257,7 +257,7 @@ impl Client {
                 }
             }
             Attempt::Answer(_) => {}
-            Attempt::Elsewhere(_) | Attempt::Lost(_) => self.forget(target).await,
+            Attempt::NotDone(_) | Attempt::Lost(_) => self.forget(target).await,
         }
     }
 
@@ -279,7 +279,7 @@ impl Client {
             };
         }
         let left = end.saturating_duration_since(Instant::now());
-        let left = left.min(ATTEMPT_MAX);
+        let left = left.min(ATTEMPT_TIMEOUT);
         match self
             .link
             .call(target, Lane::Client, bytes.clone(), left)
@@ -292,7 +292,7 @@ impl Client {
                 }
             },
             Err(CallError::Unknown(reason) | CallError::Lost(reason)) => Attempt::Lost(reason),
-            Err(error) => Attempt::Elsewhere(error.to_string()),
+            Err(error) => Attempt::NotDone(error.to_string()),
         }
     }
 
@@ -353,5 +353,4 @@ pub mod deadlines {
 mod tests;
 
 #[cfg(test)]
-#[path = "forgotten_tests.rs"]
-mod forgotten;
+mod eviction_tests;

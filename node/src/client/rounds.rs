@@ -17,14 +17,14 @@ use riftmesh_api::answers::is_confirmed;
 use riftmesh_api::client::CallFailure;
 
 /// The timeout for one attempt. Afterwards the same voter may be retried, because the request may have been lost.
-pub(super) const ATTEMPT_MAX: Duration = Duration::from_millis(2_500);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The delay before the next voter is also tried: about the duration of an election.
-const PATIENCE: Duration = Duration::from_millis(400);
-/// The initial backoff between rounds. It doubles up to [`PAUSE_MAX`] or an eighth of the deadline, whichever is less,
-/// so that a leader elected shortly before the deadline is still found.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+const HEDGE_DELAY: Duration = Duration::from_millis(400);
+/// The initial backoff between rounds. It doubles up to [`BACKOFF_MAX`] or an eighth of the deadline, whichever is
+/// less, so that a leader elected shortly before the deadline is still found.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// Longest wait between two rounds.
-const PAUSE_MAX: Duration = Duration::from_millis(1_000);
+const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
 /// The limit on redirects per round, because two voters could point at each other.
 const HINTS_MAX: u8 = 2;
 
@@ -33,7 +33,7 @@ const HINTS_MAX: u8 = 2;
 pub(super) enum Attempt {
     Answer(Response),
     /// The request had no effect. Try another voter.
-    Elsewhere(String),
+    NotDone(String),
     /// The request may have taken effect. A retry with the same origin is safe.
     Lost(String),
 }
@@ -44,28 +44,28 @@ pub(super) enum Next {
     /// Ask this voter; its answer goes to [`Rounds::take`].
     Ask(Target),
     /// Pass the current voters to [`Rounds::begin`].
-    Look,
+    StartRound,
     /// Wait for a response until this time at the latest.
     Wait(Instant),
     /// Return this final result.
-    Over(Result<Response, CallFailure>),
+    Finish(Result<Response, CallFailure>),
 }
 
 /// The retry state of one request.
 #[derive(Debug)]
 pub(super) struct Rounds {
     /// True if the request has side effects.
-    changes: bool,
-    patience: Duration,
+    has_side_effects: bool,
+    hedge_delay: Duration,
     end: Instant,
     /// The voters left in this round, as a stack.
     queue: Vec<Target>,
     /// The voters with an attempt in flight.
-    silent: Vec<Target>,
+    in_flight: Vec<Target>,
     /// The time at which the next voter is tried even though an attempt is in flight.
     turn: Instant,
     /// Voters in backoff, with its end time. Redirects to them are ignored.
-    resting: Vec<(SocketAddr, Instant)>,
+    backing_off: Vec<(SocketAddr, Instant)>,
     /// Hints that may still be followed in this round.
     hints: u8,
     /// The start of the next round, or `None` during a round.
@@ -77,19 +77,19 @@ pub(super) struct Rounds {
     /// The reason for which a voter rejected the request.
     refused: Option<String>,
     /// An answer that no quorum confirmed, kept as a fallback.
-    old: Option<Response>,
+    unconfirmed: Option<Response>,
     why: String,
 }
 
 /// True if the request has side effects, so that a lost response leaves the outcome unknown.
-fn changes(request: &Request) -> bool {
+fn has_side_effects(request: &Request) -> bool {
     matches!(
         request,
         Request::Propose(_) | Request::Members { .. } | Request::Renew { .. }
     )
 }
 
-fn patience(request: &Request) -> Duration {
+fn hedge_delay(request: &Request) -> Duration {
     match request {
         // Do not hedge these: `WaitWork` is a long poll, each voter would issue a certificate for `Renew`, and a new
         // leader would transfer leadership a second time.
@@ -98,8 +98,8 @@ fn patience(request: &Request) -> Duration {
         | Request::Members {
             order: MemberOrder::MoveLeader { to: None },
             ..
-        } => ATTEMPT_MAX,
-        _ => PATIENCE,
+        } => ATTEMPT_TIMEOUT,
+        _ => HEDGE_DELAY,
     }
 }
 
@@ -111,20 +111,20 @@ impl Rounds {
     /// Creates the retry state for a request that must finish by `end`.
     pub fn new(request: &Request, now: Instant, end: Instant) -> Self {
         Self {
-            changes: changes(request),
-            patience: patience(request),
+            has_side_effects: has_side_effects(request),
+            hedge_delay: hedge_delay(request),
             end,
             queue: Vec::new(),
-            silent: Vec::new(),
+            in_flight: Vec::new(),
             turn: now,
-            resting: Vec::new(),
+            backing_off: Vec::new(),
             hints: 0,
             next_round: Some(now),
-            pause: PAUSE_MIN,
-            pause_max: PAUSE_MAX.min((end - now) / 8),
+            pause: BACKOFF_MIN,
+            pause_max: BACKOFF_MAX.min((end - now) / 8),
             doubt: None,
             refused: None,
-            old: None,
+            unconfirmed: None,
             why: "no voter is known".to_owned(),
         }
     }
@@ -137,46 +137,46 @@ impl Rounds {
     }
 
     /// Returns the voters with an attempt in flight.
-    pub fn silent(&self) -> &[Target] {
-        &self.silent
+    pub fn in_flight(&self) -> &[Target] {
+        &self.in_flight
     }
 
     /// Returns the next action.
     pub fn next(&mut self, now: Instant) -> Next {
-        let waits = self.changes && !self.silent.is_empty();
+        let waits = self.has_side_effects && !self.in_flight.is_empty();
         if now >= self.end || (self.refused.is_some() && !waits) {
-            return Next::Over(self.outcome());
+            return Next::Finish(self.outcome());
         }
         if self.refused.is_some() {
             // Ask no more voters, but keep waiting: an attempt in flight may still report success.
             return Next::Wait(self.end);
         }
-        if !self.silent.is_empty() && now < self.turn {
+        if !self.in_flight.is_empty() && now < self.turn {
             return Next::Wait(self.turn.min(self.end));
         }
         while let Some(target) = self.queue.pop() {
             if self.may_ask(&target, now) {
-                self.silent.push(target);
-                self.turn = now + self.patience;
+                self.in_flight.push(target);
+                self.turn = now + self.hedge_delay;
                 return Next::Ask(target);
             }
         }
-        if self.old.is_some() {
+        if self.unconfirmed.is_some() {
             // Only an attempt in flight can still produce a confirmed answer.
-            return match self.silent.is_empty() {
-                true => Next::Over(self.outcome()),
+            return match self.in_flight.is_empty() {
+                true => Next::Finish(self.outcome()),
                 false => Next::Wait(self.end),
             };
         }
         match self.next_round {
-            Some(begin) if now >= begin => Next::Look,
+            Some(begin) if now >= begin => Next::StartRound,
             Some(begin) => Next::Wait(begin.min(self.end)),
             None => {
                 let begin = now + self.pause;
                 self.next_round = Some(begin);
                 self.pause = (self.pause * 2).min(self.pause_max);
-                match self.silent.is_empty() && begin >= self.end {
-                    true => Next::Over(self.outcome()),
+                match self.in_flight.is_empty() && begin >= self.end {
+                    true => Next::Finish(self.outcome()),
                     false => Next::Wait(begin.min(self.end)),
                 }
             }
@@ -185,7 +185,7 @@ impl Rounds {
 
     /// Records the outcome of the attempt at `target`. Returns the response if it is final.
     pub fn take(&mut self, target: Target, attempt: Attempt, now: Instant) -> Option<Response> {
-        self.silent.retain(|asked| !is_same(asked, &target));
+        self.in_flight.retain(|asked| !is_same(asked, &target));
         self.turn = now;
         match attempt {
             Attempt::Answer(Response::NotLeader { hint, .. }) => {
@@ -201,67 +201,68 @@ impl Rounds {
             }
             Attempt::Answer(Response::Overloaded { retry_after }) => {
                 self.why = "the leader is overloaded".to_owned();
-                let rest = retry_after.duration().min(PAUSE_MAX);
-                self.pause = self.pause.max(rest);
-                self.leave_alone(target, now, rest);
+                let delay = retry_after.duration().min(BACKOFF_MAX);
+                self.pause = self.pause.max(delay);
+                self.back_off(target, now, delay);
             }
             Attempt::Answer(Response::Unknown { reason }) => self.lost(reason),
             Attempt::Answer(Response::Invalid { reason }) => self.refused = Some(reason),
             Attempt::Answer(Response::Answer { json }) if !is_confirmed(&json) => {
-                self.old.get_or_insert(Response::Answer { json });
+                self.unconfirmed.get_or_insert(Response::Answer { json });
             }
             // The evicted deduplication record may have been that of an earlier, successful attempt.
             Attempt::Answer(Response::Applied {
                 reply: Reply::Refused(refusal @ Refusal::Forgotten { .. }),
                 ..
-            }) if self.doubt.is_some() || !self.silent.is_empty() => {
+            }) if self.doubt.is_some() || !self.in_flight.is_empty() => {
                 let doubt = || "an earlier attempt was not answered".to_owned();
                 self.doubt.get_or_insert_with(doubt);
                 self.refused = Some(refusal.to_string());
             }
             Attempt::Answer(answer) => return Some(answer),
-            Attempt::Elsewhere(reason) => {
+            Attempt::NotDone(reason) => {
                 self.why = reason;
-                self.leave_alone(target, now, self.pause);
+                self.back_off(target, now, self.pause);
             }
             Attempt::Lost(reason) => {
                 self.lost(reason);
-                self.leave_alone(target, now, self.pause);
+                self.back_off(target, now, self.pause);
             }
         }
         None
     }
 
     fn lost(&mut self, reason: String) {
-        match self.changes {
+        match self.has_side_effects {
             true => self.doubt = Some(reason),
             false => self.why = reason,
         }
     }
 
-    fn leave_alone(&mut self, target: Target, now: Instant, rest: Duration) {
+    fn back_off(&mut self, target: Target, now: Instant, delay: Duration) {
         let others =
             |(address, until): &(SocketAddr, Instant)| *address != target.address && *until > now;
-        self.resting.retain(others);
-        self.resting.push((target.address, now + rest));
+        self.backing_off.retain(others);
+        self.backing_off.push((target.address, now + delay));
     }
 
     fn may_ask(&self, target: &Target, now: Instant) -> bool {
-        let rests =
+        let is_backing_off =
             |(address, until): &(SocketAddr, Instant)| *address == target.address && *until > now;
-        !self.silent.iter().any(|asked| is_same(asked, target)) && !self.resting.iter().any(rests)
+        !self.in_flight.iter().any(|asked| is_same(asked, target))
+            && !self.backing_off.iter().any(is_backing_off)
     }
 
     /// Returns the result when no more attempts will be made.
     fn outcome(&mut self) -> Result<Response, CallFailure> {
-        if let Some(old) = self.old.take() {
-            return Ok(old);
+        if let Some(unconfirmed) = self.unconfirmed.take() {
+            return Ok(unconfirmed);
         }
-        let silent = self.silent.first();
-        let silent = silent.map(|target| format!("{} has not answered", target.address));
-        let doubt = self.doubt.take().or_else(|| silent.clone());
+        let in_flight = self.in_flight.first();
+        let in_flight = in_flight.map(|target| format!("{} has not answered", target.address));
+        let doubt = self.doubt.take().or_else(|| in_flight.clone());
         Err(
-            match (self.refused.take(), doubt.filter(|_| self.changes)) {
+            match (self.refused.take(), doubt.filter(|_| self.has_side_effects)) {
                 (Some(reason), None) => CallFailure::Refused(Refusal::Invalid(reason)),
                 // The retry may have been rejected because the first attempt succeeded.
                 (Some(reason), Some(doubt)) => {
@@ -270,7 +271,7 @@ impl Rounds {
                 (None, Some(doubt)) => CallFailure::Unknown(doubt),
                 (None, None) => CallFailure::Unavailable(format!(
                     "no leader could be reached: {}",
-                    silent.as_ref().unwrap_or(&self.why)
+                    in_flight.as_ref().unwrap_or(&self.why)
                 )),
             },
         )

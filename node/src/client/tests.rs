@@ -69,7 +69,7 @@ impl VoterDirectory for Three {
 struct World {
     network: MemoryNetwork,
     voters: Vec<Arc<Voter>>,
-    client: Client,
+    client: NodeClient,
     begin: Instant,
 }
 
@@ -89,7 +89,7 @@ impl World {
         let voters = voters.collect();
         let link = network.link(NodeId(9), target(9).address);
         Self {
-            client: Client::new(link, Arc::new(Three), None, 1),
+            client: NodeClient::new(link, Arc::new(Three), None, 1),
             network,
             voters,
             begin: Instant::now(),
@@ -124,7 +124,7 @@ fn objects() -> Option<(u64, Response)> {
 /// The old leader may have applied the command before it went silent. A later refusal is final only if the first
 /// attempt certainly had no effect or the request is read-only.
 #[tokio::test(start_paused = true)]
-async fn a_refusal_does_not_end_a_doubt() {
+async fn refusal_after_a_lost_attempt_has_an_unknown_outcome() {
     let scripts: [Script; 3] = [|_| follows(2), |_| objects(), |_| None];
     let world = World::new(scripts);
     let outcome = world.client.propose(Body::Tick, LONG).await;
@@ -166,7 +166,7 @@ async fn a_silent_leader_is_not_waited_for() {
 
 /// A slow leadership transfer is not hedged, because the new leader would transfer leadership again.
 #[tokio::test(start_paused = true)]
-async fn leadership_is_handed_on_once() {
+async fn leadership_transfer_is_sent_once() {
     let world = World::new([|_| done(1), |_| done(1), |_| done(1_200)]);
     let order = MemberOrder::MoveLeader { to: None };
     let expected = None;
@@ -201,7 +201,7 @@ async fn a_slow_leader_is_asked_once() {
 
 /// The client honours `retry_after`, even when other voters redirect it to the leader.
 #[tokio::test(start_paused = true)]
-async fn an_overloaded_leader_is_left_alone() {
+async fn client_backs_off_from_an_overloaded_leader() {
     let retry_after = Millis(300);
     let busy: Script = |asked| match asked {
         0 => Some((
@@ -222,7 +222,7 @@ async fn an_overloaded_leader_is_left_alone() {
 
 /// If no voter responds, a write has an unknown outcome and a read is unavailable.
 #[tokio::test(start_paused = true)]
-async fn silence_is_no_refusal() {
+async fn timeout_is_not_reported_as_a_refusal() {
     let world = World::new([|_| None, |_| None, |_| None]);
     let order = world.client.propose(Body::Tick, ORDER).await;
     assert!(matches!(order, Err(CallFailure::Unknown(_))), "{order:?}");

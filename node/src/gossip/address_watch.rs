@@ -13,7 +13,7 @@ use tokio::time::{Instant, interval};
 use crate::reach::Reach;
 
 /// The interval between checks.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
 pub fn of(reach: &Reach) -> Vec<SocketAddr> {
@@ -24,18 +24,18 @@ pub fn of(reach: &Reach) -> Vec<SocketAddr> {
 }
 
 /// Addresses that no machine has: they are kept for documentation (RFC 5737, RFC 3849).
-const NOBODYS: [IpAddr; 2] = [
+const RESERVED_ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
 /// True if the address belongs to this machine, or if that cannot be determined.
-pub fn is_here(address: SocketAddr) -> bool {
+pub fn is_local(address: SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
-    let [v4, v6] = NOBODYS;
-    let nobodys = if ip.is_ipv4() { v4 } else { v6 };
+    let [v4, v6] = RESERVED_ADDRESSES;
+    let reserved = if ip.is_ipv4() { v4 } else { v6 };
     // With `ip_nonlocal_bind`, any address can be bound, so check the interfaces too.
-    can_bind(ip) && (!can_bind(nobodys) || is_of_interface(ip))
+    can_bind(ip) && (!can_bind(reserved) || is_on_interface(ip))
 }
 
 fn can_bind(ip: IpAddr) -> bool {
@@ -44,7 +44,7 @@ fn can_bind(ip: IpAddr) -> bool {
 }
 
 /// True if an interface has the address. All of 127.0.0.0/8 counts, although no interface lists it.
-fn is_of_interface(ip: IpAddr) -> bool {
+fn is_on_interface(ip: IpAddr) -> bool {
     let Ok(mut interfaces) = getifaddrs() else {
         return true;
     };
@@ -59,21 +59,21 @@ fn is_of_interface(ip: IpAddr) -> bool {
 
 /// Completes when the address has been missing for the session TTL; a shorter outage loses no jobs. Never completes for
 /// an address that was not local at the start, such as a NAT router's.
-pub async fn lost(is_here: impl Fn() -> bool) {
-    if !is_here() {
+pub async fn lost(is_local: impl Fn() -> bool) {
+    if !is_local() {
         return std::future::pending().await;
     }
-    let (mut looks, mut seen) = (interval(LOOK_EVERY), Instant::now());
+    let (mut checks, mut seen) = (interval(CHECK_INTERVAL), Instant::now());
     while seen.elapsed() <= SESSION_TTL.duration() {
-        looks.tick().await;
-        if is_here() {
+        checks.tick().await;
+        if is_local() {
             seen = Instant::now();
         }
     }
 }
 
 /// Returns the exit message for a lost address.
-pub fn farewell(address: SocketAddr) -> String {
+pub fn exit_message(address: SocketAddr) -> String {
     format!(
         "this machine does not have the address {} any more, and nobody reaches the node; started again it takes the machine's new one, \
          unless --listen or --advertise names the old one",
@@ -91,19 +91,19 @@ mod tests {
 
     /// An address that comes back, or was never local, does not stop the node.
     #[tokio::test(start_paused = true)]
-    async fn only_a_lasting_loss_counts() {
+    async fn only_a_lasting_address_loss_stops_the_node() {
         let begin = Instant::now();
-        let is_here = || {
+        let is_local = || {
             let seconds = begin.elapsed().as_secs();
             !(10..35).contains(&seconds) && seconds < 100
         };
-        lost(is_here).await;
+        lost(is_local).await;
         let took = begin.elapsed().as_secs();
         assert!((125..=140).contains(&took), "{took}");
-        let looks = Cell::new(0);
+        let checks = Cell::new(0);
         let never = lost(|| {
-            looks.set(looks.get() + 1);
-            looks.get() > 1
+            checks.set(checks.get() + 1);
+            checks.get() > 1
         });
         let hour = Duration::from_secs(3_600);
         assert!(timeout(hour, never).await.is_err());
@@ -111,11 +111,11 @@ mod tests {
 
     /// This must also hold where `net.ipv4.ip_nonlocal_bind` is 1.
     #[test]
-    fn own_addresses_are_known() {
-        assert!(is_here("127.0.0.1:7700".parse().unwrap()));
-        assert!(is_of_interface(Ipv4Addr::LOCALHOST.into()));
-        assert!(!is_of_interface(NOBODYS[0]) && !is_of_interface(NOBODYS[1]));
+    fn local_addresses_are_recognized() {
+        assert!(is_local("127.0.0.1:7700".parse().unwrap()));
+        assert!(is_on_interface(Ipv4Addr::LOCALHOST.into()));
+        assert!(!is_on_interface(RESERVED_ADDRESSES[0]) && !is_on_interface(RESERVED_ADDRESSES[1]));
         // This address is reserved for documentation.
-        assert!(!is_here("192.0.2.1:7700".parse().unwrap()));
+        assert!(!is_local("192.0.2.1:7700".parse().unwrap()));
     }
 }

@@ -42,7 +42,7 @@ impl MeshLog {
         let mut before = Nodes::new();
         loop {
             let now = views.borrow_and_update().nodes.clone();
-            self.write(happened(&before, &now, wall_clock()));
+            self.write(diff_views(&before, &now, wall_clock()));
             before = now;
             if views.changed().await.is_err() {
                 return;
@@ -87,7 +87,7 @@ pub struct MeshReader {
 
 impl MeshReader {
     /// Returns the unread lines, preceded by a gap marker if some were evicted.
-    pub fn rest(&mut self) -> Vec<MeshLine> {
+    pub fn unread(&mut self) -> Vec<MeshLine> {
         let lines = self.log.lines();
         let written = *self.written.borrow_and_update();
         let first = written - lines.len() as u64;
@@ -101,18 +101,18 @@ impl MeshReader {
     }
 
     /// Waits for unread lines and returns them. Returns `None` once the log is closed.
-    pub async fn more(&mut self) -> Option<Vec<MeshLine>> {
+    pub async fn next_lines(&mut self) -> Option<Vec<MeshLine>> {
         let next = self.next;
         self.written
             .wait_for(|written| *written > next)
             .await
             .ok()?;
-        Some(self.rest())
+        Some(self.unread())
     }
 }
 
 /// Returns the events that lead from one view to the next.
-fn happened(before: &Nodes, now: &Nodes, at: Millis) -> Vec<MeshLine> {
+fn diff_views(before: &Nodes, now: &Nodes, at: Millis) -> Vec<MeshLine> {
     let line = |node: &NodeView, what| MeshLine::Seen {
         at,
         node: node.id,
@@ -188,9 +188,9 @@ mod tests {
 
     /// Covers every transition of a member. An unchanged view yields no event.
     #[test]
-    fn a_life_is_told() {
+    fn member_transitions_become_events() {
         use NodeState::{Alive, Down, Left, Suspect};
-        let story = [
+        let script = [
             vec![view(1, 5, 7700, Alive)],
             vec![view(1, 5, 7700, Suspect)],
             vec![view(1, 5, 7700, Alive)],
@@ -204,14 +204,14 @@ mod tests {
             vec![view(2, 1, 7800, Down)],
         ];
         let mut before = Nodes::new();
-        let mut told = Vec::new();
-        for views in story {
+        let mut events = Vec::new();
+        for views in script {
             let now = nodes(views);
-            for line in happened(&before, &now, Millis(9)) {
+            for line in diff_views(&before, &now, Millis(9)) {
                 let MeshLine::Seen { node, what, .. } = line else {
                     panic!("a gap in one step");
                 };
-                told.push(format!("{}: {what}", node.0));
+                events.push(format!("{}: {what}", node.0));
             }
             before = now;
         }
@@ -229,26 +229,26 @@ mod tests {
             "2: is down",
             "1: is forgotten",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(events, expected);
     }
 
     /// A reader gets every line once and in order, or a gap marker for evicted lines.
     #[tokio::test]
-    async fn readers_miss_nothing_in_silence() {
+    async fn evicted_events_show_as_a_gap() {
         let log = MeshLog::default();
         let line = |node| {
             let alive = nodes([view(node, 1, 7700, NodeState::Alive)]);
-            happened(&Nodes::new(), &alive, Millis(9))
+            diff_views(&Nodes::new(), &alive, Millis(9))
         };
         let mut early = log.read();
-        assert_eq!(early.rest(), []);
+        assert_eq!(early.unread(), []);
         log.write(line(0));
-        assert_eq!(early.more().await.unwrap(), line(0));
+        assert_eq!(early.next_lines().await.unwrap(), line(0));
         for node in 1..=LINES_MAX as u64 {
             log.write(line(node));
         }
-        assert_eq!(early.rest().len(), LINES_MAX, "all since the last time");
-        let late = log.read().rest();
+        assert_eq!(early.unread().len(), LINES_MAX, "all since the last time");
+        let late = log.read().unread();
         assert_eq!(late.len(), LINES_MAX + 1);
         assert_eq!((&late[0], &late[1..2]), (&MeshLine::Gap, &line(1)[..]));
     }

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use riftmesh_api::answers::{DeviceReport, NodeReport, ProtocolRange};
 
-/// The encoding version of a [`NodeBody`] without a cooldown reason. Older builds can read it.
+/// The encoding version of a [`MetadataBody`] without a cooldown reason. Older builds can read it.
 const BODY_VERSION: u16 = 1;
 /// The encoding version that appends a cooldown reason to the other fields.
-const RESTING_VERSION: u16 = 2;
+const COOLDOWN_VERSION: u16 = 2;
 /// The size limit for a worker's cooldown reason.
-pub const RESTING_BYTES_MAX: usize = 200;
+pub const COOLDOWN_REASON_BYTES_MAX: usize = 200;
 /// Longest version text of a build.
 const BUILD_BYTES_MAX: usize = 64;
 
@@ -29,7 +29,7 @@ pub const PROTOCOLS: ProtocolRange = ProtocolRange {
 
 /// The detailed metadata that a node publishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeBody {
+pub struct MetadataBody {
     /// The operator's name for the node's location.
     pub zone: Option<String>,
     /// The labels that jobs can require.
@@ -46,19 +46,19 @@ pub struct NodeBody {
     pub report: Option<NodeReport>,
     /// The reason for the worker's cooldown, or `None` if it accepts jobs.
     #[serde(skip)]
-    pub resting: Option<String>,
+    pub cooldown_reason: Option<String>,
 }
 
-impl NodeBody {
+impl MetadataBody {
     /// Encodes the body with a version prefix.
     pub fn to_bytes(&self) -> Vec<u8> {
-        match &self.resting {
+        match &self.cooldown_reason {
             None => riftmesh_base::encode(&(BODY_VERSION, self)),
-            Some(reason) => riftmesh_base::encode(&(RESTING_VERSION, self, reason)),
+            Some(reason) => riftmesh_base::encode(&(COOLDOWN_VERSION, self, reason)),
         }
     }
 
-    /// Decodes the output of [`NodeBody::to_bytes`], checking the version first.
+    /// Decodes the output of [`MetadataBody::to_bytes`], checking the version first.
     ///
     /// # Errors
     /// Fails if the version is unknown, or the body is malformed or exceeds a limit.
@@ -66,14 +66,14 @@ impl NodeBody {
         let (version, rest) = postcard::take_from_bytes::<u16>(bytes).context("no version")?;
         let body = match version {
             BODY_VERSION => riftmesh_base::decode(rest)?,
-            RESTING_VERSION => {
+            COOLDOWN_VERSION => {
                 let (body, reason): (Self, String) = riftmesh_base::decode(rest)?;
                 Self {
-                    resting: Some(reason),
+                    cooldown_reason: Some(reason),
                     ..body
                 }
             }
-            newer => bail!("a body of version {newer}: this build reads up to {RESTING_VERSION}"),
+            newer => bail!("a body of version {newer}: this build reads up to {COOLDOWN_VERSION}"),
         };
         body.check()?;
         Ok(body)
@@ -95,8 +95,11 @@ impl NodeBody {
         ensure!(labels <= LABELS_MAX, "{labels} labels");
         let longest = self.labels.iter().map(String::len).max().unwrap_or(0);
         ensure!(longest <= LABEL_BYTES_MAX, "a label of {longest} bytes");
-        let resting = self.resting.as_ref().map_or(0, String::len);
-        ensure!(resting <= RESTING_BYTES_MAX, "a reason of {resting} bytes");
+        let cooldown_reason = self.cooldown_reason.as_ref().map_or(0, String::len);
+        ensure!(
+            cooldown_reason <= COOLDOWN_REASON_BYTES_MAX,
+            "a reason of {cooldown_reason} bytes"
+        );
         match &self.report {
             Some(report) => report.check().map_err(anyhow::Error::msg),
             None => Ok(()),
@@ -111,7 +114,7 @@ const _: () = assert!(
         + LABELS_MAX * (LABEL_BYTES_MAX + 2)
         + ZONE_BYTES_MAX
         + BUILD_BYTES_MAX
-        + RESTING_BYTES_MAX
+        + COOLDOWN_REASON_BYTES_MAX
         + 128
         <= BODY_BYTES_MAX,
     "whatever keeps to its bounds can be said"
@@ -123,12 +126,12 @@ const SHARE_CHANGE: u32 = 10;
 const BUSY_CHANGE: u8 = 15;
 
 /// True if the report differs enough from the last published one to publish it.
-pub fn is_news(told: &NodeReport, now: &NodeReport) -> bool {
-    let (before, after) = (&told.load, &now.load);
-    let same_devices = told.devices.len() == now.devices.len();
-    let mut pairs = told.devices.iter().zip(&now.devices);
+pub fn is_significant_change(published: &NodeReport, now: &NodeReport) -> bool {
+    let (before, after) = (&published.load, &now.load);
+    let same_devices = published.devices.len() == now.devices.len();
+    let mut pairs = published.devices.iter().zip(&now.devices);
     !same_devices
-        || pairs.any(|(before, after)| is_other(before, after))
+        || pairs.any(|(before, after)| device_changed(before, after))
         || (before.cores, before.memory_mib) != (after.cores, after.memory_mib)
         || moved(before.cpu_percent, after.cpu_percent)
         || share_moved(
@@ -138,7 +141,7 @@ pub fn is_news(told: &NodeReport, now: &NodeReport) -> bool {
         )
 }
 
-fn is_other(before: &DeviceReport, after: &DeviceReport) -> bool {
+fn device_changed(before: &DeviceReport, after: &DeviceReport) -> bool {
     let what = |one: &DeviceReport| (one.index, one.memory_mib, one.busy_percent.is_some());
     let busy = |one: &DeviceReport| one.busy_percent.unwrap_or(0);
     what(before) != what(after)
@@ -175,8 +178,8 @@ mod tests {
         }
     }
 
-    fn largest() -> NodeBody {
-        NodeBody {
+    fn largest() -> MetadataBody {
+        MetadataBody {
             zone: Some("x".repeat(ZONE_BYTES_MAX)),
             labels: vec!["x".repeat(LABEL_BYTES_MAX); LABELS_MAX],
             slots: u16::MAX,
@@ -192,29 +195,29 @@ mod tests {
                     memory_used_mib: 500,
                 },
             }),
-            resting: Some("x".repeat(RESTING_BYTES_MAX)),
+            cooldown_reason: Some("x".repeat(COOLDOWN_REASON_BYTES_MAX)),
         }
     }
 
     /// The largest valid body round-trips. Oversized, truncated and newer bodies are rejected.
     #[test]
-    fn bodies_are_read_with_care() {
+    fn invalid_metadata_is_rejected() {
         let body = largest();
         let bytes = body.to_bytes();
         assert!(bytes.len() <= BODY_BYTES_MAX, "{}", bytes.len());
-        assert_eq!(NodeBody::from_bytes(&bytes).unwrap(), body);
+        assert_eq!(MetadataBody::from_bytes(&bytes).unwrap(), body);
         for end in 0..bytes.len() {
-            assert!(NodeBody::from_bytes(&bytes[..end]).is_err(), "{end}");
+            assert!(MetadataBody::from_bytes(&bytes[..end]).is_err(), "{end}");
         }
-        let refused = |bytes: &[u8]| NodeBody::from_bytes(bytes).unwrap_err().to_string();
+        let refused = |bytes: &[u8]| MetadataBody::from_bytes(bytes).unwrap_err().to_string();
         let newer = riftmesh_base::encode(&(3_u16, &body));
         assert_eq!(
             refused(&newer),
             "a body of version 3: this build reads up to 2"
         );
         // Without a cooldown, the encoding stays readable by older builds.
-        let at_work = NodeBody {
-            resting: None,
+        let at_work = MetadataBody {
+            cooldown_reason: None,
             ..body.clone()
         };
         let (version, _) = postcard::take_from_bytes::<u16>(&at_work.to_bytes()).unwrap();
@@ -229,24 +232,34 @@ mod tests {
 
     /// Steady load is not republished. Large changes of load, memory or GPUs are.
     #[test]
-    fn only_a_real_change_is_told() {
-        let told = largest().report.unwrap();
-        let is_news = |change: fn(&mut NodeReport)| {
-            let mut now = told.clone();
+    fn only_significant_changes_are_published() {
+        let published = largest().report.unwrap();
+        let is_significant_change = |change: fn(&mut NodeReport)| {
+            let mut now = published.clone();
             change(&mut now);
-            is_news(&told, &now)
+            is_significant_change(&published, &now)
         };
-        assert!(!is_news(|_| ()));
-        assert!(!is_news(|now| now.load.cpu_percent += 14));
-        assert!(is_news(|now| now.load.cpu_percent += 15));
-        assert!(is_news(|now| now.load.cpu_percent = 0));
-        assert!(!is_news(|now| now.load.memory_used_mib += 99));
-        assert!(is_news(|now| now.load.memory_used_mib -= 100));
-        assert!(is_news(|now| now.devices[3].busy_percent = Some(70)));
-        assert!(is_news(|now| now.devices[3].busy_percent = None));
-        assert!(!is_news(|now| now.devices[3].memory_used_mib += 1_000));
-        assert!(is_news(|now| now.devices[3].memory_used_mib = 0));
-        assert!(is_news(|now| now.devices[3].driver = "580".to_owned()));
-        assert!(is_news(|now| drop(now.devices.pop())));
+        assert!(!is_significant_change(|_| ()));
+        assert!(!is_significant_change(|now| now.load.cpu_percent += 14));
+        assert!(is_significant_change(|now| now.load.cpu_percent += 15));
+        assert!(is_significant_change(|now| now.load.cpu_percent = 0));
+        assert!(!is_significant_change(|now| now.load.memory_used_mib += 99));
+        assert!(is_significant_change(|now| now.load.memory_used_mib -= 100));
+        assert!(is_significant_change(
+            |now| now.devices[3].busy_percent = Some(70)
+        ));
+        assert!(is_significant_change(
+            |now| now.devices[3].busy_percent = None
+        ));
+        assert!(!is_significant_change(
+            |now| now.devices[3].memory_used_mib += 1_000
+        ));
+        assert!(is_significant_change(
+            |now| now.devices[3].memory_used_mib = 0
+        ));
+        assert!(is_significant_change(
+            |now| now.devices[3].driver = "580".to_owned()
+        ));
+        assert!(is_significant_change(|now| drop(now.devices.pop())));
     }
 }

@@ -1,9 +1,9 @@
 //! The node's interface to SWIM membership.
 
 pub mod address_watch;
+pub mod duplicates;
 pub mod event_log;
 pub mod metadata;
-pub mod twins;
 pub mod view;
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{PeerTraffic, Target};
 
-use self::metadata::NodeBody;
+use self::metadata::MetadataBody;
 
 /// A member as gossip sees it. This is only a hint: committed entries decide.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,11 +45,11 @@ pub struct MeshMember {
 
 /// A member's metadata body, with its age.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct MemberMetadata {
     /// The time since this node received the body.
     pub age: Millis,
     /// The metadata that the member published.
-    pub body: NodeBody,
+    pub body: MetadataBody,
 }
 
 /// A member's liveness according to SWIM.
@@ -96,7 +96,7 @@ pub trait MeshView: Send + Sync + 'static {
         Some(known.address)
     }
     /// Returns the metadata bodies received so far.
-    fn told(&self) -> BTreeMap<NodeId, Told>;
+    fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata>;
     /// Returns the traffic exchanged with a peer since this node started.
     fn traffic(&self, peer: NodeId) -> Option<PeerTraffic>;
     /// Probes a node and returns true if its host reports the port as closed. A timeout returns false.

@@ -10,8 +10,8 @@ use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{Link as _, PeerTraffic, QuicLink, Target};
 
-use super::metadata::NodeBody;
-use super::{MeshMember, MeshState, MeshView, Told};
+use super::metadata::MetadataBody;
+use super::{MemberMetadata, MeshMember, MeshState, MeshView};
 
 /// Reads the mesh from the membership agent.
 pub struct Gossip {
@@ -58,18 +58,18 @@ impl MeshView for Gossip {
         members.collect()
     }
 
-    fn told(&self) -> BTreeMap<NodeId, Told> {
+    fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata> {
         let now = self.membership.now();
         let view = self.membership.view();
-        let told = view.nodes.values().filter_map(|node| {
+        let bodies = view.nodes.values().filter_map(|node| {
             let known = node.body.as_ref()?;
-            let body = NodeBody::from_bytes(&known.bytes)
+            let body = MetadataBody::from_bytes(&known.bytes)
                 .inspect_err(|error| tracing::debug!(node = %node.id, %error, "cannot be read"))
                 .ok()?;
             let age = now.since(known.since);
-            Some((node.id, Told { age, body }))
+            Some((node.id, MemberMetadata { age, body }))
         });
-        told.collect()
+        bodies.collect()
     }
 
     fn traffic(&self, peer: NodeId) -> Option<PeerTraffic> {

@@ -11,8 +11,8 @@ use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
 
 use super::events::{Lines, Watchers};
-use super::{AnswerError, MatchDesk, to_json};
-use crate::client::Client;
+use super::{AnswerError, CommandService, to_json};
+use crate::client::NodeClient;
 use crate::leader::plan::versus;
 use crate::leader::settings::LoopSettings;
 use crate::leader::tuning::Tuning;
@@ -34,10 +34,10 @@ const DEADLINE: std::time::Duration = Millis(1_550).duration();
 const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
 
 /// Turns HTTP requests into commands for the leader. Runs on every node.
-pub struct Desk {
+pub struct CommandHandler {
     pub node: NodeId,
     pub name: String,
-    pub client: Arc<Client>,
+    pub client: Arc<NodeClient>,
     pub loops: Vec<LoopSettings>,
     /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
@@ -45,8 +45,8 @@ pub struct Desk {
     pub watchers: Watchers,
 }
 
-impl Desk {
-    async fn enter(&self, request: MatchRequest) -> Result<String, AnswerError> {
+impl CommandHandler {
+    async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {
         let settings = self
             .loops
             .iter()
@@ -98,7 +98,7 @@ impl Desk {
         }
     }
 
-    async fn carry_out(
+    async fn execute_order(
         &self,
         request: OrderRequest,
         mark: OrderMark,
@@ -203,9 +203,9 @@ fn unexpected(answer: &dyn std::fmt::Debug) -> AnswerError {
     AnswerError::Unknown(format!("unexpected answer {answer:?}"))
 }
 
-impl MatchDesk for Desk {
+impl CommandService for CommandHandler {
     fn submit(&self, request: MatchRequest) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.enter(request))
+        Box::pin(self.submit_match(request))
     }
 
     fn order(
@@ -213,7 +213,7 @@ impl MatchDesk for Desk {
         request: OrderRequest,
         mark: OrderMark,
     ) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.carry_out(request, mark))
+        Box::pin(self.execute_order(request, mark))
     }
 
     fn change_members(&self, request: MemberRequest) -> BoxFuture<'_, Result<String, AnswerError>> {

@@ -30,10 +30,10 @@ const CONNECTIONS_MAX: u64 = 512;
 /// A connection is closed after this time without a complete request. Clients drop idle keep-alive connections sooner.
 const REQUEST_WITHIN: Duration = Duration::from_secs(30);
 /// The backoff after an accept error that is likely to recur.
-const REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Returns the connection limit. Most file descriptors are reserved for storage.
-pub fn affordable() -> usize {
+pub fn limit() -> usize {
     let most = open_files::limit().map_or(CONNECTIONS_MAX, |files| files / 4);
     most.clamp(8, CONNECTIONS_MAX) as usize
 }
@@ -48,19 +48,19 @@ pub async fn serve(listener: TcpListener, router: Router, max: usize) {
                 connections.make_room(max);
                 connections.add(stream, router.clone());
             }
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot take an HTTP connection");
                 // Close a connection, because the process may be out of file descriptors.
                 connections.make_room(connections.all.len());
-                sleep(REST).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
 }
 
 /// True if the client disconnected before it was accepted.
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::ConnectionRefused
@@ -123,14 +123,14 @@ impl Connections {
             is_answering: AtomicBool::new(false),
         });
         usage.touch();
-        let task = tokio::spawn(converse(stream, router, Arc::clone(&usage)));
+        let task = tokio::spawn(serve_connection(stream, router, Arc::clone(&usage)));
         let task = task.abort_handle();
         self.all.push(Connection { usage, task });
     }
 }
 
 /// Serves the requests of one connection.
-async fn converse(
+async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
     usage: Arc<Usage>,
@@ -243,7 +243,7 @@ mod tests {
 
     /// Idle connections must not use up the file descriptors that a voter needs for snapshots.
     #[tokio::test]
-    async fn silent_clients_hold_nobody_up() {
+    async fn idle_connections_are_evicted_first() {
         let address = server().await;
         let mut watching = ask(address, "/endless").await;
         let mut silent = Vec::new();

@@ -7,14 +7,14 @@ use axum::http::Uri;
 use axum::http::request::Parts;
 use serde::Deserialize;
 
-use super::{AnswerError, Answerer, Edge};
+use super::{AnswerError, HttpHandlers, QueryService};
 use riftmesh_api::answers::{Query, ReadWish};
 
 /// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must
 /// precede extractors that parse the rest.
 pub struct Reader {
-    answerer: Arc<dyn Answerer>,
-    wish: ReadWish,
+    queries: Arc<dyn QueryService>,
+    consistency: ReadWish,
 }
 
 impl Reader {
@@ -23,36 +23,39 @@ impl Reader {
     /// # Errors
     /// See [`AnswerError`].
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
-        self.answerer.answer(query, self.wish).await
+        self.queries.answer(query, self.consistency).await
     }
 }
 
-impl FromRequestParts<Edge> for Reader {
+impl FromRequestParts<HttpHandlers> for Reader {
     type Rejection = AnswerError;
 
-    async fn from_request_parts(parts: &mut Parts, node: &Edge) -> Result<Self, AnswerError> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        node: &HttpHandlers,
+    ) -> Result<Self, AnswerError> {
         Ok(Self {
-            answerer: Arc::clone(&node.answerer),
-            wish: take_wish(&mut parts.uri).map_err(AnswerError::Invalid)?,
+            queries: Arc::clone(&node.queries),
+            consistency: take_consistency(&mut parts.uri).map_err(AnswerError::Invalid)?,
         })
     }
 }
 
 /// Parses the `read` parameter and removes it from `uri`.
-fn take_wish(uri: &mut Uri) -> Result<ReadWish, String> {
-    let (wishes, rest): (Vec<_>, Vec<_>) = uri
+fn take_consistency(uri: &mut Uri) -> Result<ReadWish, String> {
+    let (parameters, rest): (Vec<_>, Vec<_>) = uri
         .query()
         .into_iter()
         .flat_map(|query| query.split('&'))
         .partition(|pair| pair.starts_with("read="));
-    let wish = match wishes[..] {
+    let consistency = match parameters[..] {
         [] => return Ok(ReadWish::default()),
-        [wish] => unescaped(wish)?.parse()?,
+        [consistency] => unescaped(consistency)?.parse()?,
         [..] => return Err("`read` is there more than once".to_owned()),
     };
     let rest = format!("{}?{}", uri.path(), rest.join("&"));
     *uri = rest.parse().map_err(|error| format!("{rest}: {error}"))?;
-    Ok(wish)
+    Ok(consistency)
 }
 
 /// Percent-decodes the value of `read=...`, because some clients escape the colon.
@@ -60,13 +63,13 @@ fn unescaped(pair: &str) -> Result<String, String> {
     let alone: Uri = format!("/?{pair}")
         .parse()
         .map_err(|error| format!("{pair}: {error}"))?;
-    let UrlQuery(wish) =
-        UrlQuery::<Wish>::try_from_uri(&alone).map_err(|error| format!("{pair}: {error}"))?;
-    Ok(wish.read)
+    let UrlQuery(consistency) = UrlQuery::<ReadParameter>::try_from_uri(&alone)
+        .map_err(|error| format!("{pair}: {error}"))?;
+    Ok(consistency.read)
 }
 
 #[derive(Deserialize)]
-struct Wish {
+struct ReadParameter {
     read: String,
 }
 
@@ -78,8 +81,8 @@ mod tests {
 
     /// The parameter may be at any position, and the other parameters are kept.
     #[test]
-    fn a_wish_is_taken_out_of_the_query() {
-        for (asked, wish, left) in [
+    fn read_parameter_is_removed_from_the_uri() {
+        for (asked, consistency, left) in [
             ("/v1/jobs", ReadWish::Newest, "/v1/jobs"),
             ("/v1/jobs?limit=3", ReadWish::Newest, "/v1/jobs?limit=3"),
             ("/v1/jobs?read=stale", ReadWish::Stale, "/v1/jobs?"),
@@ -95,18 +98,18 @@ mod tests {
             ),
         ] {
             let mut uri: Uri = asked.parse().unwrap();
-            assert_eq!(take_wish(&mut uri), Ok(wish), "{asked}");
+            assert_eq!(take_consistency(&mut uri), Ok(consistency), "{asked}");
             assert_eq!(uri.to_string(), left);
         }
     }
 
     #[test]
-    fn what_is_no_wish_is_refused() {
+    fn invalid_read_parameter_is_rejected() {
         for asked in ["read=", "read=bounded", "read=bounded:-1", "read=newest"] {
-            let refused = take_wish(&mut format!("/v1/jobs?{asked}").parse().unwrap());
+            let refused = take_consistency(&mut format!("/v1/jobs?{asked}").parse().unwrap());
             assert!(refused.unwrap_err().contains("bounded:MILLISECONDS"));
         }
-        let twice = take_wish(&mut "/?read=stale&read=stale".parse().unwrap());
+        let twice = take_consistency(&mut "/?read=stale&read=stale".parse().unwrap());
         assert!(twice.is_err());
     }
 }

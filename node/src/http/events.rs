@@ -83,7 +83,7 @@ mod tests {
 
     /// Each change is one line of JSON that round-trips.
     #[tokio::test]
-    async fn a_change_is_a_line() {
+    async fn each_change_is_one_json_line() {
         let effect = Effect::JobReady { job: JobId(3) };
         let changes = [
             Change::Applied {

@@ -32,7 +32,7 @@ const TAKEN_BACK_WITHIN: Millis = Millis::from_secs(4);
 const FOLLOWERS_MAX: usize = 64;
 
 /// Handles the `/v1/mesh` routes.
-pub struct MeshDesk {
+pub struct MeshHandler {
     node: NodeId,
     name: String,
     link: SharedLink,
@@ -44,7 +44,7 @@ pub struct MeshDesk {
     leaving: watch::Sender<bool>,
 }
 
-impl MeshDesk {
+impl MeshHandler {
     /// Creates the handler for the local node.
     pub fn new(
         node: NodeId,
@@ -118,7 +118,7 @@ impl MeshDesk {
     /// [`AnswerError::Unavailable`] if too many clients are following.
     pub fn events(&self, follow: bool) -> Result<Lines, AnswerError> {
         let mut reader = self.log.read();
-        let first = stream::iter(reader.rest());
+        let first = stream::iter(reader.unread());
         if !follow {
             return Ok(first.filter_map(line).boxed());
         }
@@ -127,7 +127,7 @@ impl MeshDesk {
             AnswerError::Unavailable(format!("{FOLLOWERS_MAX} others are following this node"))
         })?;
         let next = stream::unfold((reader, place), |(mut reader, place)| async move {
-            let lines = reader.more().await?;
+            let lines = reader.next_lines().await?;
             Some((stream::iter(lines), (reader, place)))
         });
         Ok(first.chain(next.flatten()).filter_map(line).boxed())
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_follow_from_the_tolerance() {
+    fn detection_times_depend_on_the_pause_tolerance() {
         let of = |seconds| {
             let timing = timing(&MembershipSettings {
                 pause_tolerance: Millis::from_secs(seconds),

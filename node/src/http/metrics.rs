@@ -12,7 +12,7 @@ use crate::trust::{CertificateKeeper, Expiries};
 use crate::worker::WorkerDevices;
 
 /// Handles `/metrics`.
-pub struct MetricsDesk {
+pub struct MetricsHandler {
     /// Provides certificate expiry times and counts of rejected peers.
     pub keeper: Arc<CertificateKeeper>,
     /// Provides member states.
@@ -24,7 +24,7 @@ pub struct MetricsDesk {
 }
 
 /// The metric values at one moment.
-struct Numbers {
+struct Metrics {
     expiries: Expiries,
     refused: BTreeMap<String, u64>,
     members: Vec<(MeshState, usize)>,
@@ -34,7 +34,7 @@ struct Numbers {
     oversize: OversizeCounts,
 }
 
-impl MetricsDesk {
+impl MetricsHandler {
     /// Renders the current metrics.
     pub fn text(&self) -> String {
         let members = self.mesh.members();
@@ -42,7 +42,7 @@ impl MetricsDesk {
             let seen = members.iter().filter(|member| member.state == state);
             (state, seen.count())
         };
-        Numbers {
+        Metrics {
             expiries: *self.keeper.expires().borrow(),
             refused: self.keeper.refused(),
             members: MeshState::ALL.into_iter().map(count).collect(),
@@ -55,7 +55,7 @@ impl MetricsDesk {
     }
 }
 
-impl Numbers {
+impl Metrics {
     fn text(&self) -> String {
         let refused = self.refused.iter();
         let (members, devices) = (self.members.iter(), self.devices.iter());
@@ -166,8 +166,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_is_pinned() {
-        let numbers = Numbers {
+    fn prometheus_output_is_stable() {
+        let numbers = Metrics {
             expiries: Expiries {
                 certificate: Millis(1_800_000_604_999),
                 authority: Millis(2_100_000_000_000),

@@ -30,9 +30,9 @@ use tokio::net::TcpListener;
 
 use self::consistency::Reader;
 use self::events::Lines;
-use self::mesh::MeshDesk;
-use self::metrics::MetricsDesk;
-use self::models::ModelDesk;
+use self::mesh::MeshHandler;
+use self::metrics::MetricsHandler;
+use self::models::ModelHandler;
 use super::queries::JOBS_LISTED_MAX;
 use riftmesh_api::answers::{Envelope, MatchRequest, MemberRequest, PingRequest, Query, ReadWish};
 use riftmesh_api::client::CallFailure;
@@ -44,13 +44,17 @@ use riftmesh_api::orders::{OrderMark, OrderRequest};
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
 /// Answers queries for the HTTP API.
-pub trait Answerer: Send + Sync + 'static {
+pub trait QueryService: Send + Sync + 'static {
     /// Answers a query as JSON text at the requested consistency, well within 1.5 s.
-    fn answer(&self, query: Query, wish: ReadWish) -> BoxFuture<'_, Result<String, AnswerError>>;
+    fn answer(
+        &self,
+        query: Query,
+        consistency: ReadWish,
+    ) -> BoxFuture<'_, Result<String, AnswerError>>;
 }
 
 /// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.
-pub trait MatchDesk: Send + Sync + 'static {
+pub trait CommandService: Send + Sync + 'static {
     /// Submits a match. The answer lists its jobs.
     fn submit(&self, request: MatchRequest) -> BoxFuture<'_, Result<String, AnswerError>>;
     /// Executes an order, deduplicating retries. The answer is an `OrderAnswer`.
@@ -65,12 +69,12 @@ pub trait MatchDesk: Send + Sync + 'static {
     fn snapshot(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
     /// Streams changes of this node's state from now, or from after the entry `after`.
     fn events(&self, after: Option<LogIndex>) -> Result<Lines, AnswerError>;
-    /// Like [`MatchDesk::snapshot`], but returns the snapshot file.
+    /// Like [`CommandService::snapshot`], but returns the snapshot file.
     fn saved_snapshot(&self) -> BoxFuture<'_, Result<Vec<u8>, AnswerError>>;
 }
 
 /// Serves requests about the node's own certificate.
-pub trait CertificateDesk: Send + Sync + 'static {
+pub trait CertificateService: Send + Sync + 'static {
     /// Returns the current certificate as a `CertificateAnswer`.
     fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
     /// Renews the certificate and returns the new one.
@@ -81,19 +85,19 @@ pub trait CertificateDesk: Send + Sync + 'static {
 
 /// The handlers behind the HTTP routes.
 #[derive(Clone)]
-pub struct Edge {
+pub struct HttpHandlers {
     /// Answers queries.
-    pub answerer: Arc<dyn Answerer>,
+    pub queries: Arc<dyn QueryService>,
     /// Handles orders, matches, membership changes, snapshots and events.
-    pub desk: Arc<dyn MatchDesk>,
+    pub commands: Arc<dyn CommandService>,
     /// Imports and exports models.
-    pub models: Arc<ModelDesk>,
+    pub models: Arc<ModelHandler>,
     /// Shows and renews the node's certificate.
-    pub certificates: Arc<dyn CertificateDesk>,
+    pub certificates: Arc<dyn CertificateService>,
     /// Handles `/v1/mesh`.
-    pub mesh: Arc<MeshDesk>,
+    pub mesh: Arc<MeshHandler>,
     /// Handles `/metrics`.
-    pub metrics: Arc<MetricsDesk>,
+    pub metrics: Arc<MetricsHandler>,
 }
 
 /// The error of an HTTP request.
@@ -158,7 +162,7 @@ impl IntoResponse for AnswerError {
     }
 }
 
-type Node = State<Edge>;
+type Node = State<HttpHandlers>;
 
 /// Binds the HTTP listener.
 ///
@@ -171,18 +175,22 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
 }
 
 /// Serves until the task is dropped. A loopback listener checks the `Host` header, unless `is_open` is set.
-pub async fn serve(listener: TcpListener, node: Edge, is_open: bool) -> std::io::Result<()> {
+pub async fn serve(
+    listener: TcpListener,
+    node: HttpHandlers,
+    is_open: bool,
+) -> std::io::Result<()> {
     let is_private = !is_open && listener.local_addr()?.ip().is_loopback();
     let router = match is_private {
-        true => router(node).layer(middleware::from_fn(refuse_pages)),
+        true => router(node).layer(middleware::from_fn(reject_foreign_hosts)),
         false => router(node),
     };
-    connections::serve(listener, router, connections::affordable()).await;
+    connections::serve(listener, router, connections::limit()).await;
     Ok(())
 }
 
 /// Guards against DNS rebinding by rejecting requests whose `Host` is a dotted domain name.
-async fn refuse_pages(request: HttpRequest, next: Next) -> Response {
+async fn reject_foreign_hosts(request: HttpRequest, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
@@ -196,44 +204,44 @@ async fn refuse_pages(request: HttpRequest, next: Next) -> Response {
     (StatusCode::MISDIRECTED_REQUEST, reason).into_response()
 }
 
-fn router(node: Edge) -> Router {
+fn router(node: HttpHandlers) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/metrics", get(metrics))
-        .route("/v1/status", asks(Query::Status))
-        .route("/v1/leader", asks(Query::Leader))
-        .route("/v1/quorum", asks(Query::Quorum))
-        .route("/v1/members", asks(Query::Members))
+        .route("/v1/status", query_route(Query::Status))
+        .route("/v1/leader", query_route(Query::Leader))
+        .route("/v1/quorum", query_route(Query::Quorum))
+        .route("/v1/members", query_route(Query::Members))
         .route(
             "/v1/models",
-            asks(Query::Models)
-                .post(enter_model)
+            query_route(Query::Models)
+                .post(import_model)
                 .layer(DefaultBodyLimit::max(PARCEL_BYTES_MAX)),
         )
-        .route("/v1/progress", asks(Query::Progress))
+        .route("/v1/progress", query_route(Query::Progress))
         .route("/v1/jobs", get(jobs))
         .route("/v1/jobs/{id}", get(job))
         .route("/v1/history", get(history))
         .route("/v1/models/{model}", get(model))
-        .route("/v1/models/{model}/parcel", get(parcel))
+        .route("/v1/models/{model}/parcel", get(bundle))
         .route("/v1/matches", post(matches))
-        .route("/v1/queue", asks(Query::Queue))
-        .route("/v1/locks", asks(Query::Locks))
-        .route("/v1/settings", asks(Query::Settings))
+        .route("/v1/queue", query_route(Query::Queue))
+        .route("/v1/locks", query_route(Query::Locks))
+        .route("/v1/settings", query_route(Query::Settings))
         .route("/v1/settings/changes", get(setting_changes))
         .route("/v1/models/{model}/lineage", get(lineage))
         .route(
             "/v1/orders",
-            asks(Query::OrderMark)
+            query_route(Query::OrderMark)
                 .post(order)
                 .layer(DefaultBodyLimit::max(ORDER_BYTES_MAX)),
         )
         .route("/v1/events", get(events))
-        .route("/v1/raft", asks(Query::Raft))
+        .route("/v1/raft", query_route(Query::Raft))
         .route("/v1/raft/members", post(change_members))
         .route("/v1/raft/snapshot", post(snapshot).get(saved_snapshot))
-        .route("/v1/tokens", asks(Query::Tokens))
-        .route("/v1/certificates", asks(Query::Certificates))
+        .route("/v1/tokens", query_route(Query::Tokens))
+        .route("/v1/certificates", query_route(Query::Certificates))
         .route("/v1/mesh/ping", post(ping))
         .route("/v1/mesh/events", get(mesh_events))
         .route("/v1/mesh/timing", get(timing))
@@ -241,7 +249,7 @@ fn router(node: Edge) -> Router {
         .route("/v1/certificate", get(own_certificate))
         .route("/v1/certificate/renew", post(renew_certificate))
         .route("/v1/authority/rotate", post(rotate_authority))
-        .route("/v1/authority", asks(Query::Authority))
+        .route("/v1/authority", query_route(Query::Authority))
         .with_state(node)
 }
 
@@ -251,7 +259,7 @@ async fn metrics(State(node): Node) -> Response {
 }
 
 /// Returns a `GET` route for a query without parameters.
-fn asks(query: Query) -> MethodRouter<Edge> {
+fn query_route(query: Query) -> MethodRouter<HttpHandlers> {
     get(move |reader: Reader| async move { reader.answer(query).await.map(json) })
 }
 
@@ -320,8 +328,8 @@ async fn model(reader: Reader, Path(model): Path<String>) -> Result<Response, An
     Ok(json(reader.answer(Query::Model(model)).await?))
 }
 
-async fn parcel(State(node): Node, Path(model): Path<String>) -> Result<Response, AnswerError> {
-    Ok(file(node.models.give(model).await?))
+async fn bundle(State(node): Node, Path(model): Path<String>) -> Result<Response, AnswerError> {
+    Ok(file(node.models.export(model).await?))
 }
 
 async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
@@ -329,17 +337,17 @@ async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, 
 }
 
 /// Requires the binary content type, which cross-origin pages cannot send (CSRF protection).
-async fn enter_model(
+async fn import_model(
     State(node): Node,
     headers: HeaderMap,
-    parcel: Bytes,
+    bundle: Bytes,
 ) -> Result<Response, AnswerError> {
     let kind = headers.get(header::CONTENT_TYPE);
     if kind.is_none_or(|kind| kind != FILE) {
         let reason = format!("a network is sent as {FILE}");
         return Err(AnswerError::Invalid(reason));
     }
-    Ok(json(node.models.enter(parcel).await?))
+    Ok(json(node.models.import(bundle).await?))
 }
 
 /// Query string of `/v1/settings/changes`.
@@ -362,19 +370,19 @@ async fn order(
     UrlQuery(mark): UrlQuery<OrderMark>,
     Json(request): Json<OrderRequest>,
 ) -> Result<Response, AnswerError> {
-    Ok(json(node.desk.order(request, mark).await?))
+    Ok(json(node.commands.order(request, mark).await?))
 }
 
 async fn change_members(
     State(node): Node,
     Json(request): Json<MemberRequest>,
 ) -> Result<Response, AnswerError> {
-    Ok(json(node.desk.change_members(request).await?))
+    Ok(json(node.commands.change_members(request).await?))
 }
 
 /// Requires a JSON body, which cross-origin pages cannot send (CSRF protection).
 async fn snapshot(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
-    Ok(json(node.desk.snapshot().await?))
+    Ok(json(node.commands.snapshot().await?))
 }
 
 /// Query string of `/v1/events`.
@@ -388,11 +396,11 @@ async fn events(
     State(node): Node,
     UrlQuery(from): UrlQuery<Watching>,
 ) -> Result<Response, AnswerError> {
-    Ok(as_lines(node.desk.events(from.after)?))
+    Ok(as_lines(node.commands.events(from.after)?))
 }
 
 async fn saved_snapshot(State(node): Node) -> Result<Response, AnswerError> {
-    Ok(file(node.desk.saved_snapshot().await?))
+    Ok(file(node.commands.saved_snapshot().await?))
 }
 
 async fn ping(
@@ -444,7 +452,7 @@ async fn matches(
     State(node): Node,
     Json(request): Json<MatchRequest>,
 ) -> Result<Response, AnswerError> {
-    Ok(json(node.desk.submit(request).await?))
+    Ok(json(node.commands.submit(request).await?))
 }
 
 fn as_lines(lines: Lines) -> Response {

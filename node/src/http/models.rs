@@ -11,9 +11,9 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::reply::Reply;
 
-use super::{AnswerError, Answerer, to_json};
+use super::{AnswerError, QueryService, to_json};
 use crate::blobs::BlobAccess;
-use crate::client::Client;
+use crate::client::NodeClient;
 use riftmesh_api::answers::{
     Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadMode, ReadWish,
 };
@@ -23,29 +23,29 @@ use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, pack, unpack};
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
 
 /// Handles model import and export on any node.
-pub struct ModelDesk {
+pub struct ModelHandler {
     pub node: NodeId,
     pub name: String,
     pub blobs: Arc<BlobAccess>,
-    pub client: Arc<Client>,
-    pub answerer: Arc<dyn Answerer>,
+    pub client: Arc<NodeClient>,
+    pub queries: Arc<dyn QueryService>,
     /// The configurations that this node was started with.
     pub learns: Vec<ConfigurationName>,
 }
 
-impl ModelDesk {
+impl ModelHandler {
     /// Validates a model bundle, stores its files and registers it as a candidate. An already registered model keeps
     /// its state. The answer is a [`ModelEnteredAnswer`].
-    pub async fn enter(&self, parcel: Bytes) -> Result<String, AnswerError> {
-        let (manifest_file, weights) = unpack(&parcel).map_err(AnswerError::Invalid)?;
-        let files = [manifest_file, weights].map(|file| parcel.slice_ref(file));
+    pub async fn import(&self, bundle: Bytes) -> Result<String, AnswerError> {
+        let (manifest_file, weights) = unpack(&bundle).map_err(AnswerError::Invalid)?;
+        let files = [manifest_file, weights].map(|file| bundle.slice_ref(file));
         let checking = tokio::task::spawn_blocking(move || check(&files[0], &files[1]));
         let manifest = checking.await.map_err(unavailable)??;
         let (model, configuration) = (manifest.weights, manifest.configuration.clone());
         let rows = self.rows(&configuration).await?;
         let is_new = self.is_new(model).await?;
         let keep = async |file: &[u8]| {
-            let kept = self.blobs.keep_bytes(file.to_vec()).await;
+            let kept = self.blobs.put_bytes(file.to_vec()).await;
             kept.map_err(unavailable)
         };
         let record = ModelRecord {
@@ -78,11 +78,11 @@ impl ModelDesk {
     }
 
     /// Returns a model as a bundle, fetching its files if necessary. `wanted` is resolved as in [`Query::Model`].
-    pub async fn give(&self, wanted: String) -> Result<Vec<u8>, AnswerError> {
+    pub async fn export(&self, wanted: String) -> Result<Vec<u8>, AnswerError> {
         let away =
             |why: String| AnswerError::Unavailable(format!("the network cannot be had: {why}"));
         let found = Query::Model(wanted);
-        let found = self.answerer.answer(found, ReadWish::default()).await?;
+        let found = self.queries.answer(found, ReadWish::default()).await?;
         let found: Envelope<ModelAnswer> =
             serde_json::from_str(&found).map_err(|error| away(error.to_string()))?;
         let (of, record) = (found.answer.configuration, found.answer.entry.record);
@@ -108,7 +108,7 @@ impl ModelDesk {
 
     /// Returns the current row count. Training continues from an imported model once enough rows are added to it.
     async fn rows(&self, configuration: &ConfigurationName) -> Result<u64, AnswerError> {
-        let progress = self.answerer.answer(Query::Progress, ReadWish::default());
+        let progress = self.queries.answer(Query::Progress, ReadWish::default());
         let progress: Envelope<Vec<ProgressAnswer>> =
             serde_json::from_str(&progress.await?).map_err(unavailable)?;
         let mut learned = progress.answer.into_iter();
@@ -123,7 +123,7 @@ impl ModelDesk {
 
     async fn is_new(&self, model: BlobHash) -> Result<bool, AnswerError> {
         let query = Query::Model(model.to_string());
-        match self.answerer.answer(query, ReadWish::default()).await {
+        match self.queries.answer(query, ReadWish::default()).await {
             Ok(_) => Ok(false),
             Err(AnswerError::NotFound(_)) => Ok(true),
             Err(error) => Err(error),

@@ -51,7 +51,7 @@ fn start() -> anyhow::Result<bool> {
     // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     rustix::process::nice(NICE)?;
-    if let Err(error) = offer_to_end_first() {
+    if let Err(error) = raise_oom_score() {
         run::say(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
     }
     let mut line = String::new();
@@ -76,10 +76,10 @@ fn start() -> anyhow::Result<bool> {
         Ok(Event::Ended(Err(error))) => {
             say(&ChildLine::Failed {
                 error: format!("{:#}", error.error),
-                retry: error.blame != run::Blame::Job,
-                machine: match error.blame {
-                    run::Blame::Machine(fault) => Some(fault),
-                    run::Blame::Unknown | run::Blame::Job => None,
+                retry: error.cause != run::FailureCause::Job,
+                machine: match error.cause {
+                    run::FailureCause::Machine(fault) => Some(fault),
+                    run::FailureCause::Unknown | run::FailureCause::Job => None,
                 },
             });
             false
@@ -90,7 +90,7 @@ fn start() -> anyhow::Result<bool> {
 }
 
 /// Makes the OOM killer prefer this process to its node. Never lowers the score, which would need privileges.
-fn offer_to_end_first() -> std::io::Result<()> {
+fn raise_oom_score() -> std::io::Result<()> {
     let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
     if score
         .trim()
@@ -146,12 +146,12 @@ fn work(
             let outcome = std::panic::catch_unwind(|| run::run(&assignment, &mut ToNode, &stop));
             let outcome = outcome.unwrap_or_else(|panic| {
                 let text = panic_text(panic.as_ref());
-                let blame = match MachineFault::of_panic(&text) {
-                    Some(fault) => run::Blame::Machine(fault),
-                    None => run::Blame::Unknown,
+                let cause = match MachineFault::of_panic(&text) {
+                    Some(fault) => run::FailureCause::Machine(fault),
+                    None => run::FailureCause::Unknown,
                 };
                 let error = anyhow::anyhow!("the job panicked: {text}");
-                Err(run::JobError { error, blame })
+                Err(run::JobError { error, cause })
             });
             drop(sender.send(Event::Ended(outcome)));
         })?;

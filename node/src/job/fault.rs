@@ -125,7 +125,7 @@ mod tests {
     /// System limits and disk errors are machine faults, however they are wrapped. An illegal move or a missing file is
     /// not.
     #[test]
-    fn the_machine_is_told_from_the_job() {
+    fn machine_faults_are_distinguished_from_job_errors() {
         let os = |errno: Errno| io::Error::from_raw_os_error(errno.raw_os_error());
         let games = SegmentError::Io {
             act: "write",
@@ -161,7 +161,7 @@ mod tests {
 
     /// The training thread pool panics if it cannot spawn threads.
     #[test]
-    fn a_panic_for_want_of_threads_is_the_machines_fault() {
+    fn thread_spawn_panic_is_a_machine_fault() {
         let reason = io::Error::from_raw_os_error(Errno::AGAIN.raw_os_error());
         let panic = format!("The global thread pool has not been initialized: {reason:?}");
         let fault = MachineFault::of_panic(&panic);

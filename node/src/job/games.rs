@@ -20,7 +20,7 @@ use riftmesh_learning::shared::{requests_together, share};
 use riftmesh_learning::teacher::HeuristicEvaluator;
 
 use super::replay_check::{PlayedAgain, Sample};
-use super::run::{Bench, JobError, JobOutcome, Left, Pause, Progress, hopeless, say};
+use super::run::{JobContext, JobError, JobOutcome, Left, Pause, Progress, permanent, say};
 use super::wire::{Assignment, Made};
 use riftmesh_api::payload::Beginner;
 
@@ -36,7 +36,7 @@ struct Games<'a> {
     stop: &'a AtomicBool,
 }
 
-impl Bench<'_> {
+impl JobContext<'_> {
     pub(super) fn selfplay(
         &self,
         player: Option<&Checkpoint>,
@@ -57,7 +57,7 @@ impl Bench<'_> {
             settings,
         };
         if let Some(player) = player {
-            check_fits(player, self.configuration).map_err(hopeless)?;
+            check_fits(player, self.configuration).map_err(permanent)?;
         }
         let earlier = self.earlier_games(&job);
         let (before, mut sample) = (earlier.len(), Sample::new(&earlier));
@@ -71,7 +71,7 @@ impl Bench<'_> {
                 sample.see(&job, &game);
                 writer.push(&game)
             },
-            report: &mut |done| tell(progress, done, figures()),
+            report: &mut |done| report_progress(progress, done, figures()),
             stop,
         };
         self.play(player, &job, &meter, games)
@@ -79,7 +79,7 @@ impl Bench<'_> {
         // There are no evaluations if an earlier attempt finished all games.
         let evaluator = figures().filter(|device| device.evaluations > 0);
         let summary = writer.finish().context("segment")?;
-        let rows = u32::try_from(summary.rows).map_err(hopeless)?;
+        let rows = u32::try_from(summary.rows).map_err(permanent)?;
         let left = match u64::from(summary.games) {
             all if all == settings.games => Left::Nothing,
             0 => Left::All,
@@ -183,7 +183,11 @@ impl Bench<'_> {
 }
 
 /// Reports self-play progress, and device utilization if a network plays.
-fn tell(progress: &mut Progress<'_>, done: SelfPlayProgress, device: Option<EvaluatorFigures>) {
+fn report_progress(
+    progress: &mut Progress<'_>,
+    done: SelfPlayProgress,
+    device: Option<EvaluatorFigures>,
+) {
     let (games, planned, rows) = (done.games, done.games_planned, done.rows as f64);
     match device {
         None => progress.report(games, planned, [("rows", rows)]),

@@ -12,7 +12,7 @@ use riftmesh_learning::stats::MatchScore;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
 
-use super::run::{Bench, CONCURRENT, JobError, JobOutcome, Left, Progress, hopeless};
+use super::run::{CONCURRENT, JobContext, JobError, JobOutcome, Left, Progress, permanent};
 use super::wire::Made;
 
 /// The number of games per untrained network. Their strength varies widely with the seed: on square8 with 16
@@ -54,7 +54,7 @@ impl Pairing<'_> {
     }
 }
 
-impl Bench<'_> {
+impl JobContext<'_> {
     /// Plays a match. A match with an untrained player is split into rounds, each with a new network.
     pub(super) fn judge(
         &self,
@@ -167,7 +167,7 @@ fn match_player<'a>(
     };
     let evaluator = evaluator
         .context("a player has no network")
-        .map_err(hopeless)?;
+        .map_err(permanent)?;
     Ok(MatchPlayer::Network { evaluator, play })
 }
 
@@ -210,17 +210,17 @@ mod tests {
             device: "cpu".to_owned(),
             save_every: None,
         };
-        let mut told = Vec::new();
+        let mut reports = Vec::new();
         let mut say = |advance: crate::job::run::Advance| {
-            told.push((advance.done, advance.figures[0].1));
+            reports.push((advance.done, advance.figures[0].1));
         };
         let outcome = run(&assignment, &mut say, &AtomicBool::new(false)).unwrap();
         let Made::Match { wins, losses } = outcome.made else {
             panic!("{outcome:?}");
         };
         assert!(matches!(outcome.left, Left::Nothing));
-        told.push((u64::from(wins + losses), wins.into()));
-        told
+        reports.push((u64::from(wins + losses), wins.into()));
+        reports
     }
 
     /// A match against untrained networks sums all rounds and is deterministic.
@@ -235,12 +235,12 @@ mod tests {
         assert_eq!(scores(30).last(), long.last());
         assert!(long.last().unwrap().1 >= short.last().unwrap().1);
         // Progress does not reset between rounds.
-        assert!(long.is_sorted_by_key(|told| told.0));
+        assert!(long.is_sorted_by_key(|reports| reports.0));
     }
 
     /// Among random players, each side's win rate equals its share of the seats.
     #[test]
-    fn chance_is_what_the_seats_say() {
+    fn random_win_rate_equals_the_share_of_seats() {
         let network = Player::Engine {
             engines: "random".parse().unwrap(),
             model: None,
@@ -249,8 +249,8 @@ mod tests {
         for (configuration, players) in [("hex8_2p", 2), ("hex8_3p", 3), ("hex8_4p", 4)] {
             for (candidate, opponent) in [(&network, &Player::Random), (&Player::Random, &network)]
             {
-                let told = scores(configuration, candidate.clone(), opponent.clone(), 400);
-                let (games, wins) = *told.last().unwrap();
+                let reports = scores(configuration, candidate.clone(), opponent.clone(), 400);
+                let (games, wins) = *reports.last().unwrap();
                 let chance = seating(candidate, opponent).chance(players);
                 let deviation = (chance * (1.0 - chance) / games as f64).sqrt();
                 let share = wins / games as f64;

@@ -27,9 +27,9 @@ use riftmesh_api::payload::Payload;
 /// Games in play at a time: one batch of the evaluator.
 pub const CONCURRENT: usize = 32;
 /// The minimum interval between progress reports.
-const SAY_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between heartbeats when there is no progress to report.
-const SIGN_EVERY: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The program name and version recorded in model manifests.
 pub const REVISION: &str = concat!("riftmesh ", env!("CARGO_PKG_VERSION"));
 
@@ -39,12 +39,12 @@ pub struct JobError {
     /// The underlying error.
     pub error: anyhow::Error,
     /// The cause, which decides whether the job is retried.
-    pub blame: Blame,
+    pub cause: FailureCause,
 }
 
 /// The cause of a job's failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Blame {
+pub enum FailureCause {
     /// The cause is unknown, so a retry may help.
     Unknown,
     /// The job itself is invalid, so a retry cannot help.
@@ -55,16 +55,16 @@ pub enum Blame {
 
 impl From<anyhow::Error> for JobError {
     fn from(error: anyhow::Error) -> Self {
-        let blame = MachineFault::of(&error).map_or(Blame::Unknown, Blame::Machine);
-        Self { error, blame }
+        let cause = MachineFault::of(&error).map_or(FailureCause::Unknown, FailureCause::Machine);
+        Self { error, cause }
     }
 }
 
 /// Marks an error as not retryable.
-pub(super) fn hopeless(error: impl Into<anyhow::Error>) -> JobError {
+pub(super) fn permanent(error: impl Into<anyhow::Error>) -> JobError {
     JobError {
         error: error.into(),
-        blame: Blame::Job,
+        cause: FailureCause::Job,
     }
 }
 
@@ -74,7 +74,7 @@ fn device(name: &str) -> Result<Backend, JobError> {
         || Ok::<_, anyhow::Error>(Backend::resolve(name.parse::<DeviceChoice>()?)?.try_out()?);
     found().map_err(|error| JobError {
         error,
-        blame: Blame::Machine(MachineFault::NoDevice),
+        cause: FailureCause::Machine(MachineFault::NoDevice),
     })
 }
 
@@ -111,17 +111,17 @@ impl<F: FnMut(Advance)> JobListener for F {
 /// Rate-limits the reports to a [`JobListener`].
 pub(super) struct Progress<'a> {
     pub(super) listener: &'a mut dyn JobListener,
-    said: Option<Instant>,
+    last_report: Option<Instant>,
     /// The time of the last report or heartbeat.
-    sign: Instant,
+    last_heartbeat: Instant,
     pub(super) stop: &'a AtomicBool,
 }
 
 impl Progress<'_> {
     /// Sends a rate-limited heartbeat. Call it during work that can take minutes between progress reports.
     pub(super) fn working(&mut self) {
-        if self.sign.elapsed() >= SIGN_EVERY {
-            self.sign = Instant::now();
+        if self.last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL {
+            self.last_heartbeat = Instant::now();
             self.listener.working();
         }
     }
@@ -132,9 +132,13 @@ impl Progress<'_> {
         total: u64,
         figures: [(&'static str, f64); N],
     ) {
-        if done == total || self.said.is_none_or(|at| at.elapsed() >= SAY_EVERY) {
-            self.sign = Instant::now();
-            self.said = Some(self.sign);
+        if done == total
+            || self
+                .last_report
+                .is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+        {
+            self.last_heartbeat = Instant::now();
+            self.last_report = Some(self.last_heartbeat);
             let figures = figures.to_vec();
             self.listener.advance(Advance {
                 done,
@@ -146,7 +150,7 @@ impl Progress<'_> {
 }
 
 /// The context shared by all job runners.
-pub(super) struct Bench<'a> {
+pub(super) struct JobContext<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) configuration: Configuration,
     pub(super) backend: Backend,
@@ -205,8 +209,8 @@ pub fn run_tuned(
     listener: &mut dyn JobListener,
     stop: &AtomicBool,
 ) -> Result<JobOutcome, JobError> {
-    let configuration = Configuration::try_from(&assignment.configuration).map_err(hopeless)?;
-    let bench = Bench {
+    let configuration = Configuration::try_from(&assignment.configuration).map_err(permanent)?;
+    let context = JobContext {
         assignment,
         configuration,
         backend: device(&assignment.device)?,
@@ -214,8 +218,8 @@ pub fn run_tuned(
     };
     let mut progress = Progress {
         listener,
-        said: None,
-        sign: Instant::now(),
+        last_report: None,
+        last_heartbeat: Instant::now(),
         stop,
     };
     match &assignment.payload {
@@ -230,7 +234,7 @@ pub fn run_tuned(
             temperature,
             progress_percent,
         } => {
-            let player = bench.player(*beginner, *shape, *seed)?;
+            let player = context.player(*beginner, *shape, *seed)?;
             let settings = SelfPlaySettings {
                 games: (*games).into(),
                 concurrent: CONCURRENT.min(*games as usize),
@@ -244,9 +248,9 @@ pub fn run_tuned(
                 progress: f64::from((*progress_percent).min(100)) / 100.0,
                 ..SelfPlaySettings::default()
             };
-            bench.selfplay(player.as_ref(), settings, &mut progress)
+            context.selfplay(player.as_ref(), settings, &mut progress)
         }
-        Payload::Train(order) => bench.train(order, &mut progress),
+        Payload::Train(order) => context.train(order, &mut progress),
         Payload::Evaluate {
             seed,
             shape,
@@ -260,15 +264,15 @@ pub fn run_tuned(
                 candidate,
                 opponent,
             };
-            bench.judge(&pairing, *games, &mut progress)
+            context.judge(&pairing, *games, &mut progress)
         }
     }
 }
 
-impl Bench<'_> {
+impl JobContext<'_> {
     pub(super) fn evaluator(&self, checkpoint: &Checkpoint) -> Result<NetEvaluator, JobError> {
         NetEvaluator::from_checkpoint(checkpoint, self.configuration, self.backend)
-            .map_err(hopeless)
+            .map_err(permanent)
     }
 
     /// One of a run's untrained networks.

@@ -13,7 +13,9 @@ use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_on};
 use riftmesh_learning::weights::Layout;
 use riftmesh_learning::window::WindowSettings;
 
-use super::run::{Bench, JobError, JobOutcome, Left, Pause, Progress, REVISION, hopeless, say};
+use super::run::{
+    JobContext, JobError, JobOutcome, Left, Pause, Progress, REVISION, permanent, say,
+};
 use super::save::Saver;
 use super::wire::Made;
 use riftmesh_api::payload::TrainOrder;
@@ -51,7 +53,7 @@ impl TrainTuning {
     }
 }
 
-impl Bench<'_> {
+impl JobContext<'_> {
     pub(super) fn train(
         &self,
         order: &TrainOrder,
@@ -60,7 +62,7 @@ impl Bench<'_> {
         let named = order.segments.len();
         let missing = self.assignment.missing.len();
         if 2 * missing > named {
-            return Err(hopeless(anyhow::anyhow!(
+            return Err(permanent(anyhow::anyhow!(
                 "{missing} of the {named} segments of this training are on no node any more, and it wants at least half of \
                  them; train on newer ones"
             )));
@@ -192,7 +194,7 @@ mod tests {
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
 
     use super::*;
-    use crate::job::run::{Advance, Blame, run};
+    use crate::job::run::{Advance, FailureCause, run};
     use crate::job::wire::Assignment;
 
     fn assignment(out: &Path, payload: Payload) -> Assignment {
@@ -220,8 +222,8 @@ mod tests {
 
     /// Training tolerates lost segments as long as at least half remain.
     #[test]
-    fn a_training_goes_on_without_lost_games() {
-        let desk = tempfile::tempdir().unwrap();
+    fn training_skips_lost_segments() {
+        let folder = tempfile::tempdir().unwrap();
         let games = Payload::Selfplay {
             beginner: Beginner::Heuristic,
             seed: Seed(7),
@@ -233,7 +235,7 @@ mod tests {
             temperature: None,
             progress_percent: 0,
         };
-        let Made::Segment { file, .. } = made(&assignment(desk.path(), games)).unwrap() else {
+        let Made::Segment { file, .. } = made(&assignment(folder.path(), games)).unwrap() else {
             panic!("no games");
         };
         let [kept, lost, also] =
@@ -250,7 +252,7 @@ mod tests {
                 batch: 4,
                 rows: 1,
             };
-            let mut assignment = assignment(desk.path(), Payload::Train(order));
+            let mut assignment = assignment(folder.path(), Payload::Train(order));
             assignment.inputs.insert(kept, file.clone());
             assignment.missing.extend(missing);
             made(&assignment)
@@ -265,7 +267,7 @@ mod tests {
         let manifest = fs::read_to_string(manifest).unwrap();
         assert!(manifest.contains("missing_segments"), "{manifest}");
         let refused = train(&[lost, also]).unwrap_err();
-        assert_eq!(refused.blame, Blame::Job);
+        assert_eq!(refused.cause, FailureCause::Job);
         let why = refused.error.to_string();
         assert!(why.starts_with("2 of the 3 segments"), "{why}");
     }

@@ -67,8 +67,8 @@ impl LoopCopy {
         });
         let keepers: BTreeSet<_> = keepers.map(|node| node.record.id).collect();
         let rows = state.ledger(name).rows;
-        let at_hand = |node: &NodeId| keepers.contains(node) && !gone.contains(node);
-        let segments = segments(state, name, settings.window(rows), at_hand);
+        let is_available = |node: &NodeId| keepers.contains(node) && !gone.contains(node);
+        let segments = segments(state, name, settings.window(rows), is_available);
         let candidates = state.candidates(name).map(|model| model.record.hash);
         let favoured = candidates.filter(|model| state.is_favoured(name, *model));
         let deaths = JobKind::ALL.map(|kind| {
@@ -99,7 +99,7 @@ fn segments(
     state: &State,
     name: &ConfigurationName,
     window: u64,
-    at_hand: impl Fn(&NodeId) -> bool,
+    is_available: impl Fn(&NodeId) -> bool,
 ) -> Vec<SegmentFact> {
     let (mut end, mut covered) = (state.ledger(name).rows, 0);
     let mut segments = Vec::new();
@@ -108,7 +108,7 @@ fn segments(
             break;
         }
         let rows = entry.record.rows;
-        if entry.holders.iter().any(&at_hand) {
+        if entry.holders.iter().any(&is_available) {
             covered += u64::from(rows);
             let hash = entry.record.hash;
             segments.push(SegmentFact { hash, rows, end });

@@ -16,12 +16,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::copy::LoopCopy;
-use super::office::Office;
+use super::leadership::Leadership;
 use super::roster;
 use super::settings::LoopSettings;
 use super::steps::{Judged, judged_by, next_steps};
 use super::tuning::Tuning;
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::gossip::SharedMesh;
 
 /// The minimum interval between rounds. Followers check for leadership at this interval too.
@@ -29,16 +29,16 @@ const ROUND: Duration = Duration::from_millis(250);
 /// The maximum wait on an idle log, because certificate expiry and gossip can also make work due.
 const ROUND_MAX: Duration = Duration::from_secs(2);
 /// The timeout for a proposal. The next round sees whether it was applied.
-const PROPOSE_MAX: Duration = Duration::from_secs(3);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the learning loops and cluster maintenance while this voter leads.
-pub struct Chores {
+pub struct Scheduler {
     raft: RaftNode,
-    office: Office,
+    leadership: Leadership,
     mesh: SharedMesh,
     cluster: ClusterId,
     loops: Vec<LoopSettings>,
-    client: Client,
+    client: NodeClient,
     /// True if this leader founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
     judged: Judged,
@@ -46,17 +46,17 @@ pub struct Chores {
     planned: (Option<Term>, LogIndex),
 }
 
-impl Chores {
+impl Scheduler {
     /// Creates a scheduler for the given learning loops.
     pub fn new(
         raft: RaftNode,
         mesh: SharedMesh,
         cluster: ClusterId,
         loops: Vec<LoopSettings>,
-        client: Client,
+        client: NodeClient,
     ) -> Self {
         Self {
-            office: Office::new(raft.clone()),
+            leadership: Leadership::new(raft.clone()),
             raft,
             mesh,
             cluster,
@@ -95,7 +95,7 @@ impl Chores {
 
     /// Runs one round. Returns the time to wait for the next round if the log stays idle.
     async fn round(&mut self) -> Duration {
-        let Some(term) = self.office.term().await else {
+        let Some(term) = self.leadership.term().await else {
             return Duration::ZERO;
         };
         if self.planned.0 != Some(term) {
@@ -106,7 +106,7 @@ impl Chores {
         if self.founding {
             self.raise_level().await;
         }
-        let (mut proposals, rest) = self.upkeep();
+        let (mut proposals, rest) = self.maintenance();
         proposals.extend(self.learning());
         for body in proposals {
             let judged = judged_by(&body);
@@ -143,7 +143,7 @@ impl Chores {
     }
 
     /// Returns the maintenance commands that are due, and the time until the next check.
-    fn upkeep(&mut self) -> (Vec<Body>, Duration) {
+    fn maintenance(&mut self) -> (Vec<Body>, Duration) {
         let quiet = self.raft.quiet();
         self.raft.read(|_, state| {
             let mut bodies = Vec::new();
@@ -157,7 +157,7 @@ impl Chores {
             let due = due.map(|due| due.duration().saturating_sub(quiet));
             bodies.extend(due.filter(Duration::is_zero).map(|_| Body::Tick));
             bodies.extend(next_phase(state));
-            bodies.extend(roster::make_room(state, wall_clock()));
+            bodies.extend(roster::evict_absent_workers(state, wall_clock()));
             let rest = due.filter(|due| !due.is_zero());
             (bodies, rest.map_or(ROUND_MAX, |due| due.min(ROUND_MAX)))
         })
@@ -193,7 +193,7 @@ impl Chores {
         let words = format!("{body:?}");
         match self
             .raft
-            .propose(Command { origin: None, body }, PROPOSE_MAX)
+            .propose(Command { origin: None, body }, PROPOSE_TIMEOUT)
             .await
         {
             Ok((_, Reply::Refused(refusal))) => {

@@ -8,7 +8,7 @@ use super::copy::LoopCopy;
 use super::plan::{LoopFacts, ModelFact};
 use super::settings::LoopSettings;
 use crate::leader::promotion::baseline::score;
-use crate::leader::promotion::lineage::{self, Kin};
+use crate::leader::promotion::lineage::{self, Lineage};
 use crate::leader::promotion::regression::regression;
 
 /// A model older than this with no live holder is lost, because voters normally copy it within seconds.
@@ -16,10 +16,10 @@ const LOST_AFTER: Millis = Millis::from_secs(60);
 
 /// The facts of one configuration.
 pub fn of(copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
-    let kin = lineage::kin(&copy.models);
+    let lineages = lineage::lineages(&copy.models);
     let models = copy.models.iter().filter_map(|entry| {
-        let kin = *kin.get(&entry.record.hash)?;
-        Some(model(copy, settings, entry, kin))
+        let lineage = *lineages.get(&entry.record.hash)?;
+        Some(model(copy, settings, entry, lineage))
     });
     LoopFacts {
         slots: copy.slots,
@@ -35,7 +35,12 @@ pub fn of(copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
     }
 }
 
-fn model(copy: &LoopCopy, settings: &LoopSettings, entry: &ModelEntry, kin: Kin) -> ModelFact {
+fn model(
+    copy: &LoopCopy,
+    settings: &LoopSettings,
+    entry: &ModelEntry,
+    lineage: Lineage,
+) -> ModelFact {
     let (hash, champion) = (entry.record.hash, copy.champion);
     let evidence = match entry.evidence {
         current if current.opponent == champion => current,
@@ -47,29 +52,33 @@ fn model(copy: &LoopCopy, settings: &LoopSettings, entry: &ModelEntry, kin: Kin)
         },
     };
     let is_favoured = copy.favoured.contains(&hash);
-    let heir_to = champion.filter(|_| is_favoured);
+    let beaten_champion = champion.filter(|_| is_favoured);
     // Only the champion and candidates need baseline results, and each lookup scans all pairs.
     let is_candidate = entry.state == ModelState::Candidate;
     let is_measured = is_candidate || champion == Some(hash);
-    let floors = settings.floors.iter().filter(|_| is_measured).map(|floor| {
-        let opponent = floor.against.player();
-        let simulations = settings.match_simulations;
-        floor.standing(score(hash, simulations, &opponent, &copy.pairs))
-    });
+    let baselines = settings
+        .baselines
+        .iter()
+        .filter(|_| is_measured)
+        .map(|baseline| {
+            let opponent = baseline.against.player();
+            let simulations = settings.match_simulations;
+            baseline.status(score(hash, simulations, &opponent, &copy.pairs))
+        });
     let bare_match = is_measured && score(hash, 0, &Player::Random, &copy.pairs).games() > 0;
-    let is_with_somebody = entry.holders.iter().any(|node| copy.keepers.contains(node));
+    let has_live_holder = entry.holders.iter().any(|node| copy.keepers.contains(node));
     ModelFact {
         hash,
         is_candidate,
-        is_lost: !is_with_somebody && copy.now.since(entry.registered) > LOST_AFTER,
+        is_lost: !has_live_holder && copy.now.since(entry.registered) > LOST_AFTER,
         shape: entry.record.shape.clone(),
         rows: entry.record.rows,
-        kin,
+        lineage,
         evidence,
         bare_match,
         is_favoured,
-        floors: floors.collect(),
-        regression: heir_to.and_then(|champion| {
+        baselines: baselines.collect(),
+        regression: beaten_champion.and_then(|champion| {
             regression(hash, champion, settings.match_simulations, &copy.pairs)
         }),
     }
@@ -92,32 +101,32 @@ mod tests {
 
     /// Games whose worker is gone cannot be trained on. A network that only such a worker has is lost after a while.
     #[test]
-    fn what_nobody_has_is_no_fact() {
+    fn blobs_without_a_live_holder_are_unavailable() {
         let settings = settings();
-        let mut story = Script::new();
-        let mut told = |line: &str| {
-            story.line(line).unwrap();
-            let copy = LoopCopy::of(story.state(), &settings, &BTreeSet::new());
+        let mut script = Script::new();
+        let mut after = |line: &str| {
+            script.line(line).unwrap();
+            let copy = LoopCopy::of(script.state(), &settings, &BTreeSet::new());
             let facts = of(&copy, &settings);
             let lost = facts.models.iter().filter(|model| model.is_lost).count();
             (facts.segments.len(), lost)
         };
-        told("admit n1 worker ; open n1 slots=2");
-        told("submit self-play hex8_2p ; submit train hex8_2p");
-        told("claim s1 2");
-        assert_eq!(told("complete j1 3.0 segment=aa:2:90"), (1, 0));
-        assert_eq!(told("complete j2 3.1 model=bb"), (1, 0));
-        told("at 20000s");
-        assert_eq!(told("tick"), (1, 0));
-        assert_eq!(told("expire s1 silent"), (0, 1));
-        assert_eq!(told("open n1 slots=1"), (1, 0));
+        after("admit n1 worker ; open n1 slots=2");
+        after("submit self-play hex8_2p ; submit train hex8_2p");
+        after("claim s1 2");
+        assert_eq!(after("complete j1 3.0 segment=aa:2:90"), (1, 0));
+        assert_eq!(after("complete j2 3.1 model=bb"), (1, 0));
+        after("at 20000s");
+        assert_eq!(after("tick"), (1, 0));
+        assert_eq!(after("expire s1 silent"), (0, 1));
+        assert_eq!(after("open n1 slots=1"), (1, 0));
     }
 
     /// Row offsets include lost segments. A node that is down serves no segments, even while its session is open.
     #[test]
-    fn segments_keep_their_places_when_others_are_lost() {
+    fn row_offsets_include_lost_segments() {
         let settings = settings();
-        let mut story = Script::new();
+        let mut script = Script::new();
         for line in [
             "admit n1 worker ; open n1 slots=2 ; admit n2 worker ; open n2 slots=1",
             "submit self-play hex8_2p x=3",
@@ -127,17 +136,17 @@ mod tests {
             "complete j2 3.1 segment=cc:2:70",
             "holder bb n2",
         ] {
-            story.line(line).unwrap();
+            script.line(line).unwrap();
         }
-        let ends = |story: &Script, gone: &[u64]| {
+        let ends = |script: &Script, gone: &[u64]| {
             let gone = gone.iter().map(|node| NodeId(*node)).collect();
-            let copy = LoopCopy::of(story.state(), &settings, &gone);
+            let copy = LoopCopy::of(script.state(), &settings, &gone);
             let segments = copy.segments.iter();
             segments.map(|segment| segment.end).collect::<Vec<_>>()
         };
-        assert_eq!(ends(&story, &[]), [90, 140, 210]);
-        assert_eq!(ends(&story, &[1]), [140]);
-        story.line("expire s1 silent").unwrap();
-        assert_eq!(ends(&story, &[]), [140]);
+        assert_eq!(ends(&script, &[]), [90, 140, 210]);
+        assert_eq!(ends(&script, &[1]), [140]);
+        script.line("expire s1 silent").unwrap();
+        assert_eq!(ends(&script, &[]), [140]);
     }
 }

@@ -7,7 +7,7 @@
 mod copy;
 mod driver;
 mod facts;
-mod office;
+mod leadership;
 pub(crate) mod plan;
 pub mod promotion;
 mod roster;
@@ -15,5 +15,5 @@ pub mod settings;
 mod steps;
 pub mod tuning;
 
-pub use driver::Chores;
-pub(crate) use office::Office;
+pub use driver::Scheduler;
+pub(crate) use leadership::Leadership;

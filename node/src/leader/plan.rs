@@ -9,8 +9,8 @@ use riftmesh_statemachine::models::Evidence;
 
 use super::settings::LoopSettings;
 use crate::job::run::CONCURRENT;
-use crate::leader::promotion::baseline::FloorStanding;
-use crate::leader::promotion::lineage::{Descent, Kin};
+use crate::leader::promotion::baseline::BaselineStatus;
+use crate::leader::promotion::lineage::{Ancestry, Lineage};
 use riftmesh_api::payload::{Payload, TrainOrder};
 
 /// Matches that decide a promotion run first.
@@ -18,7 +18,7 @@ const PRIORITY_MATCH: u8 = 150;
 /// Training runs before baseline matches and self-play.
 const PRIORITY_TRAIN: u8 = 140;
 /// The champion's baseline matches run before self-play, but after jobs that the loop waits for.
-const PRIORITY_YARDSTICK: u8 = 120;
+const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
 /// The number of segment hashes that fit a training payload. Each takes 64 digits, quotes and a comma; the other fields
@@ -30,9 +30,9 @@ const EVIDENCE_GAMES_MAX: u32 = 400;
 const MATCHES: &str = "match/";
 
 /// The number of consecutive dead jobs of one kind at which backoff starts.
-const DEATHS_BORNE: u32 = 3;
+const DEATHS_BEFORE_BACKOFF: u32 = 3;
 /// The maximum backoff after consecutive dead jobs.
-const PATIENCE_MAX: Millis = Millis::from_secs(60);
+const BACKOFF_MAX: Millis = Millis::from_secs(60);
 
 /// The planner's input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub struct ModelFact {
     /// Ledger rows when its training was planned.
     pub rows: u64,
     /// The model's place in its lineage.
-    pub kin: Kin,
+    pub lineage: Lineage,
     /// Results against the current champion. Games with a smaller budget do not count.
     pub evidence: Evidence,
     /// True if the model has played against random without search.
@@ -88,7 +88,7 @@ pub struct ModelFact {
     /// True if the model has beaten the champion.
     pub is_favoured: bool,
     /// The model's status for each baseline requirement.
-    pub floors: Vec<FloorStanding>,
+    pub baselines: Vec<BaselineStatus>,
     /// A description of the regression, if the model beats the champion but does clearly worse against a baseline.
     pub regression: Option<String>,
 }
@@ -120,17 +120,17 @@ pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     jobs.extend(match_jobs(facts, settings));
     jobs.extend(train_job(facts, settings));
     jobs.extend(bare_job(facts, settings));
-    jobs.extend(floor_jobs(facts, settings));
+    jobs.extend(baseline_jobs(facts, settings));
     jobs.extend(selfplay_jobs(facts, settings));
     for job in &mut jobs {
-        job.not_before = patience(facts, job.kind);
+        job.not_before = backoff_until(facts, job.kind);
     }
     jobs
 }
 
 /// True if the job loses little when it is preempted. Training resumes from a checkpoint. Self-play keeps finished
 /// games, but finishes none early if all run concurrently. A match would restart while the loop waits for it.
-pub fn gives_way(job: &JobSpec) -> bool {
+pub fn is_preemptible(job: &JobSpec) -> bool {
     match Payload::from_json(&job.payload) {
         Ok(Payload::Train(_)) => true,
         Ok(Payload::Selfplay { games, .. }) => games as usize > CONCURRENT,
@@ -140,13 +140,13 @@ pub fn gives_way(job: &JobSpec) -> bool {
 
 /// Returns the earliest start time for a new job. A kind that keeps dying gets exponential backoff, which avoids a
 /// flood but still notices a fix.
-fn patience(facts: &LoopFacts, kind: JobKind) -> Millis {
+fn backoff_until(facts: &LoopFacts, kind: JobKind) -> Millis {
     let deaths = facts.deaths.get(&kind).copied().unwrap_or(0);
-    if deaths < DEATHS_BORNE {
+    if deaths < DEATHS_BEFORE_BACKOFF {
         return Millis(0);
     }
-    let doublings = (deaths - DEATHS_BORNE).min(10);
-    Millis(facts.now.0 + (1_000u64 << doublings).min(PATIENCE_MAX.0))
+    let doublings = (deaths - DEATHS_BEFORE_BACKOFF).min(10);
+    Millis(facts.now.0 + (1_000u64 << doublings).min(BACKOFF_MAX.0))
 }
 
 /// One self-play job per slot and one ahead, so that no slot waits for the leader.
@@ -226,7 +226,8 @@ fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item
 /// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
 /// rejected. `None` starts from random weights.
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
-    of_shape(facts, shape).rfind(|model| !model.is_lost && model.kin.descent != Descent::Astray)
+    of_shape(facts, shape)
+        .rfind(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
 }
 
 /// Returns the newest segments that add up to `rows` rows, oldest first. If they do not fit a payload, samples them
@@ -251,33 +252,33 @@ fn champion(facts: &LoopFacts) -> Option<&ModelFact> {
 }
 
 /// True if the champion clears the baseline requirement at index `at`, which makes it binding for candidates.
-pub fn is_held(facts: &LoopFacts, at: usize) -> bool {
-    champion(facts).is_some_and(|model| model.floors.get(at) == Some(&FloorStanding::Clear))
+pub fn is_binding(facts: &LoopFacts, at: usize) -> bool {
+    champion(facts).is_some_and(|model| model.baselines.get(at) == Some(&BaselineStatus::Clear))
 }
 
 /// Returns baseline matches for the champion, and for a candidate that has beaten it.
-fn floor_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
+fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     let mut models = facts.models.iter();
-    let heir = models.find(|model| model.is_candidate && model.is_favoured);
+    let winner = models.find(|model| model.is_candidate && model.is_favoured);
     let mut jobs = Vec::new();
-    for (at, floor) in settings.floors.iter().enumerate() {
-        let heir = heir.filter(|_| is_held(facts, at));
+    for (at, baseline) in settings.baselines.iter().enumerate() {
+        let winner = winner.filter(|_| is_binding(facts, at));
         let asked = [
-            (champion(facts), PRIORITY_YARDSTICK),
-            (heir, PRIORITY_MATCH),
+            (champion(facts), PRIORITY_BASELINE),
+            (winner, PRIORITY_MATCH),
         ];
         for (model, priority) in asked {
-            let Some(model) = model.filter(|m| m.floors.get(at) == Some(&FloorStanding::Open))
+            let Some(model) = model.filter(|m| m.baselines.get(at) == Some(&BaselineStatus::Open))
             else {
                 continue;
             };
-            let prefix = format!("floor/{}/{}/", floor.against, model.hash.short());
+            let prefix = format!("floor/{}/{}/", baseline.against, model.hash.short());
             if live_with(facts, &prefix) == 0 {
                 let player = Player::Model {
                     model: model.hash,
                     simulations: settings.match_simulations,
                 };
-                let (opponent, games) = (floor.against.player(), settings.games_per_match);
+                let (opponent, games) = (baseline.against.player(), settings.games_per_match);
                 let key = format!("{prefix}{}", facts.serial);
                 jobs.push(versus(settings, player, opponent, games, priority, key));
             }
@@ -289,9 +290,10 @@ fn floor_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
 /// Returns the candidate to evaluate: the oldest that has started its match or starts a new lineage, or else the newest
 /// once enough rows have arrived since the last evaluation. Not all are evaluated, because a verdict costs hundreds of
 /// games that yield no training data.
-fn contender<'a>(facts: &'a LoopFacts, settings: &LoopSettings) -> Option<&'a ModelFact> {
+fn next_candidate<'a>(facts: &'a LoopFacts, settings: &LoopSettings) -> Option<&'a ModelFact> {
     let candidates = || facts.models.iter().filter(|model| model.is_candidate);
-    let first = candidates().find(|model| !model.kin.goes_on || model.was_tried(facts));
+    let first =
+        candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = facts.models.iter().filter(|model| model.was_tried(facts));
     let seen = tried.map(|model| model.rows).max().unwrap_or(0);
     let is_due = |model: &&ModelFact| {
@@ -303,15 +305,15 @@ fn contender<'a>(facts: &'a LoopFacts, settings: &LoopSettings) -> Option<&'a Mo
 /// True if this candidate will never be evaluated, because a newer network was already trained from it or an ancestor
 /// was rejected.
 pub fn is_passed_over(facts: &LoopFacts, model: &ModelFact) -> bool {
-    let is_over = model.kin.is_followed || model.kin.descent == Descent::Astray;
-    model.is_candidate && model.kin.goes_on && is_over && !model.was_tried(facts)
+    let is_over = model.lineage.has_successor || model.lineage.ancestry == Ancestry::Rejected;
+    model.is_candidate && model.lineage.continues_parent && is_over && !model.was_tried(facts)
 }
 
 /// Returns the next chunks of the promotion match. They use half of the slots, so that self-play continues, and no more
 /// games than the promotion rule considers.
 fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     let is_open = |model: &&ModelFact| model.is_contested() && !facts.judging.contains(&model.hash);
-    let Some(candidate) = contender(facts, settings).filter(is_open) else {
+    let Some(candidate) = next_candidate(facts, settings).filter(is_open) else {
         return Vec::new();
     };
     // A started match keeps its budget, even if the setting has changed.
@@ -381,7 +383,7 @@ fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
     };
     let (random, games) = (Player::Random, settings.bare_games);
     let is_live = live_with(facts, &key) > 0;
-    (!is_live).then(|| versus(settings, player, random, games, PRIORITY_YARDSTICK, key))
+    (!is_live).then(|| versus(settings, player, random, games, PRIORITY_BASELINE, key))
 }
 
 fn live_with(facts: &LoopFacts, prefix: &str) -> usize {

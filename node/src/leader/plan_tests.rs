@@ -5,7 +5,7 @@ use riftmesh_learning::NetShape;
 use riftmesh_statemachine::job::DeviceNeed;
 
 use super::*;
-use crate::leader::promotion::gate::{FloorGate, gate};
+use crate::leader::promotion::gate::{PromotionGate, gate};
 use crate::leader::settings::Preset;
 use crate::leader::tuning::Tuning;
 
@@ -24,15 +24,15 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
         is_lost: false,
         shape: "tiny".to_owned(),
         rows: u64::from(n) * 2_000,
-        kin: Kin {
-            descent: Descent::Crowned,
-            goes_on: true,
-            is_followed: false,
+        lineage: Lineage {
+            ancestry: Ancestry::Promoted,
+            continues_parent: true,
+            has_successor: false,
         },
         evidence: Evidence::default(),
         bare_match: true,
         is_favoured: false,
-        floors: vec![FloorStanding::Missed; 2],
+        baselines: vec![BaselineStatus::Missed; 2],
         regression: None,
     }
 }
@@ -96,7 +96,7 @@ fn a_plan_that_was_submitted_is_not_made_again() {
     facts.models = vec![
         ModelFact {
             bare_match: false,
-            floors: vec![FloorStanding::Open; 2],
+            baselines: vec![BaselineStatus::Open; 2],
             rows: 0,
             ..model(9, false)
         },
@@ -112,7 +112,7 @@ fn a_plan_that_was_submitted_is_not_made_again() {
 }
 
 #[test]
-fn enough_new_rows_bring_a_training_with_a_bounded_number_of_steps() {
+fn enough_new_rows_trigger_training_with_bounded_steps() {
     assert!(!kinds(&plan(&facts(13_999), &settings())).contains(&JobKind::Train));
     let jobs = plan(&facts(14_000), &settings());
     let order = order(&jobs);
@@ -124,7 +124,7 @@ fn enough_new_rows_bring_a_training_with_a_bounded_number_of_steps() {
 
 /// Lost segments neither count towards the next training job nor appear in it.
 #[test]
-fn lost_rows_bring_no_training() {
+fn lost_rows_do_not_trigger_training() {
     let mut facts = facts(26_000);
     facts.models = vec![ModelFact {
         rows: 14_000,
@@ -150,7 +150,7 @@ fn lost_rows_bring_no_training() {
 
 /// A verdict takes hundreds of games: training does not wait for it.
 #[test]
-fn training_goes_on_while_a_candidate_plays_for_its_verdict() {
+fn training_continues_during_evaluation() {
     let mut facts = facts(30_000);
     facts.models = vec![model(1, true)];
     let kinds = kinds(&plan(&facts, &settings()));
@@ -160,7 +160,7 @@ fn training_goes_on_while_a_candidate_plays_for_its_verdict() {
 
 /// The newest network of a lineage is evaluated every `rows_judged` rows. A network that starts a lineage always is.
 #[test]
-fn one_network_in_some_plays_for_the_crown() {
+fn candidates_are_evaluated_at_row_intervals() {
     let mut facts = facts(0);
     let settings = settings();
     let at = |n: u8, rows| ModelFact {
@@ -181,25 +181,26 @@ fn one_network_in_some_plays_for_the_crown() {
         at(3, 61_999),
     ];
     facts.models[0].is_candidate = false;
-    facts.models[1].kin.is_followed = true;
-    let contender = |facts: &LoopFacts| contender(facts, &settings).map(|model| model.hash);
+    facts.models[1].lineage.has_successor = true;
+    let next_candidate =
+        |facts: &LoopFacts| next_candidate(facts, &settings).map(|model| model.hash);
     let passed_over = |facts: &LoopFacts| -> Vec<_> {
         let models = facts.models.iter();
         let over = models.filter(|model| is_passed_over(facts, model));
         over.map(|model| model.hash).collect()
     };
-    assert_eq!(contender(&facts), None);
+    assert_eq!(next_candidate(&facts), None);
     assert_eq!(passed_over(&facts), [hash(2)]);
     facts.models[2].rows += 1;
-    assert_eq!(contender(&facts), Some(hash(3)));
+    assert_eq!(next_candidate(&facts), Some(hash(3)));
     // A candidate whose match has started is no longer skipped.
     facts.live = vec![format!("match/{}/x/1", hash(2).short())];
-    assert_eq!(contender(&facts), Some(hash(2)));
+    assert_eq!(next_candidate(&facts), Some(hash(2)));
     assert!(passed_over(&facts).is_empty());
     facts.live.clear();
     facts.models[2].rows = 30_000;
-    facts.models[2].kin.goes_on = false;
-    assert_eq!(contender(&facts), Some(hash(3)));
+    facts.models[2].lineage.continues_parent = false;
+    assert_eq!(next_candidate(&facts), Some(hash(3)));
 }
 
 #[test]
@@ -223,7 +224,7 @@ fn the_first_candidate_plays_the_untrained_network() {
 
 /// After falling back to an older parent, the step count covers all rows that this parent has not seen.
 #[test]
-fn training_goes_on_from_the_latest_network_that_has_not_gone_astray() {
+fn training_continues_from_the_latest_unrejected_network() {
     let mut facts = facts(26_000);
     facts.champion = Some(hash(1));
     facts.models = (1..=4)
@@ -235,11 +236,11 @@ fn training_goes_on_from_the_latest_network_that_has_not_gone_astray() {
     let on = order(&plan(&facts, &settings()));
     assert_eq!((on.parent, on.steps), (Some(hash(4)), 562));
     for model in &mut facts.models[1..] {
-        model.kin.descent = Descent::Astray;
+        model.lineage.ancestry = Ancestry::Rejected;
     }
     let back = order(&plan(&facts, &settings()));
     assert_eq!((back.parent, back.steps), (Some(hash(1)), 1_054));
-    facts.models[0].kin.descent = Descent::Astray;
+    facts.models[0].lineage.ancestry = Ancestry::Rejected;
     assert_eq!(order(&plan(&facts, &settings())).parent, None);
 }
 
@@ -254,7 +255,7 @@ fn order(jobs: &[JobSpec]) -> TrainOrder {
 /// A parent of another shape would fail every training job. A new shape starts from the existing games, and the old
 /// lineage resumes if the setting is changed back.
 #[test]
-fn another_shape_begins_a_line_of_its_own() {
+fn new_shape_starts_its_own_lineage() {
     let mut facts = facts(20_000);
     facts.champion = Some(hash(1));
     facts.models = vec![ModelFact {
@@ -302,7 +303,7 @@ fn a_match_ends_at_the_budget_at_which_it_began() {
 
 /// A job for a GPU waits for a worker with one.
 #[test]
-fn the_preset_for_gpus_asks_for_them() {
+fn gpu_preset_requires_cuda() {
     let gpu = LoopSettings::preset(Preset::Gpu, "hex8_2p".parse().unwrap(), Seed(7));
     let jobs = plan(&facts(0), &gpu);
     assert!(jobs.iter().all(|job| job.needs.device == DeviceNeed::Cuda));
@@ -331,7 +332,7 @@ fn a_training_job_fits_its_payload_however_many_segments_there_are() {
 
 /// A sampled window still spans its full length and ends with the newest segment.
 #[test]
-fn a_long_window_is_named_in_steps() {
+fn long_window_is_sampled_evenly() {
     // The window for a million rows is 309,000 rows, or 619 segments.
     let facts = facts(1_000_000);
     let named = order(&plan(&facts, &settings())).segments;
@@ -354,7 +355,7 @@ fn a_long_window_is_named_in_steps() {
 /// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the
 /// queue.
 #[test]
-fn jobs_of_a_dying_kind_are_held_back() {
+fn consecutive_dead_jobs_cause_backoff() {
     let mut facts = facts(0);
     facts.now = Millis(5_000);
     let earliest = |facts: &LoopFacts| plan(facts, &settings())[0].not_before;
@@ -370,21 +371,21 @@ fn jobs_of_a_dying_kind_are_held_back() {
 
 /// A candidate that has beaten the champion plays only the baselines that the champion clears.
 #[test]
-fn an_heir_has_to_reach_the_floors_that_the_champion_holds() {
-    use FloorStanding::{Clear, Missed, Open, Reached};
-    let heir = |floors: [FloorStanding; 2]| ModelFact {
+fn candidate_must_meet_the_baselines_that_the_champion_clears() {
+    use BaselineStatus::{Clear, Missed, Open, Reached};
+    let winner = |baselines: [BaselineStatus; 2]| ModelFact {
         is_favoured: true,
-        floors: floors.to_vec(),
+        baselines: baselines.to_vec(),
         ..model(2, true)
     };
     let mut facts = facts(0);
     facts.champion = Some(hash(1));
     facts.models = vec![
         ModelFact {
-            floors: vec![Clear, Reached],
+            baselines: vec![Clear, Reached],
             ..model(1, false)
         },
-        heir([Open, Open]),
+        winner([Open, Open]),
     ];
     let jobs = plan(&facts, &settings());
     let matches = jobs.iter().filter(|job| job.kind == JobKind::Evaluate);
@@ -392,10 +393,10 @@ fn an_heir_has_to_reach_the_floors_that_the_champion_holds() {
     assert_eq!(keys, [format!("floor/random/{}/40", hash(2).short())]);
 
     let settings = settings();
-    let gate = |floors| gate(&facts, &settings, &heir(floors));
-    assert_eq!(gate([Open, Missed]), FloorGate::Waits);
-    assert_eq!(gate([Reached, Missed]), FloorGate::Open);
-    let FloorGate::Shut(_, reason) = gate([Missed, Reached]) else {
+    let gate = |baselines| gate(&facts, &settings, &winner(baselines));
+    assert_eq!(gate([Open, Missed]), PromotionGate::Pending);
+    assert_eq!(gate([Reached, Missed]), PromotionGate::Open);
+    let PromotionGate::Closed(_, reason) = gate([Missed, Reached]) else {
         panic!("the champion's floor was missed");
     };
     assert!(reason.contains("not random in 85 %"), "{reason}");
@@ -403,28 +404,28 @@ fn an_heir_has_to_reach_the_floors_that_the_champion_holds() {
 
 /// A candidate with a regression would be rolled back right after its promotion.
 #[test]
-fn an_heir_that_forgot_something_is_refused() {
+fn regressed_candidate_is_rejected() {
     let mut facts = facts(0);
     facts.champion = Some(hash(1));
-    let heir = ModelFact {
+    let winner = ModelFact {
         is_favoured: true,
         regression: Some("does worse".to_owned()),
         ..model(2, true)
     };
-    facts.models = vec![model(1, false), heir.clone()];
+    facts.models = vec![model(1, false), winner.clone()];
     assert!(matches!(
-        gate(&facts, &settings(), &heir),
-        FloorGate::Shut(_, reason) if reason.contains("does worse")
+        gate(&facts, &settings(), &winner),
+        PromotionGate::Closed(_, reason) if reason.contains("does worse")
     ));
 }
 
 #[test]
-fn without_a_champion_no_floor_holds() {
+fn no_baseline_is_binding_without_a_champion() {
     let mut facts = facts(0);
     let first = ModelFact {
         is_favoured: true,
         ..model(1, true)
     };
     facts.models = vec![first.clone()];
-    assert_eq!(gate(&facts, &settings(), &first), FloorGate::Open);
+    assert_eq!(gate(&facts, &settings(), &first), PromotionGate::Open);
 }

@@ -12,7 +12,7 @@ use riftmesh_statemachine::command::Body;
 /// An evicted worker is admitted again when it returns, but its blob locations and job statistics are lost. A draining
 /// worker is kept, because it would otherwise get work again. So is a worker that joined with the cluster credential,
 /// because its record keeps others from taking its id.
-pub fn make_room(state: &State, now: Millis) -> Vec<Body> {
+pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
     let max = state.bounds().nodes_max;
     let (roomy, tight) = (max / 4 * 3, max / 8 * 7);
     let mut left = state.nodes().len();
@@ -50,24 +50,24 @@ mod tests {
     use super::*;
 
     /// Returns a roster of `count` nodes with capacity 16. Node 1 is a voter, and node n joined with a token at hour n.
-    fn story(count: u64) -> Script {
-        let mut story = Script::new();
-        let mut tell = |line: &str| {
-            let told = story.line(line).unwrap().join("\n");
-            assert!(!told.contains("refused"), "{line}: {told}");
+    fn script(count: u64) -> Script {
+        let mut script = Script::new();
+        let mut apply = |line: &str| {
+            let after = script.line(line).unwrap().join("\n");
+            assert!(!after.contains("refused"), "{line}: {after}");
         };
-        tell("bounds nodes_max=16");
-        tell("found ; admit n1 voter ; token 1 secret=aa uses=99 until=90000s");
+        apply("bounds nodes_max=16");
+        apply("found ; admit n1 voter ; token 1 secret=aa uses=99 until=90000s");
         for n in 2..=count {
             let hours = n * 3_600;
-            tell(&format!("join 1 n{n} secret=aa key=c5 wall={hours}s"));
-            tell(&format!("admit n{n} worker"));
+            apply(&format!("join 1 n{n} secret=aa key=c5 wall={hours}s"));
+            apply(&format!("admit n{n} worker"));
         }
-        story
+        script
     }
 
-    fn forgotten(story: &Script, hours: u64) -> Vec<u64> {
-        let bodies = make_room(story.state(), Millis::from_secs(hours * 3_600));
+    fn forgotten(script: &Script, hours: u64) -> Vec<u64> {
+        let bodies = evict_absent_workers(script.state(), Millis::from_secs(hours * 3_600));
         let nodes = bodies.into_iter().map(|body| match body {
             Body::ForgetNode { node } => node.0,
             other => panic!("{other}"),
@@ -79,21 +79,21 @@ mod tests {
 
     /// Without eviction, a roster full of departed workers would block new nodes.
     #[test]
-    fn workers_that_are_gone_make_room() {
-        assert!(forgotten(&story(12), 9 * WEEK).is_empty());
-        assert_eq!(forgotten(&story(14), 9 * WEEK), [2, 3]);
+    fn absent_workers_are_evicted_from_a_full_roster() {
+        assert!(forgotten(&script(12), 9 * WEEK).is_empty());
+        assert_eq!(forgotten(&script(14), 9 * WEEK), [2, 3]);
         // Workers with valid certificates are evicted only when the roster is nearly full.
-        assert!(forgotten(&story(14), 1).is_empty());
-        assert_eq!(forgotten(&story(16), 1), [2, 3]);
-        assert_eq!(forgotten(&story(16), WEEK + 4), [2, 3, 4]);
+        assert!(forgotten(&script(14), 1).is_empty());
+        assert_eq!(forgotten(&script(16), 1), [2, 3]);
+        assert_eq!(forgotten(&script(16), WEEK + 4), [2, 3, 4]);
     }
 
     /// Workers that have a session, are draining, or joined with the credential are not evicted.
     #[test]
-    fn others_stay() {
-        let mut story = story(14);
-        story.line("open n2 ; drain n3").unwrap();
-        story.line("admit n99 worker").unwrap();
-        assert_eq!(forgotten(&story, 9 * WEEK), [4, 5, 6]);
+    fn protected_workers_are_not_evicted() {
+        let mut script = script(14);
+        script.line("open n2 ; drain n3").unwrap();
+        script.line("admit n99 worker").unwrap();
+        assert_eq!(forgotten(&script, 9 * WEEK), [4, 5, 6]);
     }
 }

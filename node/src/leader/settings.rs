@@ -6,7 +6,7 @@ use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::DeviceNeed;
 use serde::{Deserialize, Serialize};
 
-use crate::leader::promotion::baseline::Floor;
+use crate::leader::promotion::baseline::BaselineRequirement;
 use riftmesh_api::payload::Beginner;
 
 /// The parameters of one configuration's learning loop.
@@ -52,7 +52,8 @@ pub struct LoopSettings {
     /// Games that each new champion plays against random without search.
     pub bare_games: u32,
     /// Minimum win rates, which become binding for candidates once the champion clears them.
-    pub floors: Vec<Floor>,
+    #[serde(rename = "floors")]
+    pub baselines: Vec<BaselineRequirement>,
 }
 
 /// Names of presets for `--preset`.
@@ -75,7 +76,8 @@ impl LoopSettings {
     pub fn preset(preset: Preset, configuration: ConfigurationName, seed: Seed) -> Self {
         // No games are played for an unknown configuration, so it needs no baselines.
         let known = configuration.as_str().parse().ok();
-        let floors = known.map(|known: Configuration| Floor::usual(known.players()));
+        let baselines =
+            known.map(|known: Configuration| BaselineRequirement::defaults(known.players()));
         let tiny = Self {
             configuration,
             seed,
@@ -95,11 +97,11 @@ impl LoopSettings {
             batch: 64,
             window_floor: 20_000,
             bare_games: 40,
-            floors: floors.unwrap_or_default(),
+            baselines: baselines.unwrap_or_default(),
         };
-        let short = |floor: &Floor| Floor {
+        let short = |baseline: &BaselineRequirement| BaselineRequirement {
             games_max: 10,
-            ..*floor
+            ..*baseline
         };
         match preset {
             Preset::Tiny => tiny,
@@ -143,7 +145,7 @@ impl LoopSettings {
                 window_floor: 500,
                 bare_games: 4,
                 // Only the first, which is random play.
-                floors: tiny.floors.iter().take(1).map(short).collect(),
+                baselines: tiny.baselines.iter().take(1).map(short).collect(),
                 ..tiny
             },
         }

@@ -15,7 +15,7 @@ use super::copy::{LoopCopy, OwnJob};
 use super::facts;
 use super::plan::{self, LoopFacts};
 use super::settings::LoopSettings;
-use crate::leader::promotion::gate::{FloorGate, gate};
+use crate::leader::promotion::gate::{PromotionGate, gate};
 use crate::leader::promotion::regression::regression;
 
 /// The evidence at each candidate's last verdict request, so that a request is repeated only after new results. It
@@ -29,10 +29,10 @@ pub fn next_steps(copy: &LoopCopy, settings: &LoopSettings, judged: &mut Judged)
     facts.judging = bodies.iter().filter_map(judged_by).collect();
     // Do not roll back in a round whose verdict may replace the champion.
     let is_settled = !bodies.iter().any(|v| matches!(v, Body::Promote { .. }));
-    bodies.extend(way_back(copy, settings).filter(|_| is_settled));
+    bodies.extend(rollback_on_regression(copy, settings).filter(|_| is_settled));
     let jobs = plan::plan(&facts, settings);
     bodies.extend(submissions(jobs, copy.level));
-    bodies.extend(leftovers(copy, settings, &facts));
+    bodies.extend(cancel_obsolete(copy, settings, &facts));
     let bodies = bodies.into_iter().map(|body| body.at_level(copy.level));
     bodies.collect()
 }
@@ -49,8 +49,8 @@ pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
 
 /// Returns the submissions for `jobs`, marking jobs as preemptible if the feature level allows it.
 fn submissions(jobs: Vec<JobSpec>, level: u32) -> Vec<Body> {
-    let gives_way = |job: &JobSpec| level >= HOLDS_SINCE && plan::gives_way(job);
-    let (yielding, jobs): (Vec<_>, Vec<_>) = jobs.into_iter().partition(gives_way);
+    let is_preemptible = |job: &JobSpec| level >= HOLDS_SINCE && plan::is_preemptible(job);
+    let (yielding, jobs): (Vec<_>, Vec<_>) = jobs.into_iter().partition(is_preemptible);
     let plain = jobs.chunks(SUBMIT_JOBS_MAX).map(|jobs| Body::Submit {
         jobs: jobs.to_vec(),
     });
@@ -67,7 +67,7 @@ fn submissions(jobs: Vec<JobSpec>, level: u32) -> Vec<Body> {
 
 /// Cancels obsolete jobs: games of a decided match, and jobs that wait for a GPU after the loop was restarted without
 /// requiring one.
-fn leftovers(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) -> Vec<Body> {
+fn cancel_obsolete(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) -> Vec<Body> {
     let is_stale = |job: &OwnJob| {
         settings.device == DeviceNeed::Any
             && job.phase == JobPhase::Ready
@@ -101,20 +101,20 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
             });
         }
         match gate(facts, settings, model) {
-            FloorGate::Waits => None,
-            FloorGate::Shut(why, reason) => Some(Body::RejectFor {
+            PromotionGate::Pending => None,
+            PromotionGate::Closed(why, reason) => Some(Body::RejectFor {
                 configuration,
                 model: model.hash,
                 why,
                 reason,
             }),
-            FloorGate::Open
+            PromotionGate::Open
                 if model.evidence_games() == 0
                     || judged.insert(model.hash, model.evidence) == Some(model.evidence) =>
             {
                 None
             }
-            FloorGate::Open => Some(Body::Promote {
+            PromotionGate::Open => Some(Body::Promote {
                 configuration,
                 model: model.hash,
                 expected: facts.champion,
@@ -125,7 +125,7 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
 }
 
 /// Rolls back to the previous champion if the current one has regressed.
-fn way_back(copy: &LoopCopy, settings: &LoopSettings) -> Option<Body> {
+fn rollback_on_regression(copy: &LoopCopy, settings: &LoopSettings) -> Option<Body> {
     let (name, simulations) = (&settings.configuration, settings.match_simulations);
     let (champion, previous) = (copy.champion?, copy.previous_champion?);
     let reason = regression(champion, previous, simulations, &copy.pairs)?;
@@ -155,30 +155,30 @@ mod tests {
 
     /// A state and the scheduler's record of verdict requests.
     struct Cluster {
-        story: Script,
+        script: Script,
         settings: LoopSettings,
         judged: Judged,
     }
 
     impl Cluster {
-        fn told(lines: &[&str]) -> Self {
+        fn after(lines: &[&str]) -> Self {
             let name: ConfigurationName = "hex8_2p".parse().unwrap();
             let mut cluster = Self {
-                story: Script::new(),
+                script: Script::new(),
                 settings: LoopSettings::preset(Preset::Tiny, name, Seed(7)),
                 judged: Judged::new(),
             };
-            cluster.tell("admit n1 worker ; open n1 slots=64");
-            lines.iter().for_each(|line| cluster.tell(line));
+            cluster.apply("admit n1 worker ; open n1 slots=64");
+            lines.iter().for_each(|line| cluster.apply(line));
             cluster
         }
 
-        fn tell(&mut self, line: &str) {
-            self.story.line(line).unwrap();
+        fn apply(&mut self, line: &str) {
+            self.script.line(line).unwrap();
         }
 
         fn steps(&mut self) -> Vec<Body> {
-            let copy = LoopCopy::of(self.story.state(), &self.settings, &BTreeSet::new());
+            let copy = LoopCopy::of(self.script.state(), &self.settings, &BTreeSet::new());
             next_steps(&copy, &self.settings, &mut self.judged)
         }
     }
@@ -207,8 +207,8 @@ mod tests {
     /// After a rollback, the game count may equal that of the last verdict request. Treating that as unchanged would
     /// stall the loop.
     #[test]
-    fn as_many_games_against_another_champion_are_news() {
-        let mut cluster = Cluster::told(&[
+    fn same_game_count_against_another_champion_triggers_a_verdict() {
+        let mut cluster = Cluster::after(&[
             "register hex8_2p b1 ; register hex8_2p b2 ; register hex8_2p b3",
             "match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none",
             "match hex8_2p 02 b2@16:70-24:b1@16 ; promote hex8_2p b2 over=b1",
@@ -217,26 +217,26 @@ mod tests {
         let b3 = BlobHash([0xb3; 32]);
         assert_eq!(verdicts(&cluster.steps()), [(b3, Some(B2))]);
         assert!(verdicts(&cluster.steps()).is_empty(), "there is no news");
-        cluster.tell("rollback hex8_2p b1 it was worse");
+        cluster.apply("rollback hex8_2p b1 it was worse");
         assert!(verdicts(&cluster.steps()).is_empty(), "nor a game yet");
-        cluster.tell("match hex8_2p 04 b3@16:38-2:b1@16");
+        cluster.apply("match hex8_2p 04 b3@16:38-2:b1@16");
         assert_eq!(verdicts(&cluster.steps()), [(b3, Some(B1))]);
     }
 
     /// No games start while a verdict is pending, or beyond the promotion rule's game limit.
     #[test]
-    fn games_are_begun_after_the_verdict_and_up_to_the_cap() {
-        let mut cluster = Cluster::told(&["register hex8_2p b1"]);
+    fn matches_wait_for_the_verdict_and_respect_the_game_limit() {
+        let mut cluster = Cluster::after(&["register hex8_2p b1"]);
         assert_eq!(chunks(&cluster.steps()), 10);
-        cluster.tell("match hex8_2p 01 b1@16:20-20:untrained@16");
+        cluster.apply("match hex8_2p 01 b1@16:20-20:untrained@16");
         let steps = cluster.steps();
         assert_eq!((verdicts(&steps).len(), chunks(&steps)), (1, 0));
-        cluster.tell("promote hex8_2p b1 over=none");
+        cluster.apply("promote hex8_2p b1 over=none");
         assert_eq!(chunks(&cluster.steps()), 9);
-        cluster.tell("match hex8_2p 02 b1@16:179-180:untrained@16 ; promote hex8_2p b1 over=none");
+        cluster.apply("match hex8_2p 02 b1@16:179-180:untrained@16 ; promote hex8_2p b1 over=none");
         assert_eq!(
             cluster
-                .story
+                .script
                 .state()
                 .champion(&cluster.settings.configuration),
             None
@@ -244,18 +244,18 @@ mod tests {
         cluster.steps();
         assert_eq!(chunks(&cluster.steps()), 1, "a game is missing");
         // The state machine's game limit must equal the planner's.
-        cluster.tell("match hex8_2p 03 b1@16:1-0:untrained@16 ; promote hex8_2p b1 over=none");
-        let state = cluster.story.state();
+        cluster.apply("match hex8_2p 03 b1@16:1-0:untrained@16 ; promote hex8_2p b1 over=none");
+        let state = cluster.script.state();
         assert_eq!(state.candidates(&cluster.settings.configuration).count(), 0);
     }
 
     /// Leftover match jobs would delay the next training job.
     #[test]
-    fn games_of_a_decided_match_are_ended() {
+    fn jobs_of_a_decided_match_are_cancelled() {
         let untrained = format!("match/{}/untrained/5", B1.short());
         let next = format!("match/{}/{}/5", B2.short(), B1.short());
         let submit = |key: &str| format!("submit evaluate hex8_2p key={key}");
-        let mut cluster = Cluster::told(&[
+        let mut cluster = Cluster::after(&[
             "register hex8_2p b1 ; register hex8_2p b2",
             &submit(&format!("{untrained}.0")),
             &submit(&format!("{untrained}.1")),
@@ -273,9 +273,9 @@ mod tests {
             jobs.collect::<Vec<_>>()
         };
         assert_eq!(cancelled(cluster.steps()), [4], "there is no champion yet");
-        cluster.tell("match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none");
+        cluster.apply("match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none");
         assert_eq!(cancelled(cluster.steps()), [2, 1]);
-        cluster.tell("cancel j1 ; cancel j2");
+        cluster.apply("cancel j1 ; cancel j2");
         assert!(cancelled(cluster.steps()).is_empty(), "it has been told");
     }
 }

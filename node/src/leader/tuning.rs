@@ -138,16 +138,16 @@ mod tests {
     use crate::leader::settings::Preset;
 
     fn with(settings: &[(&str, &str)]) -> Result<Tuning, String> {
-        let mut story = Script::new();
+        let mut script = Script::new();
         for (key, value) in settings {
-            story.line(&format!("set {key} to {value}")).unwrap();
+            script.line(&format!("set {key} to {value}")).unwrap();
         }
-        Tuning::of(story.state())
+        Tuning::of(script.state())
     }
 
     /// Cluster settings override flags, which override the preset.
     #[test]
-    fn the_cluster_is_told_what_to_learn() {
+    fn cluster_settings_override_flags() {
         let preset = LoopSettings::preset(Preset::Tiny, "hex8_2p".parse().unwrap(), Seed(1));
         let started = Tuning {
             shape: Some(NetShape::Small),
@@ -164,7 +164,7 @@ mod tests {
 
     /// Errors name the key. Settings outside `learning.` are not checked here.
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_learning_settings_are_rejected() {
         for (key, value, reason) in [
             (SHAPE, "huge", "expected tiny, small"),
             (BUDGET, "plenty", "throughput (64)"),

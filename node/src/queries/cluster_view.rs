@@ -17,7 +17,7 @@ use super::facts::StateFacts;
 use super::stalls::StalledJob;
 use super::{name_of, progress};
 use crate::blobs::BlobAccess;
-use crate::gossip::{MeshMember, MeshState, Told};
+use crate::gossip::{MemberMetadata, MeshMember, MeshState};
 use riftmesh_api::answers::{
     Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
     VoterAnswer,
@@ -174,9 +174,9 @@ pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
 }
 
 /// Adds the members' published metadata. A session's labels and slots take precedence.
-pub fn tell(members: &mut [MemberAnswer], mut told: BTreeMap<NodeId, Told>) {
+pub fn add_metadata(members: &mut [MemberAnswer], mut bodies: BTreeMap<NodeId, MemberMetadata>) {
     for member in members {
-        let Some(Told { age, body }) = told.remove(&member.node) else {
+        let Some(MemberMetadata { age, body }) = bodies.remove(&member.node) else {
             continue;
         };
         if member.session.is_none() {
@@ -187,7 +187,7 @@ pub fn tell(members: &mut [MemberAnswer], mut told: BTreeMap<NodeId, Told>) {
         member.protocols = Some(body.protocols);
         member.http = Some(body.http.to_string());
         member.told_ms = Some(age.0);
-        member.resting = body.resting;
+        member.resting = body.cooldown_reason;
         member.report = body.report.map(|report| ReportAnswer {
             age_ms: age.0,
             report,
@@ -214,7 +214,7 @@ pub struct ClusterView<'a> {
     pub autopilot: &'a AutopilotReport,
     pub stalled: &'a [StalledJob],
     /// The members' published metadata.
-    pub told: BTreeMap<NodeId, Told>,
+    pub bodies: BTreeMap<NodeId, MemberMetadata>,
 }
 
 impl ClusterView<'_> {
@@ -223,7 +223,7 @@ impl ClusterView<'_> {
         let (facts, status) = (self.facts, self.status);
         let quorum = quorum(&facts.roster, status, self.confirmed, self.mesh);
         let mut members = members(&facts.roster, self.mesh, facts.now);
-        tell(&mut members, std::mem::take(&mut self.told));
+        add_metadata(&mut members, std::mem::take(&mut self.bodies));
         let mut problems = problems(&quorum, &members, status);
         problems.extend(self.idle_problems(&members));
         problems.extend(expiring(&facts.expiries, &members, wall_clock()));

@@ -151,7 +151,7 @@ mod tests {
 
     /// Match results invalidate the cache. Queue changes do not.
     #[tokio::test]
-    async fn a_busy_queue_throws_no_ratings_away() {
+    async fn queue_changes_keep_cached_ratings() {
         let (node, address) = (NodeId(1), ([127, 0, 0, 1], 1).into());
         let settings = RaftSettings {
             node,

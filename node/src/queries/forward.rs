@@ -7,10 +7,10 @@ use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
 
-use super::cluster_view::{from_mesh, tell};
-use crate::client::{Client, deadlines};
+use super::cluster_view::{add_metadata, from_mesh};
+use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use crate::http::{AnswerError, Answerer, to_json, unconfirmed};
+use crate::http::{AnswerError, QueryService, to_json, unconfirmed};
 use crate::protocol::{Request, Response};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
@@ -18,16 +18,16 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::CallFailure;
 
-/// The [`Answerer`] of a node that has no replicated state.
-pub struct Relay {
+/// The [`QueryService`] of a node that has no replicated state.
+pub struct QueryForwarder {
     pub node: NodeId,
     pub name: String,
-    pub client: Arc<Client>,
+    pub client: Arc<NodeClient>,
     pub mesh: SharedMesh,
 }
 
-impl Relay {
-    async fn relay(&self, query: Query) -> Result<String, AnswerError> {
+impl QueryForwarder {
+    async fn forward(&self, query: Query) -> Result<String, AnswerError> {
         match self
             .client
             .ask_any(Request::Query(query.clone()), deadlines::QUERY)
@@ -58,7 +58,7 @@ impl Relay {
             Query::Quorum => self.wrap(quorum(&members)),
             Query::Members => {
                 let mut answers: Vec<_> = members.iter().map(from_mesh).collect();
-                tell(&mut answers, self.mesh.told());
+                add_metadata(&mut answers, self.mesh.bodies());
                 self.wrap(answers)
             }
             Query::Status => self.wrap(StatusAnswer {
@@ -128,11 +128,15 @@ fn quorum(members: &[MeshMember]) -> QuorumAnswer {
     }
 }
 
-impl Answerer for Relay {
-    fn answer(&self, query: Query, wish: ReadWish) -> BoxFuture<'_, Result<String, AnswerError>> {
+impl QueryService for QueryForwarder {
+    fn answer(
+        &self,
+        query: Query,
+        consistency: ReadWish,
+    ) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(async move {
-            let json = self.relay(query).await?;
-            match wish {
+            let json = self.forward(query).await?;
+            match consistency {
                 ReadWish::Newest | ReadWish::Stale => Ok(json),
                 // A worker cannot tell how stale a voter is, so bounded reads need a confirmed answer too.
                 ReadWish::Linearizable | ReadWish::Bounded(_) => {

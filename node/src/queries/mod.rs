@@ -4,12 +4,12 @@
 //! concurrency, and concurrent cluster-wide queries share one answer.
 
 pub mod cluster_view;
+mod coalescer;
 mod facts;
 pub mod forward;
 mod history;
 pub mod progress;
 mod records;
-mod shared;
 mod sources;
 mod stalls;
 
@@ -24,12 +24,12 @@ use riftmesh_transport::link::{BoxFuture, Target};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
+use self::coalescer::Coalescer;
 use self::facts::RatingCache;
-use self::shared::Shared;
 use self::sources::Sources;
 pub use self::stalls::StallWatch;
 use super::blobs::BlobAccess;
-use super::client::Client;
+use super::client::NodeClient;
 use super::gossip::SharedMesh;
 use super::http::{AnswerError, unconfirmed};
 use super::protocol::{Request, Response};
@@ -37,29 +37,29 @@ use super::trust::Expiries;
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 
 /// The timeout for the linearizable read barrier.
-const CONFIRM_MAX: Duration = Duration::from_millis(700);
-/// The timeout for asking other voters before a stale answer is given. Together with [`CONFIRM_MAX`] it stays below the
-/// HTTP client's 1.6 s per address.
-const OTHERS_MAX: Duration = Duration::from_millis(500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
+/// The timeout for asking other voters before a stale answer is given. Together with [`CONFIRM_TIMEOUT`] it stays below
+/// the HTTP client's 1.6 s per address.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of jobs per listing, because they are copied under the state lock.
 pub const JOBS_LISTED_MAX: u32 = 1_000;
 /// The concurrency limit for queries that are not coalesced.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 
 type Answer = Result<String, AnswerError>;
 
 /// Answers from a voter's own copy of the state.
-pub struct Answers {
+pub struct QueryHandler {
     sources: Sources,
     /// Forwards queries that this voter cannot confirm. Set after construction, because the client depends on this
     /// value.
-    pub(super) client: OnceLock<Arc<Client>>,
-    places: Semaphore,
+    pub(super) client: OnceLock<Arc<NodeClient>>,
+    permits: Semaphore,
     /// Coalesces cluster-wide queries, keyed by query and read mode.
-    shared: Mutex<BTreeMap<String, Arc<Shared<Answer>>>>,
+    coalescer: Mutex<BTreeMap<String, Arc<Coalescer<Answer>>>>,
 }
 
-impl Answers {
+impl QueryHandler {
     /// Creates the query handler of the voter called `name`.
     pub fn new(
         name: String,
@@ -82,8 +82,8 @@ impl Answers {
         Self {
             sources,
             client: OnceLock::new(),
-            places: Semaphore::new(AT_ONCE),
-            shared: Mutex::default(),
+            permits: Semaphore::new(CONCURRENCY),
+            coalescer: Mutex::default(),
         }
     }
 
@@ -97,46 +97,56 @@ impl Answers {
     /// # Errors
     /// Fails if the item does not exist or the query is invalid.
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
-        let mode = match self.sources.raft.linearizable(CONFIRM_MAX).await {
+        let mode = match self.sources.raft.linearizable(CONFIRM_TIMEOUT).await {
             Ok(_) => ReadMode::Linearizable,
             Err(_) => ReadMode::Stale,
         };
-        self.told(query, mode).await
+        self.answer_locally(query, mode).await
     }
 
     /// Answers an HTTP query. If this node cannot confirm the read, because it is not a voter yet or any more or cannot
     /// reach the leader, it asks the other voters. `Query::Raft` describes the local node and is never forwarded.
-    async fn answer_person(&self, query: Query, wish: ReadWish) -> Result<String, AnswerError> {
+    async fn answer_http(
+        &self,
+        query: Query,
+        consistency: ReadWish,
+    ) -> Result<String, AnswerError> {
         // Queries about current leadership always try a confirmed read first.
-        let is_of_now = matches!(
+        let is_about_leadership = matches!(
             query,
             Query::Status | Query::Leader | Query::Quorum | Query::Raft
         );
-        match wish {
-            ReadWish::Stale => return self.told(query, ReadMode::Stale).await,
-            ReadWish::Bounded(age) if !is_of_now && self.is_within(age) => {
-                return self.told(query, ReadMode::Bounded).await;
+        match consistency {
+            ReadWish::Stale => return self.answer_locally(query, ReadMode::Stale).await,
+            ReadWish::Bounded(age) if !is_about_leadership && self.is_within(age) => {
+                return self.answer_locally(query, ReadMode::Bounded).await;
             }
             ReadWish::Newest | ReadWish::Linearizable | ReadWish::Bounded(_) => {}
         }
-        if self.sources.raft.linearizable(CONFIRM_MAX).await.is_ok() {
+        if self
+            .sources
+            .raft
+            .linearizable(CONFIRM_TIMEOUT)
+            .await
+            .is_ok()
+        {
             // Only the leader knows the voters' replication lag.
             if query == Query::Quorum
                 && let Some(json) = self.ask_leader(&query).await
             {
                 return Ok(json);
             }
-            return self.told(query, ReadMode::Linearizable).await;
+            return self.answer_locally(query, ReadMode::Linearizable).await;
         }
         if query != Query::Raft
             && let Some(json) = self.ask_voters(&query).await
         {
             return Ok(json);
         }
-        match wish {
-            ReadWish::Newest | ReadWish::Stale => self.told(query, ReadMode::Stale).await,
+        match consistency {
+            ReadWish::Newest | ReadWish::Stale => self.answer_locally(query, ReadMode::Stale).await,
             ReadWish::Bounded(age) if self.is_within(age) => {
-                self.told(query, ReadMode::Bounded).await
+                self.answer_locally(query, ReadMode::Bounded).await
             }
             ReadWish::Linearizable | ReadWish::Bounded(_) => Err(unconfirmed()),
         }
@@ -153,7 +163,7 @@ impl Answers {
     /// The first confirmed answer of the voters.
     async fn ask_voters(&self, query: &Query) -> Option<String> {
         let request = Request::Query(query.clone());
-        let answers = self.client.get()?.ask_each(&request, OTHERS_MAX).await;
+        let answers = self.client.get()?.ask_each(&request, FORWARD_TIMEOUT).await;
         answers.into_iter().find_map(confirmed)
     }
 
@@ -167,39 +177,46 @@ impl Answers {
         };
         let request = Request::Query(query.clone());
         let client = self.client.get()?;
-        confirmed(client.ask_one(target, &request, OTHERS_MAX).await?)
+        confirmed(client.ask_one(target, &request, FORWARD_TIMEOUT).await?)
     }
 
-    async fn told(&self, query: Query, mode: ReadMode) -> Answer {
+    async fn answer_locally(&self, query: Query, mode: ReadMode) -> Answer {
         match query {
             Query::Status | Query::Members | Query::Models | Query::Progress | Query::Queue => {
-                let shared = self.shared(&query, mode);
-                shared.get(self.made(query, mode)).await
+                let coalescer = self.coalescer(&query, mode);
+                coalescer.get(self.build(query, mode)).await
             }
             query => {
-                let place = self.places.acquire().await;
-                let _place =
-                    place.map_err(|closed| AnswerError::Unavailable(closed.to_string()))?;
-                self.made(query, mode).await
+                let permit = self.permits.acquire().await;
+                let _permit =
+                    permit.map_err(|closed| AnswerError::Unavailable(closed.to_string()))?;
+                self.build(query, mode).await
             }
         }
     }
 
-    fn shared(&self, query: &Query, mode: ReadMode) -> Arc<Shared<Answer>> {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(shared.entry(format!("{query:?} {mode}")).or_default())
+    fn coalescer(&self, query: &Query, mode: ReadMode) -> Arc<Coalescer<Answer>> {
+        let mut coalescer = self
+            .coalescer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(coalescer.entry(format!("{query:?} {mode}")).or_default())
     }
 
-    async fn made(&self, query: Query, mode: ReadMode) -> Answer {
+    async fn build(&self, query: Query, mode: ReadMode) -> Answer {
         let sources = self.sources.clone();
-        let made = spawn_blocking(move || sources.answer(&query, mode)).await;
-        made.map_err(|ended| AnswerError::Unavailable(ended.to_string()))?
+        let build = spawn_blocking(move || sources.answer(&query, mode)).await;
+        build.map_err(|ended| AnswerError::Unavailable(ended.to_string()))?
     }
 }
 
-impl super::http::Answerer for Answers {
-    fn answer(&self, query: Query, wish: ReadWish) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.answer_person(query, wish))
+impl super::http::QueryService for QueryHandler {
+    fn answer(
+        &self,
+        query: Query,
+        consistency: ReadWish,
+    ) -> BoxFuture<'_, Result<String, AnswerError>> {
+        Box::pin(self.answer_http(query, consistency))
     }
 }
 

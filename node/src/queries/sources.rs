@@ -65,7 +65,7 @@ impl Sources {
                     blobs: &self.blobs,
                     autopilot: &autopilot,
                     stalled: &self.stalls.stalled(),
-                    told: self.mesh.told(),
+                    bodies: self.mesh.bodies(),
                 };
                 self.wrap(&status, mode, view.status())
             }
@@ -132,7 +132,7 @@ impl Sources {
                 member.work = records::work(state, member.node);
             }
         });
-        cluster_view::tell(&mut members, self.mesh.told());
+        cluster_view::add_metadata(&mut members, self.mesh.bodies());
         members
     }
 

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The interval between checks.
-const EVERY: Duration = Duration::from_secs(15);
+const INTERVAL: Duration = Duration::from_secs(15);
 /// A job is reported after this time without progress. It is long because thousands of concurrent games on a GPU all
 /// finish near the end of their job.
 const STALLED_AFTER: Duration = Duration::from_secs(30 * 60);
@@ -42,13 +42,13 @@ impl StallWatch {
     /// Checks periodically until `stopping` becomes true.
     pub async fn run(self: Arc<Self>, raft: RaftNode, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
-            () = self.looks(&raft) => {}
+            () = self.checks(&raft) => {}
             // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
 
-    async fn looks(&self, raft: &RaftNode) {
+    async fn checks(&self, raft: &RaftNode) {
         let held = JobFilter {
             phase: Some(JobPhase::Leased),
             limit: usize::MAX,
@@ -59,7 +59,7 @@ impl StallWatch {
                 let jobs = state.jobs(&held).into_iter();
                 jobs.filter_map(progress).collect()
             }));
-            sleep(EVERY).await;
+            sleep(INTERVAL).await;
         }
     }
 
@@ -105,7 +105,7 @@ mod tests {
 
     /// Progress or a new grant resets the timer. Finished jobs are dropped.
     #[tokio::test(start_paused = true)]
-    async fn a_job_that_gets_no_further_is_found() {
+    async fn job_without_progress_is_reported() {
         let watch = StallWatch::default();
         let look = |jobs: &[(u64, u64, u64)]| {
             let jobs = jobs.iter().map(|(job, token, done)| {
@@ -122,9 +122,9 @@ mod tests {
             stalled.map(|stalled| stalled.job.0).collect::<Vec<_>>()
         };
         assert!(look(&[(1, 1, 0), (2, 2, 0), (3, 3, 0), (4, 4, 0)]).is_empty());
-        sleep(STALLED_AFTER - EVERY).await;
+        sleep(STALLED_AFTER - INTERVAL).await;
         assert!(look(&[(1, 1, 0), (2, 2, 5), (3, 9, 0), (4, 4, 0)]).is_empty());
-        sleep(EVERY).await;
+        sleep(INTERVAL).await;
         assert_eq!(look(&[(1, 1, 0), (2, 2, 5), (3, 9, 0)]), [1]);
     }
 }

@@ -15,23 +15,23 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::rule::{OpenSessionFact, SessionWatch};
 use crate::gossip::{MeshMember, SharedMesh};
-use crate::leader::Office;
+use crate::leader::Leadership;
 
 /// The interval between checks.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum number of closed-port probes per check.
-const HOSTS_ASKED_MAX: usize = 32;
+const PROBES_MAX: usize = 32;
 /// The timeout for committing an expiry. The next check retries if necessary.
-const PROPOSE_MAX: Duration = Duration::from_secs(3);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time of each session's last keep-alive in this leader's term.
-pub struct SignsOfLife {
+pub struct KeepAlives {
     raft: RaftNode,
     clock: Arc<dyn Clock>,
     watch: Mutex<Option<(Term, SessionWatch)>>,
 }
 
-impl SignsOfLife {
+impl KeepAlives {
     /// Creates an empty tracker.
     pub fn new(raft: RaftNode, clock: Arc<dyn Clock>) -> Self {
         Self {
@@ -67,31 +67,31 @@ impl SignsOfLife {
 pub struct SessionKeeper {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
-    pub signs: Arc<SignsOfLife>,
+    pub keep_alives: Arc<KeepAlives>,
 }
 
 impl SessionKeeper {
     /// Works until `stopping` turns true.
     pub async fn run(self, mut stopping: watch::Receiver<bool>) {
         tokio::select! {
-            () = self.looks() => {}
+            () = self.checks() => {}
             // An error means that the node was dropped, which also counts as a stop.
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
 
-    async fn looks(&self) {
-        let mut looks = interval(LOOK);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut office = Office::new(self.raft.clone());
+    async fn checks(&self) {
+        let mut checks = interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut leadership = Leadership::new(self.raft.clone());
         loop {
-            looks.tick().await;
-            if office.term().await.is_none() {
+            checks.tick().await;
+            if leadership.term().await.is_none() {
                 continue;
             }
             let open = self.open_sessions().await;
             // Propose concurrently, so that a mass failure is batched into one entry.
-            let ends = self.signs.expire(&open).into_iter();
+            let ends = self.keep_alives.expire(&open).into_iter();
             join_all(ends.map(|(session, reason)| self.end(session, reason))).await;
         }
     }
@@ -100,7 +100,7 @@ impl SessionKeeper {
         tracing::warn!(%session, %reason, "a worker is gone: its jobs are ready again");
         let body = Body::ExpireSession { session, reason };
         let command = Command { origin: None, body };
-        if let Err(error) = self.raft.propose(command, PROPOSE_MAX).await {
+        if let Err(error) = self.raft.propose(command, PROPOSE_TIMEOUT).await {
             tracing::info!(%session, %error, "the end of a session waits for the next look");
         }
     }
@@ -117,11 +117,11 @@ impl SessionKeeper {
         // A host behind a relay cannot be probed.
         let asked = sessions.iter().filter_map(|(_, node)| *node);
         let asked = asked.filter(|node| relayed::route(node.address).is_none());
-        let looks = asked.take(HOSTS_ASKED_MAX).map(async |node| {
-            let is_refused = self.mesh.port_refused(node, LOOK).await;
+        let checks = asked.take(PROBES_MAX).map(async |node| {
+            let is_refused = self.mesh.port_refused(node, CHECK_INTERVAL).await;
             is_refused.then_some(node)
         });
-        let refused: BTreeSet<_> = join_all(looks).await.into_iter().flatten().collect();
+        let refused: BTreeSet<_> = join_all(checks).await.into_iter().flatten().collect();
         let facts = sessions.into_iter().map(|(session, gone)| OpenSessionFact {
             session,
             down: gone.is_some(),
@@ -150,7 +150,7 @@ mod tests {
 
     /// The failure of an earlier generation, or of another node, does not affect the session.
     #[test]
-    fn a_session_ends_with_the_newest_life() {
+    fn session_is_down_if_its_or_a_later_generation_is() {
         let session = SessionRecord {
             id: SessionId(1),
             node: NodeId(7),

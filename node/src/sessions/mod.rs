@@ -23,4 +23,4 @@ pub mod rule;
 #[cfg(test)]
 mod tests;
 
-pub use driver::{SessionKeeper, SignsOfLife};
+pub use driver::{KeepAlives, SessionKeeper};

@@ -16,11 +16,11 @@ const KEEPALIVE_LATE: Millis = Millis(500);
 const HEARD_LATELY: Millis = Millis(2 * KEEPALIVE_EVERY.0 + KEEPALIVE_LATE.0);
 /// The limit on gossip-based expiries per minute while fewer than half of the workers are alive. It rises to 5 % of the
 /// sessions if that is more.
-const ENDED_A_MINUTE: usize = 10;
+const EXPIRIES_PER_MINUTE: usize = 10;
 /// After this time a session expires even if the leader hears from no worker.
-const HOPELESS: Millis = Millis(10 * SESSION_TTL.0);
+const SILENCE_MAX: Millis = Millis(10 * SESSION_TTL.0);
 /// A longer gap between checks means that the leader was paused or unable to act.
-const LOOKS_WITHIN: Millis = Millis(2_000);
+const CHECK_GAP_MAX: Millis = Millis(2_000);
 
 const _: () = assert!(
     SILENCE_WITH_EVIDENCE.0 > HEARD_LATELY.0,
@@ -33,7 +33,7 @@ pub struct SessionWatch {
     looked: Millis,
     heard: BTreeMap<SessionId, Millis>,
     /// The times of recent rate-limited expiries.
-    doubtful: Vec<Millis>,
+    rate_limited: Vec<Millis>,
 }
 
 /// An open session and the evidence that its node has failed.
@@ -61,7 +61,7 @@ impl SessionWatch {
         Self {
             looked: now,
             heard: BTreeMap::new(),
-            doubtful: Vec::new(),
+            rate_limited: Vec::new(),
         }
     }
 
@@ -72,7 +72,7 @@ impl SessionWatch {
 
     /// Returns the sessions to expire, with reasons. Drops the timers of closed sessions.
     pub fn expire(&mut self, open: &[OpenSessionFact], now: Millis) -> Vec<(SessionId, Loss)> {
-        self.forgive_own_absence(now);
+        self.discount_leader_pause(now);
         let known: BTreeSet<_> = open.iter().map(|fact| fact.session).collect();
         self.heard.retain(|session, _| known.contains(session));
         let silence = |fact: &OpenSessionFact| {
@@ -85,7 +85,7 @@ impl SessionWatch {
         let heard = heard.filter(|(_, silence)| *silence <= HEARD_LATELY);
         let heard = heard.count();
         let minute = Millis::from_secs(60);
-        self.doubtful.retain(|at| now.since(*at) < minute);
+        self.rate_limited.retain(|at| now.since(*at) < minute);
         let mut verdicts = Vec::new();
         for (fact, silence) in silences {
             let is_evident = fact.is_evident(silence);
@@ -97,16 +97,16 @@ impl SessionWatch {
             } else {
                 continue;
             };
-            let is_sure = is_evident || silence > HOPELESS;
+            let is_sure = is_evident || silence > SILENCE_MAX;
             if !is_sure && heard == 0 {
                 continue;
             }
             // Rate-limit only before the TTL. After it, even a live worker has stopped its jobs.
             if !is_sure && !is_over && 2 * heard < open.len() {
-                if self.doubtful.len() >= ENDED_A_MINUTE.max(open.len() / 20) {
+                if self.rate_limited.len() >= EXPIRIES_PER_MINUTE.max(open.len() / 20) {
                     continue;
                 }
-                self.doubtful.push(now);
+                self.rate_limited.push(now);
             }
             verdicts.push((fact.session, reason));
         }
@@ -114,8 +114,8 @@ impl SessionWatch {
     }
 
     /// Excludes a pause of the leader from all timers, because keep-alives may still be queued.
-    fn forgive_own_absence(&mut self, now: Millis) {
-        let absent = now.since(self.looked).since(LOOKS_WITHIN);
+    fn discount_leader_pause(&mut self, now: Millis) {
+        let absent = now.since(self.looked).since(CHECK_GAP_MAX);
         self.looked = now;
         if absent > Millis(0) {
             for heard in self.heard.values_mut() {

@@ -9,7 +9,7 @@ use riftmesh_statemachine::command::Loss;
 use super::rule::{OpenSessionFact, SessionWatch};
 
 /// The check interval in milliseconds, as in a real node.
-const LOOK: u64 = 250;
+const CHECK_INTERVAL: u64 = 250;
 
 /// A leader and its workers. Only the first `speaking` workers send keep-alives.
 struct Fleet {
@@ -56,7 +56,7 @@ impl Fleet {
         let end = Millis((seconds * 1_000.0) as u64);
         let before = self.facts.len();
         while self.now < end {
-            self.now += Millis(LOOK);
+            self.now += Millis(CHECK_INTERVAL);
             if self.now.0.is_multiple_of(KEEPALIVE_EVERY.0) {
                 self.hear();
             }
@@ -70,7 +70,7 @@ impl Fleet {
 
 /// A provider reclaims 40 of 100 machines. The rate limit must not apply, because it would delay their jobs by minutes.
 #[test]
-fn many_silent_hosts_are_given_up_as_soon_as_gossip_counts_them_out() {
+fn failed_minority_expires_without_a_rate_limit() {
     let mut fleet = Fleet::new(100, 60);
     assert_eq!(fleet.until(18.0), 0, "gossip says nothing yet");
     fleet.silent_are(true, false);
@@ -80,7 +80,7 @@ fn many_silent_hosts_are_given_up_as_soon_as_gossip_counts_them_out() {
 
 /// To a partitioned leader, gossip reports all other nodes as down.
 #[test]
-fn a_leader_that_hears_nobody_gives_up_nobody() {
+fn isolated_leader_delays_all_expiries() {
     for workers in [1, 5, 100] {
         let mut fleet = Fleet::new(workers, 0);
         fleet.silent_are(true, false);
@@ -92,7 +92,7 @@ fn a_leader_that_hears_nobody_gives_up_nobody() {
 /// If most workers go silent at once, a partition is likely. Expiries are rate-limited until the TTL and grace period
 /// have passed.
 #[test]
-fn a_leader_that_hears_few_is_careful() {
+fn expiries_are_rate_limited_when_most_workers_are_silent() {
     let mut fleet = Fleet::new(100, 20);
     fleet.silent_are(true, false);
     assert_eq!(fleet.until(39.0), 10);
@@ -125,7 +125,7 @@ fn a_closed_port_that_gossip_knows_of_ends_a_session_soon() {
 
 /// A leader that was paused for a minute must not count that time against its workers.
 #[test]
-fn the_absence_of_the_leader_is_nobodys_silence() {
+fn leader_pause_expires_no_sessions() {
     let mut fleet = Fleet::new(100, 100);
     fleet.until(10.0);
     fleet.now += Millis::from_secs(60);
@@ -138,7 +138,7 @@ fn the_absence_of_the_leader_is_nobodys_silence() {
 
 /// The reason is in the history of the job.
 #[test]
-fn the_reason_says_what_was_known() {
+fn expiry_reason_distinguishes_down_from_silent() {
     let mut watch = SessionWatch::new(Millis(0));
     let fact = |session, down| OpenSessionFact {
         session: SessionId(session),
@@ -147,8 +147,8 @@ fn the_reason_says_what_was_known() {
     };
     let facts = [fact(1, true), fact(2, false), fact(3, false)];
     let mut ended = BTreeMap::new();
-    for look in 0..=41_000 / LOOK {
-        let now = Millis(look * LOOK);
+    for look in 0..=41_000 / CHECK_INTERVAL {
+        let now = Millis(look * CHECK_INTERVAL);
         watch.heard(SessionId(3), now);
         ended.extend(watch.expire(&facts, now));
     }

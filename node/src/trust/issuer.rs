@@ -18,20 +18,20 @@ use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{Doorkeeper, KeyRequest, Peer, Refusals, Refused};
 
 use super::ring::AuthorityRing;
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::protocol::{JoinReply, JoinRequest, Response, SecretText};
 use riftmesh_api::client::CallFailure;
 
 /// The timeout for committing a token use. The joining node then retries.
 const COMMIT_MAX: Duration = Duration::from_secs(8);
 /// The timeout for the read barrier that precedes a rejection.
-const READ_MAX: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Issues certificates. Exists only on nodes that hold the certificate authority.
 pub struct Issuer {
     pub ring: AuthorityRing,
     pub raft: RaftNode,
-    pub client: Arc<Client>,
+    pub client: Arc<NodeClient>,
     /// Counts rejected requests.
     pub refusals: Arc<Refusals>,
 }
@@ -46,14 +46,14 @@ struct Certified {
 #[derive(Debug, PartialEq, Eq)]
 enum NotIssued {
     /// A permanent rejection, with its metric label and message.
-    No(&'static str, String),
+    Rejected(&'static str, String),
     /// A temporary failure.
-    Later(String),
+    RetryLater(String),
 }
 
 impl From<JoinFault> for NotIssued {
     fn from(fault: JoinFault) -> Self {
-        Self::No(fault.word(), fault.to_string())
+        Self::Rejected(fault.word(), fault.to_string())
     }
 }
 
@@ -61,7 +61,7 @@ impl Issuer {
     async fn admit(&self, request: &JoinRequest) -> Result<Certified, NotIssued> {
         if request.cluster != self.ring.present().cluster() {
             let reason = format!("this is cluster {}", self.ring.present().cluster());
-            return Err(NotIssued::No("wrong-cluster", reason));
+            return Err(NotIssued::Rejected("wrong-cluster", reason));
         }
         let key = read_key(&request.request)?;
         let at = wall_clock();
@@ -97,14 +97,14 @@ impl Issuer {
             Ok(certified) => Response::Renewed {
                 certificate: certified.certificate,
             },
-            Err(NotIssued::No(word, reason)) => {
+            Err(NotIssued::Rejected(word, reason)) => {
                 self.refusals.note(word);
                 tracing::warn!(%node, reason, "a certificate was not renewed");
                 Response::Invalid { reason }
             }
-            Err(NotIssued::Later(reason)) => {
+            Err(NotIssued::RetryLater(reason)) => {
                 tracing::info!(%node, reason, "a certificate is not renewed now");
-                let retry_after = Millis::from(READ_MAX);
+                let retry_after = Millis::from(READ_TIMEOUT);
                 Response::Overloaded { retry_after }
             }
         }
@@ -118,8 +118,8 @@ impl Issuer {
         if self.raft.read(|_, state| judge(state)).is_ok() {
             return Ok(());
         }
-        if self.raft.linearizable(READ_MAX).await.is_err() {
-            return Err(NotIssued::Later("there is no quorum now".to_owned()));
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
+            return Err(NotIssued::RetryLater("there is no quorum now".to_owned()));
         }
         Ok(self.raft.read(|_, state| judge(state))?)
     }
@@ -128,8 +128,10 @@ impl Issuer {
         match self.client.propose(Body::Trust(verb), COMMIT_MAX).await {
             Ok(_) => Ok(()),
             Err(CallFailure::Refused(Refusal::NotWelcome(fault))) => Err(fault.into()),
-            Err(CallFailure::Refused(other)) => Err(NotIssued::No("refused", other.to_string())),
-            Err(error) => Err(NotIssued::Later(error.to_string())),
+            Err(CallFailure::Refused(other)) => {
+                Err(NotIssued::Rejected("refused", other.to_string()))
+            }
+            Err(error) => Err(NotIssued::RetryLater(error.to_string())),
         }
     }
 
@@ -143,7 +145,7 @@ impl Issuer {
         let authority = self.ring.present();
         let certificate = authority
             .certify(key, node, role, CERTIFICATE_LIFE, at)
-            .map_err(|error| NotIssued::Later(error.to_string()))?;
+            .map_err(|error| NotIssued::RetryLater(error.to_string()))?;
         Ok(Certified {
             certificate,
             authority: authority.certificate().to_vec(),
@@ -158,7 +160,7 @@ impl Issuer {
             },
             // Let the caller retry: another voter may have the key, or this one may get it.
             None => Response::Overloaded {
-                retry_after: Millis::from(READ_MAX),
+                retry_after: Millis::from(READ_TIMEOUT),
             },
         }
     }
@@ -169,7 +171,7 @@ impl Issuer {
             Err(reason) => {
                 self.refusals.note("malformed");
                 tracing::warn!(%from, reason, "a stranger was sent away");
-                return JoinReply::No { reason };
+                return JoinReply::Rejected { reason };
             }
         };
         let (node, token) = (request.node, request.token);
@@ -181,21 +183,21 @@ impl Issuer {
                     authority: certified.authority,
                 }
             }
-            Err(NotIssued::No(word, reason)) => {
+            Err(NotIssued::Rejected(word, reason)) => {
                 self.refusals.note(word);
                 tracing::warn!(%from, %node, %token, reason, "a stranger was sent away");
-                JoinReply::No { reason }
+                JoinReply::Rejected { reason }
             }
-            Err(NotIssued::Later(reason)) => {
+            Err(NotIssued::RetryLater(reason)) => {
                 tracing::info!(%from, %node, %token, reason, "a stranger has to ask again");
-                JoinReply::Later { reason }
+                JoinReply::RetryLater { reason }
             }
         }
     }
 }
 
 fn read_key(request: &[u8]) -> Result<KeyRequest, NotIssued> {
-    KeyRequest::read(request).map_err(|error| NotIssued::No("malformed", error.to_string()))
+    KeyRequest::read(request).map_err(|error| NotIssued::Rejected("malformed", error.to_string()))
 }
 
 impl Doorkeeper for Issuer {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ring::AuthorityRing;
 use crate::NodeConfig;
-use crate::hosts::{HostList, NEEDED_AGE};
+use crate::hosts::{HostList, SHORT_TTL};
 use crate::protocol::{JoinReply, JoinRequest};
 
 /// The file in the data directory that holds the node's key until it is certified.
@@ -272,10 +272,10 @@ fn accept(
 }
 
 /// The outcome of a join request to one seed.
-enum Said {
+enum JoinOutcome {
     Certified(Vec<u8>, Vec<u8>),
-    No(String),
-    Nothing(String),
+    Rejected(String),
+    Retry(String),
 }
 
 async fn ask(
@@ -285,9 +285,9 @@ async fn ask(
 ) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
     let end = Instant::now() + JOIN_MAX;
     let bytes = Bytes::from(request.to_bytes());
-    let mut told = String::new();
+    let mut logged = String::new();
     loop {
-        let addresses = seeds.fresh(NEEDED_AGE).await;
+        let addresses = seeds.fresh(SHORT_TTL).await;
         let missing = seeds.missing().into_iter();
         let mut reasons: Vec<_> = missing.map(|reason| format!("  {reason}")).collect();
         let (is_complete, mut untrusted) = (reasons.is_empty(), 0);
@@ -301,10 +301,14 @@ async fn ask(
             )
             .await;
             untrusted += usize::from(matches!(answer, Err(CallError::Untrusted { .. })));
-            match said(answer) {
-                Said::Certified(certificate, authority) => return Ok((certificate, authority)),
-                Said::No(reason) => bail!("{seed} refuses to let this node in: {reason}"),
-                Said::Nothing(reason) => reasons.push(format!("  {reason}")),
+            match join_outcome(answer) {
+                JoinOutcome::Certified(certificate, authority) => {
+                    return Ok((certificate, authority));
+                }
+                JoinOutcome::Rejected(reason) => {
+                    bail!("{seed} refuses to let this node in: {reason}")
+                }
+                JoinOutcome::Retry(reason) => reasons.push(format!("  {reason}")),
             }
         }
         let reasons = reasons.join("\n");
@@ -317,26 +321,26 @@ async fn ask(
         if Instant::now() + ROUND >= end {
             bail!("nobody let this node in within {JOIN_MAX:?}:\n{reasons}");
         }
-        if told != reasons {
+        if logged != reasons {
             tracing::warn!("not let in yet:\n{reasons}");
-            told = reasons;
+            logged = reasons;
         }
         sleep(ROUND).await;
     }
 }
 
-fn said(answer: Result<Bytes, CallError>) -> Said {
+fn join_outcome(answer: Result<Bytes, CallError>) -> JoinOutcome {
     let bytes = match answer {
         Ok(bytes) => bytes,
-        Err(error) => return Said::Nothing(error.to_string()),
+        Err(error) => return JoinOutcome::Retry(error.to_string()),
     };
     match riftmesh_base::decode(&bytes) {
         Ok(JoinReply::Certified {
             certificate,
             authority,
-        }) => Said::Certified(certificate, authority),
-        Ok(JoinReply::No { reason }) => Said::No(reason),
-        Ok(JoinReply::Later { reason }) => Said::Nothing(reason),
-        Err(error) => Said::Nothing(format!("a malformed answer: {error}")),
+        }) => JoinOutcome::Certified(certificate, authority),
+        Ok(JoinReply::Rejected { reason }) => JoinOutcome::Rejected(reason),
+        Ok(JoinReply::RetryLater { reason }) => JoinOutcome::Retry(reason),
+        Err(error) => JoinOutcome::Retry(format!("a malformed answer: {error}")),
     }
 }

@@ -17,8 +17,8 @@ use tokio::time::sleep;
 
 use super::join::Identity;
 use super::ring::AuthorityRing;
-use crate::client::Client;
-use crate::http::{AnswerError, CertificateDesk};
+use crate::client::NodeClient;
+use crate::http::{AnswerError, CertificateService};
 use crate::protocol::{Request, Response};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::client::CallFailure;
@@ -76,7 +76,7 @@ pub struct CertificateKeeper {
     pub(super) file: PathBuf,
     pub(super) renewal: Renewal,
     /// A voter's client for rotation commands. Set after construction, because the client depends on this keeper.
-    pub(super) orders: OnceLock<Client>,
+    pub(super) orders: OnceLock<NodeClient>,
     /// The current credential. The lock also serializes renewals.
     pub(super) credential: Mutex<NodeCredential>,
     pub(super) expires: watch::Sender<Expiries>,
@@ -97,12 +97,17 @@ pub(super) enum Renewal {
     /// The node itself, which holds the authority.
     Own(AuthorityRing),
     /// A voter, reached through this client.
-    Voters(Arc<Client>),
+    Voters(Arc<NodeClient>),
 }
 
 impl CertificateKeeper {
     /// Creates a keeper for the identity that `link` was started with.
-    pub fn new(name: String, identity: Identity, link: Arc<QuicLink>, client: Arc<Client>) -> Self {
+    pub fn new(
+        name: String,
+        identity: Identity,
+        link: Arc<QuicLink>,
+        client: Arc<NodeClient>,
+    ) -> Self {
         Self::with_clock(name, identity, link, client, Box::new(wall_clock))
     }
 
@@ -110,7 +115,7 @@ impl CertificateKeeper {
         name: String,
         identity: Identity,
         link: Arc<QuicLink>,
-        client: Arc<Client>,
+        client: Arc<NodeClient>,
         wall: WallClock,
     ) -> Self {
         let renewal = match identity.authority {
@@ -133,7 +138,7 @@ impl CertificateKeeper {
     }
 
     /// Sets the client for rotation commands. Later calls have no effect.
-    pub fn order_with(&self, client: Client) {
+    pub fn set_rotation_client(&self, client: NodeClient) {
         self.orders.get_or_init(|| client);
     }
 
@@ -149,7 +154,7 @@ impl CertificateKeeper {
 
     /// Renews the certificate at half of its lifetime, for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
-        if let Err(error) = self.open_doors().await {
+        if let Err(error) = self.accept_all_join_tokens().await {
             tracing::error!(
                 error,
                 "tokens that pin another authority are of no use here"
@@ -206,7 +211,7 @@ impl CertificateKeeper {
             Renewal::Voters(client) => ask_voters(client, &credential, (self.wall)()).await?,
         };
         let lasts = renewed.expires().since((self.wall)());
-        self.use_from_now_on(&mut credential, renewed)?;
+        self.install(&mut credential, renewed)?;
         tracing::info!(%lasts, "the certificate was renewed");
         Ok(())
     }
@@ -251,7 +256,7 @@ impl CertificateKeeper {
 }
 
 async fn ask_voters(
-    client: &Client,
+    client: &NodeClient,
     held: &NodeCredential,
     now: Millis,
 ) -> Result<NodeCredential, String> {
@@ -282,7 +287,7 @@ fn wrap<T: Serialize>(node: NodeId, name: &str, answer: T) -> Result<String, Ans
     serde_json::to_string(&envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
 }
 
-impl CertificateDesk for CertificateKeeper {
+impl CertificateService for CertificateKeeper {
     fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(self.answer())
     }
@@ -326,9 +331,9 @@ mod tests {
 
     /// An empty voter directory that records the time of each lookup.
     #[derive(Clone, Default)]
-    struct Nobody(Arc<StdMutex<Vec<Instant>>>);
+    struct NoVoters(Arc<StdMutex<Vec<Instant>>>);
 
-    impl VoterDirectory for Nobody {
+    impl VoterDirectory for NoVoters {
         fn voters(&self) -> Vec<Target> {
             self.0.lock().unwrap().push(Instant::now());
             Vec::new()
@@ -339,7 +344,7 @@ mod tests {
         folder: tempfile::TempDir,
         link: Arc<QuicLink>,
         keeper: Arc<CertificateKeeper>,
-        asked: Nobody,
+        asked: NoVoters,
         began: Instant,
         /// The wall-clock time at `began`.
         wall: Millis,
@@ -362,9 +367,9 @@ mod tests {
                 authority: own.then_some(ring),
                 file: folder.path().join("node.credential"),
             };
-            let asked = Nobody::default();
+            let asked = NoVoters::default();
             let shared: SharedLink = Arc::clone(&link) as SharedLink;
-            let client = Client::new(shared, Arc::new(asked.clone()), None, 1);
+            let client = NodeClient::new(shared, Arc::new(asked.clone()), None, 1);
             let clock = Box::new(move || wall + Millis::from(began.elapsed()));
             let keeper = CertificateKeeper::with_clock(
                 "n".to_owned(),
@@ -395,7 +400,7 @@ mod tests {
 
     /// Renewal repeats, and each new certificate is stored on disk.
     #[tokio::test(start_paused = true)]
-    async fn a_certificate_is_renewed_at_half_of_its_life() {
+    async fn certificate_is_renewed_at_half_of_its_lifetime() {
         let world = World::new(true);
         let mut expires = world.keeper.expires();
         tokio::spawn(Arc::clone(&world.keeper).run());
@@ -422,7 +427,7 @@ mod tests {
 
     /// The warning starts half a year before the authority expires.
     #[tokio::test(start_paused = true)]
-    async fn the_authority_s_end_is_announced() {
+    async fn expiring_authority_causes_a_warning() {
         let world = World::new(true);
         let expiries = *world.keeper.expires().borrow();
         let years = expiries.authority.since(world.wall).0 / (365 * 24 * 3_600_000);

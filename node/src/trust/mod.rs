@@ -13,5 +13,5 @@ pub use join::{obtain, present};
 pub use keeper::{CertificateKeeper, Expiries};
 pub use permits::permit;
 pub use ring::AuthorityRing;
-pub use rotation::{follow_asked, follow_own, news};
-pub use watch::{follow_state, follow_voters};
+pub use rotation::{authority_state, poll_authorities, watch_authorities};
+pub use watch::{poll_revocations, watch_revocations};

@@ -10,7 +10,7 @@ use crate::client::Caller;
 use crate::protocol::Request;
 
 /// Setting prefixes reserved for voters, because they control Raft membership and blob deletion on other nodes.
-const OF_MACHINES: [&str; 2] = ["autopilot.", "blobs."];
+const VOTER_ONLY_SETTINGS: [&str; 2] = ["autopilot.", "blobs."];
 
 /// Checks that `caller` may send `request`. `owner` maps a session to its node.
 ///
@@ -32,9 +32,9 @@ pub fn permit(
         Request::Propose(command) => may_propose(worker, &command.body, &owner),
         Request::KeepAlive { session, .. } => is_own(worker, *session, &owner),
         Request::WaitWork { .. }
-        | Request::Champion { .. }
+        | Request::SelfplayModel { .. }
         | Request::Locate { .. }
-        | Request::Named { .. }
+        | Request::Referenced { .. }
         | Request::Query(_)
         | Request::Introduce
         | Request::Level
@@ -86,7 +86,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         // A worker may import only a model that it holds itself.
         Body::RegisterModel { model, .. } => model.holder == worker,
         Body::WriteSetting(write) => {
-            let mut reserved = OF_MACHINES.into_iter();
+            let mut reserved = VOTER_ONLY_SETTINGS.into_iter();
             !reserved.any(|prefix| write.key.starts_with(prefix))
         }
         Body::ExpireSession { session, .. } | Body::Claim { session, .. } => {
@@ -181,7 +181,7 @@ mod tests {
 
     /// A worker cannot make itself a voter, act for another node or create join tokens. A voter can.
     #[test]
-    fn workers_decide_nothing_about_trust() {
+    fn workers_cannot_manage_nodes_or_certificates() {
         let token = NewToken {
             id: JoinTokenId(1),
             secret: BlobHash([1; 32]),
@@ -257,7 +257,7 @@ mod tests {
     /// With these settings a worker could get a restarting voter removed, or delete blobs that older snapshots need.
     /// Learning settings are allowed.
     #[test]
-    fn workers_decide_nothing_about_other_machines() {
+    fn workers_cannot_write_voter_only_settings() {
         let set = |key: &str, value: Option<&str>| {
             Body::WriteSetting(SettingWrite {
                 key: key.to_owned(),

@@ -242,7 +242,7 @@ mod tests {
 
     /// A node that missed a rotation uses a new credential file. The old file does not restore the old authority.
     #[test]
-    fn another_file_counts() {
+    fn new_credential_file_overrides_the_stored_authority() {
         let folder = tempfile::tempdir().unwrap();
         let (first, third) = (authority(), authority());
         let open = |given: &ClusterAuthority, used| {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_that_comes_is_looked_at() {
+    fn received_key_must_match_the_fingerprint() {
         let folder = tempfile::tempdir().unwrap();
         let ring = AuthorityRing::open(authority(), folder.path(), None).unwrap();
         let (wanted, other) = (authority(), authority());

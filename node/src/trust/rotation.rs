@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::keeper::{CertificateKeeper, Expiries, Renewal};
-use super::watch::{ASK_EVERY, LOOK_EVERY, until_stopped};
-use crate::client::{Client, deadlines};
+use super::watch::{CHECK_INTERVAL, POLL_INTERVAL, until_stopped};
+use crate::client::{NodeClient, deadlines};
 use crate::http::AnswerError;
-use crate::protocol::{AuthorityNews, Request, Response};
+use crate::protocol::{AuthorityState, Request, Response};
 
 /// The maximum number of trusted authorities.
 const TRUSTED_MAX: usize = 2;
@@ -30,9 +30,9 @@ const CURRENT_MAX: Duration = Duration::from_secs(2);
 const BEGIN_MAX: Duration = Duration::from_millis(1_400);
 
 /// Reads the trusted authorities and the rotation phase from the state.
-pub fn news(state: &State) -> AuthorityNews {
+pub fn authority_state(state: &State) -> AuthorityState {
     let rotation = state.rotation(wall_clock());
-    AuthorityNews {
+    AuthorityState {
         trusted: state
             .authorities()
             .into_iter()
@@ -42,7 +42,7 @@ pub fn news(state: &State) -> AuthorityNews {
     }
 }
 
-impl AuthorityNews {
+impl AuthorityState {
     /// Checks the size limits, and that the next authority is among the trusted ones.
     fn check(&self) -> Result<(), String> {
         let trusted = &self.trusted;
@@ -65,30 +65,30 @@ impl AuthorityNews {
 }
 
 /// Applies authority changes from a voter's local state until the node stops.
-pub async fn follow_own(
+pub async fn watch_authorities(
     keeper: Arc<CertificateKeeper>,
     raft: RaftNode,
-    client: Client,
+    client: NodeClient,
     stopping: watch::Receiver<bool>,
 ) {
     until_stopped(stopping, async {
         // Catch up first, because the state may be outdated after a restart.
         while raft.linearizable(CURRENT_MAX).await.is_err() {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
         loop {
-            let news = raft.read(|_, state| news(state));
-            keeper.heed(&news, &client).await;
-            sleep(LOOK_EVERY).await;
+            let authority_state = raft.read(|_, state| authority_state(state));
+            keeper.reconcile(&authority_state, &client).await;
+            sleep(CHECK_INTERVAL).await;
         }
     })
     .await;
 }
 
 /// Polls the voters for authority changes until the node stops.
-pub async fn follow_asked(
+pub async fn poll_authorities(
     keeper: Arc<CertificateKeeper>,
-    client: Client,
+    client: NodeClient,
     stopping: watch::Receiver<bool>,
 ) {
     until_stopped(stopping, async {
@@ -97,11 +97,13 @@ pub async fn follow_asked(
                 .ask_any(Request::Authorities, deadlines::COMMAND)
                 .await
             {
-                Ok(Response::Authorities { news }) => keeper.heed(&news, &client).await,
+                Ok(Response::Authorities { authority_state }) => {
+                    keeper.reconcile(&authority_state, &client).await
+                }
                 Ok(other) => tracing::warn!(?other, "unexpected news about authorities"),
                 Err(error) => tracing::debug!(%error, "no voter says whom to trust"),
             }
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     })
     .await;
@@ -109,8 +111,8 @@ pub async fn follow_asked(
 
 impl CertificateKeeper {
     /// Brings this node in line with the cluster's authorities. The next poll retries after a failure.
-    async fn heed(&self, news: &AuthorityNews, client: &Client) {
-        if let Err(reason) = self.try_heed(news, client).await {
+    async fn reconcile(&self, authority_state: &AuthorityState, client: &NodeClient) {
+        if let Err(reason) = self.try_reconcile(authority_state, client).await {
             tracing::warn!(
                 reason,
                 "the authority is being replaced, and this node waits"
@@ -118,20 +120,24 @@ impl CertificateKeeper {
         }
     }
 
-    async fn try_heed(&self, news: &AuthorityNews, client: &Client) -> Result<(), String> {
-        news.check()?;
-        let Some(wanted) = news.wanted() else {
+    async fn try_reconcile(
+        &self,
+        authority_state: &AuthorityState,
+        client: &NodeClient,
+    ) -> Result<(), String> {
+        authority_state.check()?;
+        let Some(wanted) = authority_state.wanted() else {
             self.forget_rotation().await?;
             return Ok(());
         };
-        self.trust(&news.trusted).await?;
-        if let Some((next, _)) = news.rotation {
+        self.trust(&authority_state.trusted).await?;
+        if let Some((next, _)) = authority_state.rotation {
             self.get_key(next, client).await?;
         }
         if self.credential.lock().await.authority() != wanted {
             self.renew_under(wanted, client).await?;
         }
-        match news.rotation {
+        match authority_state.rotation {
             Some((next, phase)) => self.report(next, phase, client).await,
             None => self.forget_rotation().await,
         }
@@ -140,12 +146,12 @@ impl CertificateKeeper {
     /// Sets the trust store to `authorities` plus the issuer of the node's own certificate.
     async fn trust(&self, authorities: &[Vec<u8>]) -> Result<(), String> {
         let mut credential = self.credential.lock().await;
-        let told = credential.trusting(authorities);
-        let told = told.map_err(|error| error.to_string())?;
-        if told.authorities() == credential.authorities() {
+        let updated = credential.trusting(authorities);
+        let updated = updated.map_err(|error| error.to_string())?;
+        if updated.authorities() == credential.authorities() {
             return Ok(());
         }
-        self.use_from_now_on(&mut credential, told)?;
+        self.install(&mut credential, updated)?;
         tracing::info!(
             authorities = authorities.len(),
             "other authorities are trusted"
@@ -154,7 +160,7 @@ impl CertificateKeeper {
     }
 
     /// Fetches the next authority's key from another voter, if this node issues certificates.
-    async fn get_key(&self, next: BlobHash, client: &Client) -> Result<(), String> {
+    async fn get_key(&self, next: BlobHash, client: &NodeClient) -> Result<(), String> {
         let Renewal::Own(ring) = &self.renewal else {
             return Ok(());
         };
@@ -174,7 +180,7 @@ impl CertificateKeeper {
         }
     }
 
-    async fn renew_under(&self, wanted: BlobHash, client: &Client) -> Result<(), String> {
+    async fn renew_under(&self, wanted: BlobHash, client: &NodeClient) -> Result<(), String> {
         match &self.renewal {
             Renewal::Own(ring) if !ring.switch(wanted) => {
                 self.get_key(wanted, client).await?;
@@ -201,7 +207,7 @@ impl CertificateKeeper {
         &self,
         next: BlobHash,
         phase: RotationPhase,
-        client: &Client,
+        client: &NodeClient,
     ) -> Result<(), String> {
         let node = self.credential.lock().await.node();
         let mut reported = self.reported.lock().await;
@@ -245,7 +251,7 @@ impl CertificateKeeper {
 
     /// Switches to a new credential. Stores it first, so that after a crash the node still trusts all authorities that
     /// its peers expect.
-    pub(super) fn use_from_now_on(
+    pub(super) fn install(
         &self,
         held: &mut NodeCredential,
         new: NodeCredential,
@@ -260,7 +266,7 @@ impl CertificateKeeper {
     }
 
     /// After a restart during a rotation, makes the join endpoint accept tokens of both authorities again.
-    pub(super) async fn open_doors(&self) -> Result<(), String> {
+    pub(super) async fn accept_all_join_tokens(&self) -> Result<(), String> {
         let credential = self.credential.lock().await;
         let others = self.others(&credential)?;
         if others.is_empty() {

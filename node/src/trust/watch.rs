@@ -11,41 +11,49 @@ use riftmesh_transport::QuicLink;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::client::{Client, deadlines};
+use crate::client::{NodeClient, deadlines};
 use crate::protocol::{Request, Response};
 
 /// The interval at which a voter reads its state.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a worker polls the voters.
-pub(super) const ASK_EVERY: Duration = Duration::from_secs(15);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Reads the revocations in a voter's state until the node stops.
-pub async fn follow_state(raft: RaftNode, link: Arc<QuicLink>, stopping: watch::Receiver<bool>) {
+pub async fn watch_revocations(
+    raft: RaftNode,
+    link: Arc<QuicLink>,
+    stopping: watch::Receiver<bool>,
+) {
     until_stopped(stopping, async {
         loop {
             link.revoke(
                 raft.read(|_, state| state.revocations().map(|known| known.node).collect()),
             );
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     })
     .await;
 }
 
 /// Polls the voters for revocations until the node stops. The last list stays in force while no voter responds.
-pub async fn follow_voters(client: Client, link: Arc<QuicLink>, stopping: watch::Receiver<bool>) {
+pub async fn poll_revocations(
+    client: NodeClient,
+    link: Arc<QuicLink>,
+    stopping: watch::Receiver<bool>,
+) {
     until_stopped(stopping, async {
         let mut known = BTreeSet::new();
         loop {
             match client.ask_any(Request::Revoked, deadlines::COMMAND).await {
                 Ok(Response::Revoked { nodes }) if nodes.len() <= REVOCATIONS_MAX => {
-                    hear(&mut known, nodes);
+                    merge_revocations(&mut known, nodes);
                     link.revoke(known.clone());
                 }
                 Ok(other) => tracing::warn!(?other, "unexpected list of revoked nodes"),
                 Err(error) => tracing::debug!(%error, "no voter says who was revoked"),
             }
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     })
     .await;
@@ -53,7 +61,7 @@ pub async fn follow_voters(client: Client, link: Arc<QuicLink>, stopping: watch:
 
 /// Merges an answer into `known`, because revocations are permanent and the voter may be stale. If the union exceeds
 /// the state's own limit, keeps only the new answer.
-fn hear(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
+fn merge_revocations(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
     known.extend(&nodes);
     if known.len() > REVOCATIONS_MAX {
         *known = nodes.into_iter().collect();
@@ -78,14 +86,14 @@ mod tests {
 
     /// A stale voter's shorter list does not undo a revocation.
     #[test]
-    fn who_was_revoked_stays_revoked() {
+    fn revocations_are_permanent() {
         let mut known = BTreeSet::new();
-        hear(&mut known, vec![NodeId(5), NodeId(6)]);
-        hear(&mut known, vec![NodeId(5)]);
-        hear(&mut known, vec![]);
+        merge_revocations(&mut known, vec![NodeId(5), NodeId(6)]);
+        merge_revocations(&mut known, vec![NodeId(5)]);
+        merge_revocations(&mut known, vec![]);
         assert_eq!(known, BTreeSet::from([NodeId(5), NodeId(6)]));
         let others: Vec<_> = (10..).map(NodeId).take(REVOCATIONS_MAX).collect();
-        hear(&mut known, others.clone());
+        merge_revocations(&mut known, others.clone());
         assert_eq!(known, BTreeSet::from_iter(others));
     }
 }

@@ -111,7 +111,7 @@ mod tests {
 
     /// Otherwise the deduplication table could store a huge name for each of four thousand clients.
     #[test]
-    fn locks_have_short_names_whatever_is_asked_of_them() {
+    fn long_lock_names_are_rejected() {
         for (name, fits) in [("training", true), (&*"x".repeat(5 << 20), false)] {
             let name = name.to_owned();
             let ttl = Millis::from_secs(60);
@@ -139,7 +139,7 @@ mod tests {
 
     /// Each unknown name would permanently take one of the few configuration slots.
     #[test]
-    fn configurations_are_those_of_the_rules() {
+    fn unknown_configurations_are_rejected() {
         for (name, exists) in [("hex8_2p", true), ("mine_1", false)] {
             let spec = job(name);
             let request = || JobRequest {
@@ -179,7 +179,7 @@ mod tests {
 
     /// Otherwise every ready job would be compared with a huge list.
     #[test]
-    fn a_claim_names_no_more_kinds_than_there_are() {
+    fn claim_with_too_many_kinds_is_rejected() {
         let claim = |kinds| Body::Claim {
             session: SessionId(1),
             kinds,

@@ -14,21 +14,21 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::blobs::BlobAccess;
-use crate::client::{Client, deadlines};
+use crate::client::{NodeClient, deadlines};
 use crate::gossip::SharedMesh;
 use crate::protocol::Holder;
 
 /// The interval between checks.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of batches verified per check, so that a long archive does not delay new batches.
-const LOOKED_AT: usize = 64;
+const BATCHES_PER_CHECK: usize = 64;
 
 /// The archive of one voter.
 pub struct ArchiveKeeper {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
     pub blobs: Arc<BlobAccess>,
-    pub client: Client,
+    pub client: NodeClient,
 }
 
 /// The progress of verifying the archive's hash chain.
@@ -51,13 +51,13 @@ impl ArchiveKeeper {
     }
 
     async fn keep(&self) {
-        let mut looks = interval(EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checks = interval(INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut known = Known::default();
         loop {
-            looks.tick().await;
+            checks.tick().await;
             let own = self.raft.node();
-            for (link, bytes) in self.raft.read(|_, state| handed_out(state, own)) {
+            for (link, bytes) in self.raft.read(|_, state| pending_batches(state, own)) {
                 if let Err(error) = self.store(link, bytes).await {
                     tracing::warn!(%error, %link, "a part of the archive could not be kept yet");
                 }
@@ -70,7 +70,7 @@ impl ArchiveKeeper {
 
     /// Stores a batch from the outbox and registers this node as a holder.
     async fn store(&self, link: ArchiveLink, bytes: Vec<u8>) -> anyhow::Result<()> {
-        self.blobs.keep_bytes(bytes).await?;
+        self.blobs.put_bytes(bytes).await?;
         let (blob, node) = (link.hash, self.raft.node());
         let body = Body::AddHolder { blob, node };
         self.client.propose(body, deadlines::COMMAND).await?;
@@ -86,7 +86,7 @@ impl ArchiveKeeper {
         let left = known.whole.map_or(from.number, |whole| {
             from.number.saturating_sub(whole.number)
         });
-        let max = LOOKED_AT.min(usize::try_from(left).unwrap_or(LOOKED_AT));
+        let max = BATCHES_PER_CHECK.min(usize::try_from(left).unwrap_or(BATCHES_PER_CHECK));
         let blobs = Arc::clone(&self.blobs);
         let looked = tokio::task::spawn_blocking(move || {
             walk(Some(from), max, |hash| blobs.read_whole(hash))
@@ -130,7 +130,7 @@ impl ArchiveKeeper {
 }
 
 /// Returns the outbox batches that do not list this node as a holder.
-fn handed_out(state: &State, own: NodeId) -> Vec<(ArchiveLink, Vec<u8>)> {
+fn pending_batches(state: &State, own: NodeId) -> Vec<(ArchiveLink, Vec<u8>)> {
     if state.node(own).is_none() {
         return Vec::new();
     }

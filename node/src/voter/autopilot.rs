@@ -18,7 +18,7 @@ use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use riftmesh_base::duration::parse_duration;
 
 /// The interval between checks.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for committing a change. The next check sees whether it was applied.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 
@@ -55,11 +55,11 @@ impl Autopilot {
     }
 
     async fn rounds(&self) {
-        let mut looks = interval(EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checks = interval(INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut silences = Silences::default();
         loop {
-            looks.tick().await;
+            checks.tick().await;
             let status = self.raft.status();
             silences.note(&status, Instant::now());
             self.look(&status, &silences).await;
@@ -70,18 +70,20 @@ impl Autopilot {
         let leads = status.role == RaftRole::Leader;
         let policy = match self.raft.read(|_, state| policy(state)) {
             Ok(Some(policy)) => policy,
-            Ok(None) => return self.say(false, None, leads),
-            Err(reason) => return self.say(true, Some(reason), leads),
+            Ok(None) => return self.update_report(false, None, leads),
+            Err(reason) => return self.update_report(true, Some(reason), leads),
         };
-        let roster = self.raft.read(|_, state| standing_voters(state));
+        let roster = self.raft.read(|_, state| roster_voters(state));
         let mut facts = facts(status, &roster, &self.mesh.members());
-        let mut told = self.mesh.told();
+        let mut bodies = self.mesh.bodies();
         for fact in &mut facts {
-            fact.zone = told.remove(&fact.node).and_then(|told| told.body.zone);
+            fact.zone = bodies
+                .remove(&fact.node)
+                .and_then(|bodies| bodies.body.zone);
         }
         match next_step(&policy, status, &facts, silences, Instant::now()) {
-            AutopilotStep::Rest => self.say(true, None, leads),
-            AutopilotStep::Wait(reason) => self.say(true, Some(reason), leads),
+            AutopilotStep::Rest => self.update_report(true, None, leads),
+            AutopilotStep::Wait(reason) => self.update_report(true, Some(reason), leads),
             AutopilotStep::Order(order, reason) => self.carry_out(order, reason, status).await,
         }
     }
@@ -105,11 +107,11 @@ impl Autopilot {
                 format!("{reason}: {error}")
             }
         };
-        self.say(true, Some(problem), true);
+        self.update_report(true, Some(problem), true);
     }
 
     /// Updates the report. The last action is kept only while this node leads.
-    fn say(&self, enabled: bool, problem: Option<String>, leads: bool) {
+    fn update_report(&self, enabled: bool, problem: Option<String>, leads: bool) {
         self.report.send_if_modified(|report| {
             let last = report.last.clone().filter(|_| leads);
             let news = AutopilotReport {
@@ -130,7 +132,7 @@ struct RosterVoter {
     draining: bool,
 }
 
-fn standing_voters(state: &State) -> Vec<RosterVoter> {
+fn roster_voters(state: &State) -> Vec<RosterVoter> {
     let rows = state.roster().into_iter().map(|row| row.node);
     let voters = rows.filter(|node| node.record.role == Role::Voter);
     let voters = voters.map(|node| RosterVoter {
@@ -209,16 +211,16 @@ mod tests {
     use super::*;
 
     fn with(settings: &[(&str, &str)]) -> Result<Option<AutopilotPolicy>, String> {
-        let mut story = Script::new();
+        let mut script = Script::new();
         for (key, value) in settings {
-            story.line(&format!("set {key} to {value}")).unwrap();
+            script.line(&format!("set {key} to {value}")).unwrap();
         }
-        policy(story.state())
+        policy(script.state())
     }
 
     /// Missing settings use defaults. An invalid value pauses autopilot, and the error names it.
     #[test]
-    fn settings_are_read_or_refused_by_name() {
+    fn autopilot_settings_are_parsed_and_validated() {
         let usual = with(&[]).unwrap().unwrap();
         assert_eq!(usual.voters, None);
         assert_eq!(usual.replace_after, Millis::from_secs(300));

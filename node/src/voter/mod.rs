@@ -31,22 +31,22 @@ use super::blob_gc;
 use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located, Request, Response, WORK_WAIT_MAX};
-use super::queries::Answers;
-use super::trust::{Issuer, news, permit};
+use super::queries::QueryHandler;
+use super::trust::{Issuer, authority_state, permit};
 use crate::leader::promotion::lineage;
-use crate::sessions::SignsOfLife;
+use crate::sessions::KeepAlives;
 
 /// The timeout for committing a command. The client then retries.
-const PROPOSE_MAX: Duration = Duration::from_secs(2);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a linearizable read barrier.
-const READ_MAX: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The voter's side of the client protocol.
 pub struct VoterService {
     raft: RaftNode,
     mesh: SharedMesh,
-    answers: Arc<Answers>,
-    signs: Arc<SignsOfLife>,
+    answers: Arc<QueryHandler>,
+    keep_alives: Arc<KeepAlives>,
     waiting: Arc<WaitingRoom>,
     introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     /// Set after construction, because the issuer depends on this service.
@@ -60,11 +60,11 @@ impl VoterService {
         raft: RaftNode,
         mesh: SharedMesh,
         clock: Arc<dyn Clock>,
-        answers: Arc<Answers>,
+        answers: Arc<QueryHandler>,
         introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     ) -> Self {
         Self {
-            signs: Arc::new(SignsOfLife::new(raft.clone(), clock)),
+            keep_alives: Arc::new(KeepAlives::new(raft.clone(), clock)),
             waiting: WaitingRoom::open(raft.clone()),
             raft,
             mesh,
@@ -75,7 +75,7 @@ impl VoterService {
     }
 
     /// Renews certificates with `issuer` from now on. A second call changes nothing.
-    pub fn renew_with(&self, issuer: Arc<Issuer>) {
+    pub fn set_issuer(&self, issuer: Arc<Issuer>) {
         self.issuer.get_or_init(|| issuer);
     }
 
@@ -103,8 +103,8 @@ impl VoterService {
     }
 
     /// Returns the tracker of worker keep-alives.
-    pub fn signs(&self) -> Arc<SignsOfLife> {
-        Arc::clone(&self.signs)
+    pub fn keep_alives(&self) -> Arc<KeepAlives> {
+        Arc::clone(&self.keep_alives)
     }
 
     fn node_of(&self, caller: Caller) -> NodeId {
@@ -129,14 +129,14 @@ impl VoterService {
             };
         }
         // The command must not halt voters that run an older build either.
-        if self.stops_others(&command.body).is_some() {
+        if self.level_refusal(&command.body).is_some() {
             // Reject only after a read barrier, because a standby node's state is empty.
-            if self.raft.linearizable(READ_MAX).await.is_err() {
+            if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
                 return self.not_leader();
             }
             let level = self.raft.read(|_, state| state.level());
             command.body = command.body.at_level(level);
-            if let Some(refusal) = self.stops_others(&command.body) {
+            if let Some(refusal) = self.level_refusal(&command.body) {
                 let reason = refusal.to_string();
                 return Response::Invalid { reason };
             }
@@ -146,7 +146,7 @@ impl VoterService {
             command.body = command.body.ordered_at(node);
         }
         let is_claim = matches!(command.body, Body::Claim { .. });
-        let outcome = self.raft.propose(command, PROPOSE_MAX).await;
+        let outcome = self.raft.propose(command, PROPOSE_TIMEOUT).await;
         if is_claim {
             self.waiting.claimed(node);
         }
@@ -163,7 +163,7 @@ impl VoterService {
     }
 
     /// Returns a refusal if some voter's build might not support the command or the level that it raises.
-    fn stops_others(&self, body: &Body) -> Option<Refusal> {
+    fn level_refusal(&self, body: &Body) -> Option<Refusal> {
         let checked = self.raft.read(|_, state| match body {
             Body::UpgradeTo { level, advertised } => state.check_upgrade(*level, advertised),
             body => state.check_level(body),
@@ -172,7 +172,11 @@ impl VoterService {
     }
 
     async fn change_members(&self, order: MemberOrder, expected: Option<LogIndex>) -> Response {
-        match self.raft.change_members(order, expected, PROPOSE_MAX).await {
+        match self
+            .raft
+            .change_members(order, expected, PROPOSE_TIMEOUT)
+            .await
+        {
             Ok(progress) => Response::Members {
                 progress,
                 members_index: self.raft.status().members_index,
@@ -185,7 +189,7 @@ impl VoterService {
 
     /// True if this node is neither a voter nor in contact with a leader, so that its state must not be served. A voter
     /// without a leader still has the last known state.
-    fn is_aside(&self) -> bool {
+    fn is_detached(&self) -> bool {
         let status = self.raft.status();
         let mut members = status.members.iter();
         let votes = members.any(|member| member.node == status.node && member.voter);
@@ -218,7 +222,7 @@ impl VoterService {
     /// timeout old, which is less than the grace period, so no job runs twice.
     async fn keep_alive(&self, session: SessionId, held: Vec<(JobId, Token)>) -> Response {
         // Record it even without a quorum, so that the session survives if the quorum returns.
-        self.signs.heard(session);
+        self.keep_alives.heard(session);
         if !self.raft.leads() {
             return self.not_leader();
         }
@@ -241,7 +245,7 @@ impl VoterService {
             return Response::KeptAlive { stop };
         }
         // Stop jobs only after a read barrier, because a new leader may not have applied all entries.
-        if self.raft.linearizable(READ_MAX).await.is_err() {
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return self.not_leader();
         }
         match self.raft.read(look) {
@@ -252,12 +256,12 @@ impl VoterService {
 
     /// Reads linearizably, because a stale state could make nodes trust a retired authority.
     async fn authorities(&self) -> Response {
-        if self.raft.linearizable(READ_MAX).await.is_err() {
-            let retry_after = Millis::from(READ_MAX);
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
+            let retry_after = Millis::from(READ_TIMEOUT);
             return Response::Overloaded { retry_after };
         }
         Response::Authorities {
-            news: self.raft.read(|_, state| news(state)),
+            authority_state: self.raft.read(|_, state| authority_state(state)),
         }
     }
 
@@ -274,8 +278,8 @@ impl VoterService {
         }
     }
 
-    async fn champion(&self, configuration: &ConfigurationName) -> Response {
-        if self.raft.linearizable(READ_MAX).await.is_err() {
+    async fn selfplay_model(&self, configuration: &ConfigurationName) -> Response {
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return self.not_leader();
         }
         let members = self.raft.status().members.into_iter();
@@ -285,21 +289,21 @@ impl VoterService {
             let models = state.models(configuration).cloned();
             (models.collect::<Vec<_>>(), state.champion(configuration))
         });
-        Response::Champion {
-            model: lineage::player(&models, champion, &voters),
+        Response::SelfplayModel {
+            model: lineage::selfplay_model(&models, champion, &voters),
         }
     }
 
-    async fn named(&self, blobs: &[BlobHash]) -> Response {
+    async fn referenced(&self, blobs: &[BlobHash]) -> Response {
         // A stale state would let the caller delete recently registered blobs.
-        if self.raft.linearizable(READ_MAX).await.is_err() {
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return self.not_leader();
         }
         let (keep, named) = self
             .raft
-            .read(|_, state| (blob_gc::keep_unnamed(state), state.named(blobs)));
+            .read(|_, state| (blob_gc::retention(state), state.named(blobs)));
         match keep {
-            Ok(keep) => Response::Named {
+            Ok(keep) => Response::Referenced {
                 blobs: named.into_iter().collect(),
                 keep,
             },
@@ -349,7 +353,7 @@ impl LocalService for VoterService {
             if let Err(reason) = self.check(caller, &request) {
                 return Response::Invalid { reason };
             }
-            if let Request::Locate { blobs, .. } | Request::Named { blobs } = &request
+            if let Request::Locate { blobs, .. } | Request::Referenced { blobs } = &request
                 && blobs.len() > LOCATE_BLOBS_MAX
             {
                 let reason = format!(
@@ -371,12 +375,14 @@ impl LocalService for VoterService {
                     };
                     self.wait_work(worker).await
                 }
-                Request::Champion { configuration } => self.champion(&configuration).await,
-                Request::Named { blobs } => self.named(&blobs).await,
+                Request::SelfplayModel { configuration } => {
+                    self.selfplay_model(&configuration).await
+                }
+                Request::Referenced { blobs } => self.referenced(&blobs).await,
                 Request::Locate {
                     configuration,
                     blobs,
-                } => match self.is_aside() {
+                } => match self.is_detached() {
                     true => self.not_leader(),
                     false => self.locate(&configuration, &blobs),
                 },
@@ -401,7 +407,7 @@ impl LocalService for VoterService {
                         retry_after: Millis::from_secs(1),
                     },
                 },
-                Request::Revoked if self.is_aside() => self.not_leader(),
+                Request::Revoked if self.is_detached() => self.not_leader(),
                 Request::Revoked => Response::Revoked {
                     nodes: self
                         .raft

@@ -17,10 +17,10 @@ use crate::bootstrap::{self, Introductions};
 use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
 use crate::compose::{Parts, Started, Task};
-use crate::leader::Chores;
-use crate::queries::Answers;
+use crate::leader::Scheduler;
+use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
-use crate::trust::{Issuer, follow_own, follow_state};
+use crate::trust::{Issuer, watch_authorities, watch_revocations};
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
 /// election.
@@ -44,7 +44,7 @@ impl Parts {
         let raft = self.consensus.spawn(opening).await??;
         let known = self.introductions();
         let report = Arc::new(watch::Sender::new(AutopilotReport::default()));
-        let answers = Arc::new(Answers::new(
+        let answers = Arc::new(QueryHandler::new(
             self.config.name.clone(),
             raft.clone(),
             Arc::clone(&self.mesh),
@@ -68,11 +68,11 @@ impl Parts {
             ))
         };
         let clients = self.clients(Some((service.clone(), raft.clone())));
-        self.keeper.order_with(clients.make());
+        self.keeper.set_rotation_client(clients.make());
         answers.client.get_or_init(|| Arc::new(clients.make()));
         let issuer = self.issuer(&raft, &clients);
         if let Some(issuer) = &issuer {
-            service.renew_with(Arc::clone(issuer));
+            service.set_issuer(Arc::clone(issuer));
         }
         self.serve(Some(raft.clone()), service.clone(), issuer);
         self.watch_consensus(&raft, &known);
@@ -83,11 +83,11 @@ impl Parts {
             Ok(())
         }));
         tasks.push(self.autopilot(&raft, report));
-        let edge = self.edge(answers, &clients);
+        let http_handlers = self.http_handlers(answers, &clients);
         Ok(Started {
             raft: Some(raft),
             clients,
-            edge,
+            http_handlers,
             tasks,
         })
     }
@@ -117,14 +117,14 @@ impl Parts {
         let keeper = SessionKeeper {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
-            signs: service.signs(),
+            keep_alives: service.keep_alives(),
         };
         let stopping = self.stopping.clone();
         let sessions = async move {
             keeper.run(stopping).await;
             Ok(())
         };
-        let chores = Chores::new(
+        let scheduler = Scheduler::new(
             raft.clone(),
             Arc::clone(&self.mesh),
             self.cluster,
@@ -132,8 +132,8 @@ impl Parts {
             clients.make(),
         );
         let stopping = self.stopping.clone();
-        let chores = async move {
-            chores.run(stopping).await;
+        let scheduler = async move {
+            scheduler.run(stopping).await;
             Ok(())
         };
         let keeper = ArchiveKeeper {
@@ -154,7 +154,7 @@ impl Parts {
             replication::run(raft, mesh, blobs, client, stopping).await;
             Ok(())
         };
-        let authorities = follow_own(
+        let authorities = watch_authorities(
             Arc::clone(&self.keeper),
             followed.clone(),
             clients.make(),
@@ -164,7 +164,7 @@ impl Parts {
             authorities.await;
             Ok(())
         };
-        let revoked = follow_state(followed, Arc::clone(&self.quic), self.stopping.clone());
+        let revoked = watch_revocations(followed, Arc::clone(&self.quic), self.stopping.clone());
         let revoked = async move {
             revoked.await;
             Ok(())
@@ -173,7 +173,7 @@ impl Parts {
             self.work.spawn(revoked),
             self.work.spawn(authorities),
             self.work.spawn(sessions),
-            self.work.spawn(chores),
+            self.work.spawn(scheduler),
             self.work.spawn(copies),
             self.work.spawn(archive),
             self.work.spawn(self.admit(clients)),

@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::blobs::{BlobAccess, TooLarge};
-use crate::client::{Client, deadlines};
+use crate::client::{NodeClient, deadlines};
 use crate::gossip::SharedMesh;
 use crate::protocol::Holder;
 
 /// The interval between checks of the registry.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// One in this many checks also verifies that already copied files still exist.
 const THOROUGH_EVERY: u64 = 60;
 
@@ -32,7 +32,7 @@ struct Wanted {
     bytes: u64,
     manifest: BlobHash,
     /// True if the state lists this node as a holder.
-    is_said: bool,
+    is_holder: bool,
     holders: Vec<(NodeId, Option<String>)>,
 }
 
@@ -41,7 +41,7 @@ pub async fn run(
     raft: RaftNode,
     mesh: SharedMesh,
     blobs: Arc<BlobAccess>,
-    client: Client,
+    client: NodeClient,
     mut stopping: watch::Receiver<bool>,
 ) {
     tokio::select! {
@@ -51,20 +51,20 @@ pub async fn run(
     }
 }
 
-async fn keep(raft: &RaftNode, mesh: &SharedMesh, blobs: &BlobAccess, client: &Client) {
-    let mut looks = interval(EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn keep(raft: &RaftNode, mesh: &SharedMesh, blobs: &BlobAccess, client: &NodeClient) {
+    let mut checks = interval(INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Remember oversized models, so that they are not downloaded again.
     let mut refused = BTreeSet::new();
     for look in 0_u64.. {
-        looks.tick().await;
+        checks.tick().await;
         let is_thorough = look.is_multiple_of(THOROUGH_EVERY);
         let mut all = raft.read(|_, state| wanted(state, raft.node(), is_thorough));
         refused.retain(|model| all.iter().any(|wanted| wanted.weights == *model));
         all.retain(|wanted| !refused.contains(&wanted.weights));
         for wanted in all {
             let is_here = |blob| blobs.local(blob).is_some();
-            if wanted.is_said && is_here(&wanted.weights) && is_here(&wanted.manifest) {
+            if wanted.is_holder && is_here(&wanted.weights) && is_here(&wanted.manifest) {
                 continue;
             }
             let addresses = mesh.members();
@@ -97,7 +97,7 @@ async fn copy(
     wanted: &Wanted,
     holders: &[Holder],
     blobs: &BlobAccess,
-    client: &Client,
+    client: &NodeClient,
     node: NodeId,
 ) -> anyhow::Result<()> {
     blobs.fetch_manifest(wanted.manifest, holders).await?;
@@ -136,7 +136,7 @@ fn wanted(state: &State, node: NodeId, is_thorough: bool) -> Vec<Wanted> {
                 weights: model.record.hash,
                 bytes: model.record.bytes,
                 manifest: model.record.manifest,
-                is_said: model.holders.contains(&node),
+                is_holder: model.holders.contains(&node),
                 holders: model
                     .holders
                     .iter()
@@ -163,7 +163,7 @@ mod tests {
 
     /// A champion above the size limit would exist only on the worker that trained it.
     #[test]
-    fn every_network_is_copied() {
+    fn every_network_fits_the_copy_limit() {
         for configuration in Configuration::ALL {
             for shape in NetShape::ALL {
                 let values = Layout::new(dims_of(shape, configuration)).len() as u64;

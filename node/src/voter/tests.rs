@@ -32,11 +32,11 @@ use super::VoterService;
 use crate::NodeConfig;
 use crate::blobs::BlobAccess;
 use crate::bootstrap::{self, Introductions};
-use crate::client::{Caller, Client, LocalService as _, VoterDirectory, deadlines};
-use crate::gossip::{MeshMember, MeshView, Told};
-use crate::http::Answerer;
+use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
+use crate::gossip::{MemberMetadata, MeshMember, MeshView};
+use crate::http::QueryService;
 use crate::protocol::{Request, Response};
-use crate::queries::Answers;
+use crate::queries::QueryHandler;
 use crate::reach::Reach;
 use crate::trust::Expiries;
 use riftmesh_api::answers::{Envelope, Query, ReadWish, is_confirmed};
@@ -79,12 +79,12 @@ fn config(i: u64) -> NodeConfig {
 }
 
 /// A disk that acks writes immediately and records every entry at index 0.
-struct Prompt {
+struct InstantDisk {
     log: Arc<dyn LogEngine>,
     begun: Arc<Mutex<BTreeSet<Vec<u8>>>>,
 }
 
-impl LogQueue for Prompt {
+impl LogQueue for InstantDisk {
     fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
         for op in &ops {
             if let LogOp::Append { index: 0, bytes } = op {
@@ -108,13 +108,13 @@ impl Clock for PausedClock {
 }
 
 /// A mesh without members.
-struct Silence;
+struct EmptyMesh;
 
-impl MeshView for Silence {
+impl MeshView for EmptyMesh {
     fn members(&self) -> Vec<MeshMember> {
         Vec::new()
     }
-    fn told(&self) -> BTreeMap<NodeId, Told> {
+    fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata> {
         BTreeMap::new()
     }
     fn traffic(&self, _: NodeId) -> Option<PeerTraffic> {
@@ -127,7 +127,7 @@ impl MeshView for Silence {
 
 struct Voter {
     raft: RaftNode,
-    answers: Arc<Answers>,
+    answers: Arc<QueryHandler>,
     service: VoterService,
 }
 
@@ -177,7 +177,7 @@ impl Machines {
         let store = |i| {
             let mut store = RaftStore::in_memory();
             let (log, begun) = (Arc::clone(&store.log), Arc::clone(&begun));
-            store.disk = Disk::Simulated(Arc::new(Prompt { log, begun }));
+            store.disk = Disk::Simulated(Arc::new(InstantDisk { log, begun }));
             (i, store)
         };
         Self {
@@ -214,15 +214,15 @@ impl Machines {
             authority: Millis(u64::MAX),
         };
         let blobs = BlobAccess::new(Arc::clone(&self.blobs), shared.clone(), NodeId(i));
-        let answers = Arc::new(Answers::new(
+        let answers = Arc::new(QueryHandler::new(
             i.to_string(),
             raft.clone(),
-            Arc::new(Silence),
+            Arc::new(EmptyMesh),
             Arc::new(blobs),
             watch::Sender::new(expires).subscribe(),
             watch::Sender::new(AutopilotReport::default()).subscribe(),
         ));
-        let client = Client::new(shared.clone(), Arc::new(config(i)), None, i);
+        let client = NodeClient::new(shared.clone(), Arc::new(config(i)), None, i);
         answers.client.get_or_init(|| Arc::new(client));
         let reach = Reach {
             listen: address(i),
@@ -237,7 +237,7 @@ impl Machines {
         };
         let service = VoterService::new(
             raft.clone(),
-            Arc::new(Silence),
+            Arc::new(EmptyMesh),
             self.clock.clone(),
             answers.clone(),
             introduction,
@@ -288,13 +288,13 @@ fn no_blobs() -> (tempfile::TempDir, Arc<BlobStore>) {
 /// A partitioned leader must not ack keep-alives, because the new leader would not see them and would regrant the jobs.
 /// It responds with `NotLeader`, and the worker finds the new leader.
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_quorum_keeps_no_worker_at_work() {
+async fn leader_without_a_quorum_acks_no_keep_alives() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
     let old = machines.leader(&ALL).await;
     let worker = NodeId(9);
     let link = machines.network.link(worker, address(9));
-    let client = Client::new(link.clone(), Arc::new(config(9)), None, 1);
+    let client = NodeClient::new(link.clone(), Arc::new(config(9)), None, 1);
     let admit = Body::AdmitNode(NodeRecord {
         id: worker,
         name: "w".to_owned(),
@@ -357,12 +357,12 @@ async fn a_leader_without_a_quorum_keeps_no_worker_at_work() {
 
 /// The client lane has the same limit as HTTP, so that no listing holds the state lock for long.
 #[tokio::test(start_paused = true)]
-async fn nobody_gets_every_job_at_once() {
+async fn job_listing_is_capped() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
     machines.leader(&ALL).await;
     let link = machines.network.link(NodeId(9), address(9));
-    let client = Client::new(link, Arc::new(config(9)), None, 1);
+    let client = NodeClient::new(link, Arc::new(config(9)), None, 1);
     let name: ConfigurationName = "hex8_2p".parse().unwrap();
     for _ in 0..5 {
         let jobs = vec![JobSpec::plain(JobKind::Selfplay, name.clone(), "{}"); SUBMIT_JOBS_MAX];
@@ -465,12 +465,12 @@ async fn one_new_job_brings_few_claims() {
 /// A cluster at an older level receives the older rollback command, so the refusal is about the unknown model and not
 /// the level.
 #[tokio::test(start_paused = true)]
-async fn an_older_cluster_hears_what_it_knows() {
+async fn commands_are_downgraded_to_the_cluster_level() {
     let (_folder, blobs) = no_blobs();
     let machines = Machines::all(&blobs).await;
     machines.leader(&ALL).await;
     let link = machines.network.link(NodeId(9), address(9));
-    let client = Client::new(link, Arc::new(config(9)), None, 1);
+    let client = NodeClient::new(link, Arc::new(config(9)), None, 1);
     let rollback = Body::PutBack {
         configuration: "hex8_2p".parse().unwrap(),
         model: BlobHash([1; 32]),
@@ -484,7 +484,7 @@ async fn an_older_cluster_hears_what_it_knows() {
 
 /// A partitioned leader or follower reports the missing quorum before an HTTP client would fail over.
 #[tokio::test(start_paused = true)]
-async fn who_is_cut_off_says_so_in_time() {
+async fn partitioned_voter_answers_unconfirmed_in_time() {
     let (_folder, blobs) = no_blobs();
     for asked in [RaftRole::Leader, RaftRole::Follower] {
         let machines = Machines::all(&blobs).await;
@@ -500,7 +500,7 @@ async fn who_is_cut_off_says_so_in_time() {
         let answers = &machines.voters[&lonely].0.answers;
         for _ in 0..20 {
             let begin = Instant::now();
-            let answer = Answerer::answer(&**answers, Query::Leader, ReadWish::Newest);
+            let answer = QueryService::answer(&**answers, Query::Leader, ReadWish::Newest);
             let answer = answer.await.unwrap();
             let took = begin.elapsed();
             assert!(took < Duration::from_millis(1_300), "{asked:?}: {took:?}");

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const CLAIMS_WITHIN: Duration = Duration::from_secs(1);
 /// The minimum interval between checks. With many idle workers a check is slow, and it blocks the application of
 /// entries.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// The maximum wait on an idle log, so that missing claims are noticed.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The waiting workers, and the woken workers that have yet to claim.
 pub struct WaitingRoom {
@@ -32,13 +32,13 @@ struct Workers {
     /// Keyed by arrival order.
     waiting: BTreeMap<u64, Waiting>,
     /// The woken workers, with their wake-up times.
-    called: BTreeMap<NodeId, (IdleWorker, Instant)>,
-    came: u64,
+    woken: BTreeMap<NodeId, (IdleWorker, Instant)>,
+    arrivals: u64,
 }
 
 struct Waiting {
     worker: IdleWorker,
-    call: oneshot::Sender<()>,
+    wake: oneshot::Sender<()>,
 }
 
 impl WaitingRoom {
@@ -54,11 +54,11 @@ impl WaitingRoom {
             loop {
                 applied.mark_unchanged();
                 match looking.upgrade() {
-                    Some(room) => room.look(),
+                    Some(room) => room.wake_for_ready_jobs(),
                     None => return,
                 }
-                sleep(LOOK_PAUSE).await;
-                if let Ok(Err(_)) = timeout(LOOK_AGAIN, applied.changed()).await {
+                sleep(CHECK_INTERVAL_MIN).await;
+                if let Ok(Err(_)) = timeout(CHECK_INTERVAL_MAX, applied.changed()).await {
                     return;
                 }
             }
@@ -68,62 +68,62 @@ impl WaitingRoom {
 
     /// Waits until there is work for this worker. Returns false at `end`, or if the same worker polls again.
     pub async fn wait(&self, worker: IdleWorker, end: Instant) -> bool {
-        let (call, called) = oneshot::channel();
+        let (wake, woken) = oneshot::channel();
         let place = {
             let mut workers = self.workers();
-            workers.called.remove(&worker.node);
+            workers.woken.remove(&worker.node);
             workers
                 .waiting
                 .retain(|_, other| other.worker.node != worker.node);
-            workers.came += 1;
-            let place = workers.came;
-            workers.waiting.insert(place, Waiting { worker, call });
+            workers.arrivals += 1;
+            let place = workers.arrivals;
+            workers.waiting.insert(place, Waiting { worker, wake });
             place
         };
         let _place = Place { room: self, place };
         // Check now, because work may be ready and the log idle.
-        self.look_for(place);
-        matches!(timeout_at(end, called).await, Ok(Ok(())))
+        self.wake_if_ready(place);
+        matches!(timeout_at(end, woken).await, Ok(Ok(())))
     }
 
     /// Records that a worker's claim was answered, and offers the remaining jobs to others.
     pub fn claimed(&self, node: NodeId) {
-        if self.workers().called.remove(&node).is_some() {
-            self.look();
+        if self.workers().woken.remove(&node).is_some() {
+            self.wake_for_ready_jobs();
         }
     }
 
     /// Wakes workers for the ready jobs.
-    fn look(&self) {
-        self.call(|_| true);
+    fn wake_for_ready_jobs(&self) {
+        self.wake(|_| true);
     }
 
     /// Considers only the new worker at `place`.
-    fn look_for(&self, place: u64) {
-        self.call(|other| other == place);
+    fn wake_if_ready(&self, place: u64) {
+        self.wake(|other| other == place);
     }
 
-    fn call(&self, is_asked: impl Fn(u64) -> bool) {
+    fn wake(&self, is_asked: impl Fn(u64) -> bool) {
         let mut workers = self.workers();
         let late = |at: &Instant| at.elapsed() > CLAIMS_WITHIN;
-        workers.called.retain(|_, (_, at)| !late(at));
+        workers.woken.retain(|_, (_, at)| !late(at));
         let waiting = workers.waiting.iter();
         let waiting: Vec<_> = waiting.filter(|(place, _)| is_asked(**place)).collect();
         if waiting.is_empty() {
             return;
         }
-        let called = workers.called.values().map(|(worker, _)| worker);
+        let woken = workers.woken.values().map(|(worker, _)| worker);
         let calls = self.raft.read(|_, state| {
-            state.workers_to_call(called, waiting.iter().map(|(_, other)| &other.worker))
+            state.workers_to_call(woken, waiting.iter().map(|(_, other)| &other.worker))
         });
         let calls: BTreeSet<u64> = calls.into_iter().map(|at| *waiting[at].0).collect();
         for place in calls {
-            let Some(Waiting { worker, call }) = workers.waiting.remove(&place) else {
+            let Some(Waiting { worker, wake }) = workers.waiting.remove(&place) else {
                 continue;
             };
             // Do not wait for a claim from a worker that has disconnected.
-            if call.send(()).is_ok() {
-                workers.called.insert(worker.node, (worker, Instant::now()));
+            if wake.send(()).is_ok() {
+                workers.woken.insert(worker.node, (worker, Instant::now()));
             }
         }
     }

@@ -7,27 +7,27 @@ use std::time::{Duration, Instant};
 use riftmesh_base::Token;
 use riftmesh_statemachine::job::{DeviceNeed, Needs};
 
-use crate::gossip::metadata::RESTING_BYTES_MAX;
+use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::job::fault::MachineFault;
 
 /// The maximum cooldown.
-const REST_MAX: Duration = Duration::from_secs(3_600);
+const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 
 /// A worker's devices. Jobs are spread over them, and a machine fault starts a cooldown.
 #[derive(Debug)]
-pub struct WorkerDevices(Mutex<Vec<Place>>);
+pub struct WorkerDevices(Mutex<Vec<DeviceState>>);
 
 #[derive(Debug)]
-struct Place {
+struct DeviceState {
     name: String,
     /// Keyed by fencing token, because a job can be granted again before its previous process has exited.
     jobs: BTreeMap<Token, Needs>,
-    rest: Option<Rest>,
+    cooldown: Option<Cooldown>,
 }
 
 /// The backoff state after consecutive machine faults.
 #[derive(Debug)]
-struct Rest {
+struct Cooldown {
     failures: u32,
     /// The time of the last fault.
     failed: Instant,
@@ -46,13 +46,13 @@ pub struct BoundDevice {
 }
 
 /// Returns the initial and maximum cooldown for a fault. Transient faults get a short one.
-fn rests(fault: MachineFault) -> (Duration, Duration) {
+fn cooldown_range(fault: MachineFault) -> (Duration, Duration) {
     match fault {
-        MachineFault::CannotStart => (Duration::from_secs(5), REST_MAX),
+        MachineFault::CannotStart => (Duration::from_secs(5), COOLDOWN_MAX),
         // Another node is at fault, and other jobs may not need it.
         MachineFault::MissingInput => (Duration::from_secs(5), Duration::from_secs(60)),
         MachineFault::NoSpace | MachineFault::NoDevice | MachineFault::Stalled => {
-            (Duration::from_secs(60), REST_MAX)
+            (Duration::from_secs(60), COOLDOWN_MAX)
         }
     }
 }
@@ -60,108 +60,116 @@ fn rests(fault: MachineFault) -> (Duration, Duration) {
 impl WorkerDevices {
     /// Uses the given CUDA devices, or the CPU if there are none.
     pub fn new(cuda: &[String]) -> Self {
-        let place = |name: &str| Place {
+        let state = |name: &str| DeviceState {
             name: name.to_owned(),
             jobs: BTreeMap::new(),
-            rest: None,
+            cooldown: None,
         };
         Self(Mutex::new(match cuda {
-            [] => vec![place("cpu")],
-            names => names.iter().map(|name| place(name)).collect(),
+            [] => vec![state("cpu")],
+            names => names.iter().map(|name| state(name)).collect(),
         }))
     }
 
     /// Binds a job to the least loaded device. Prefers devices without a cooldown, then fewer jobs that require CUDA,
     /// then fewer used slots.
     pub fn bind(self: &Arc<Self>, token: Token, needs: Needs, now: Instant) -> BoundDevice {
-        let mut places = self.places();
-        let load = |place: &Place| {
-            let jobs = || place.jobs.values();
+        let mut states = self.states();
+        let load = |state: &DeviceState| {
+            let jobs = || state.jobs.values();
             let wanted = jobs().filter(|needs| needs.device == DeviceNeed::Cuda);
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
-            (place.resting(now).is_some(), wanted.count(), slots)
+            (state.cooldown_reason(now).is_some(), wanted.count(), slots)
         };
-        let loads = places.iter().map(load).enumerate();
+        let loads = states.iter().map(load).enumerate();
         let least = loads.min_by_key(|(index, load)| (*load, *index));
         let index = least.map_or(0, |(index, _)| index);
-        let place = &mut places[index];
-        place.jobs.insert(token, needs);
+        let state = &mut states[index];
+        state.jobs.insert(token, needs);
         BoundDevice {
             devices: Arc::clone(self),
             index,
             token,
-            name: place.name.clone(),
+            name: state.name.clone(),
             since: now,
         }
     }
 
     /// True if at least one device is not in cooldown.
-    pub fn any_fit(&self, now: Instant) -> bool {
+    pub fn any_available(&self, now: Instant) -> bool {
         !self
-            .places()
+            .states()
             .iter()
-            .all(|place| place.resting(now).is_some())
+            .all(|state| state.cooldown_reason(now).is_some())
     }
 
     /// Describes the current cooldowns for operators, or returns `None` if there are none.
-    pub fn resting(&self, now: Instant) -> Option<String> {
-        let places = self.places();
-        let resting = places
+    pub fn cooldown_reason(&self, now: Instant) -> Option<String> {
+        let states = self.states();
+        let cooldown_reason = states
             .iter()
-            .filter_map(|place| Some((&place.name, place.resting(now)?)));
-        let resting: Vec<_> = resting.collect();
-        let (_, first) = resting.first()?;
-        let same = resting.iter().all(|(_, why)| why == first);
-        let mut text = match same && resting.len() == places.len() {
+            .filter_map(|state| Some((&state.name, state.cooldown_reason(now)?)));
+        let cooldown_reason: Vec<_> = cooldown_reason.collect();
+        let (_, first) = cooldown_reason.first()?;
+        let same = cooldown_reason.iter().all(|(_, why)| why == first);
+        let mut text = match same && cooldown_reason.len() == states.len() {
             true => (*first).to_owned(),
             false => {
-                let each = resting.iter().map(|(name, why)| format!("{name}: {why}"));
+                let each = cooldown_reason
+                    .iter()
+                    .map(|(name, why)| format!("{name}: {why}"));
                 each.collect::<Vec<_>>().join("; ")
             }
         };
-        text.truncate(text.floor_char_boundary(RESTING_BYTES_MAX));
+        text.truncate(text.floor_char_boundary(COOLDOWN_REASON_BYTES_MAX));
         Some(text)
     }
 
     /// Returns each device's name and number of jobs.
     pub fn jobs(&self) -> Vec<(String, usize)> {
-        let places = self.places();
-        let jobs = places
+        let states = self.states();
+        let jobs = states
             .iter()
-            .map(|place| (place.name.clone(), place.jobs.len()));
+            .map(|state| (state.name.clone(), state.jobs.len()));
         jobs.collect()
     }
 
-    fn places(&self) -> MutexGuard<'_, Vec<Place>> {
+    fn states(&self) -> MutexGuard<'_, Vec<DeviceState>> {
         // Ignore poisoning, because no update can be interrupted halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Place {
+impl DeviceState {
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
-        let before = self.rest.as_ref().map_or(0, |rest| rest.failures);
+        let before = self
+            .cooldown
+            .as_ref()
+            .map_or(0, |cooldown| cooldown.failures);
         // Faults during a cooldown do not double it, because jobs that started together fail together.
-        let failures = match self.resting(now) {
+        let failures = match self.cooldown_reason(now) {
             Some(_) => before,
             None => before.saturating_add(1),
         };
-        let (first, longest) = rests(fault);
+        let (first, longest) = cooldown_range(fault);
         let doublings = failures.saturating_sub(1).min(16);
-        let rest = (first * (1 << doublings)).min(longest);
-        self.rest = Some(Rest {
+        let cooldown = (first * (1 << doublings)).min(longest);
+        self.cooldown = Some(Cooldown {
             failures,
             failed: now,
-            until: now + rest,
+            until: now + cooldown,
             why: format!("{fault}: {why}"),
         });
-        rest
+        cooldown
     }
 
     /// Returns the reason for the current cooldown, if any.
-    fn resting(&self, now: Instant) -> Option<&str> {
-        let rest = self.rest.as_ref().filter(|rest| now < rest.until)?;
-        Some(&rest.why)
+    fn cooldown_reason(&self, now: Instant) -> Option<&str> {
+        let cooldown = self
+            .cooldown
+            .as_ref()
+            .filter(|cooldown| now < cooldown.until)?;
+        Some(&cooldown.why)
     }
 }
 
@@ -174,32 +182,32 @@ impl BoundDevice {
     /// Starts a cooldown and returns its length. A missing or hung device affects only itself; other faults affect all
     /// devices.
     pub fn fail(&self, fault: MachineFault, why: &str, now: Instant) -> Duration {
-        let mut places = self.devices.places();
+        let mut states = self.devices.states();
         match fault {
             MachineFault::NoDevice | MachineFault::Stalled => {
-                places[self.index].fail(fault, why, now)
+                states[self.index].fail(fault, why, now)
             }
             MachineFault::CannotStart | MachineFault::NoSpace | MachineFault::MissingInput => {
-                let rests = places.iter_mut().map(|place| place.fail(fault, why, now));
-                rests.max().unwrap_or_default()
+                let cooldowns = states.iter_mut().map(|state| state.fail(fault, why, now));
+                cooldowns.max().unwrap_or_default()
             }
         }
     }
 
     /// Records a success. It ends the cooldown only if the job started after the last fault.
     pub fn worked(&self) {
-        let place = &mut self.devices.places()[self.index];
-        if let Some(rest) = &place.rest
-            && rest.failed <= self.since
+        let state = &mut self.devices.states()[self.index];
+        if let Some(cooldown) = &state.cooldown
+            && cooldown.failed <= self.since
         {
-            place.rest = None;
+            state.cooldown = None;
         }
     }
 }
 
 impl Drop for BoundDevice {
     fn drop(&mut self) {
-        self.devices.places()[self.index].jobs.remove(&self.token);
+        self.devices.states()[self.index].jobs.remove(&self.token);
     }
 }
 
@@ -228,8 +236,8 @@ mod tests {
         let others = [5, 6].map(|job| bind(job, DeviceNeed::Any));
         assert_eq!(cuda.name(), "cuda:0");
         assert!(others.iter().all(|other| other.name() == "cuda:1"));
-        let told = [("cuda:0".to_owned(), 1), ("cuda:1".to_owned(), 2)];
-        assert_eq!(devices.jobs(), told);
+        let expected = [("cuda:0".to_owned(), 1), ("cuda:1".to_owned(), 2)];
+        assert_eq!(devices.jobs(), expected);
         drop((cuda, others));
         assert!(devices.jobs().iter().all(|(_, jobs)| *jobs == 0));
         let cpu = Arc::new(WorkerDevices::new(&[]));
@@ -241,7 +249,7 @@ mod tests {
 
     /// The cooldown doubles with each fault and resets after a success.
     #[test]
-    fn a_device_that_fails_rests() {
+    fn failed_device_enters_cooldown() {
         const FIRST: Duration = Duration::from_secs(60);
         let (devices, now) = (two(), Instant::now());
         let bind = |now| devices.bind(Token(1), needs(DeviceNeed::Any), now);
@@ -251,18 +259,18 @@ mod tests {
         assert_eq!(fail(&first, now), FIRST, "the same failure");
         drop(first);
         let text = "cuda:0: the device cannot be had: gone";
-        assert_eq!(devices.resting(now).as_deref(), Some(text));
+        assert_eq!(devices.cooldown_reason(now).as_deref(), Some(text));
         let second = bind(now);
         assert_eq!(second.name(), "cuda:1");
-        assert!(devices.any_fit(now));
+        assert!(devices.any_available(now));
         fail(&second, now);
         drop(second);
-        assert!(!devices.any_fit(now));
+        assert!(!devices.any_available(now));
         let text = "the device cannot be had: gone";
-        assert_eq!(devices.resting(now).as_deref(), Some(text));
+        assert_eq!(devices.cooldown_reason(now).as_deref(), Some(text));
         let later = now + FIRST;
-        assert!(devices.any_fit(later));
-        assert_eq!(devices.resting(later), None);
+        assert!(devices.any_available(later));
+        assert_eq!(devices.cooldown_reason(later), None);
         let again = bind(later);
         assert_eq!((again.name(), fail(&again, later)), ("cuda:0", 2 * FIRST));
         again.worked();
@@ -271,27 +279,27 @@ mod tests {
 
     /// A machine at its process limit can still finish running jobs, which does not show that a new one can start.
     #[test]
-    fn an_older_job_ends_no_rest() {
+    fn success_of_an_older_job_keeps_the_cooldown() {
         let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now());
         let later = now + Duration::from_secs(1);
         let older = devices.bind(Token(1), needs(DeviceNeed::Any), now);
         let newer = devices.bind(Token(2), needs(DeviceNeed::Any), later);
         newer.fail(MachineFault::CannotStart, "too many processes", later);
         older.worked();
-        assert!(!devices.any_fit(later));
+        assert!(!devices.any_available(later));
         devices
             .bind(Token(3), needs(DeviceNeed::Any), later)
             .worked();
-        assert!(devices.any_fit(later));
+        assert!(devices.any_available(later));
     }
 
     /// The reason is gossiped, so a long error message must be truncated.
     #[test]
-    fn a_long_reason_is_cut() {
+    fn long_cooldown_reason_is_truncated() {
         let devices = Arc::new(WorkerDevices::new(&[]));
         let now = Instant::now();
         let job = devices.bind(Token(1), needs(DeviceNeed::Any), now);
         job.fail(MachineFault::NoSpace, &"é".repeat(500), now);
-        assert!(devices.resting(now).unwrap().len() <= RESTING_BYTES_MAX);
+        assert!(devices.cooldown_reason(now).unwrap().len() <= COOLDOWN_REASON_BYTES_MAX);
     }
 }

@@ -16,18 +16,18 @@ use super::GrantedJob;
 use super::devices::BoundDevice;
 use super::process::{ChildEnd, JobChild, JobProgram};
 use super::report::{GrantEnd, report};
-use super::supervise::Followed;
+use super::supervise::SupervisionEnd;
 use crate::blobs::BlobAccess;
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
 use crate::job::wire::Assignment;
 
 /// The time left for reporting a job's result once the session starts to close.
-pub const LAST_WORDS_MAX: Duration = Duration::from_millis(700);
+pub const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Runs a single grant.
 pub struct GrantRunner {
-    pub client: Arc<Client>,
+    pub client: Arc<NodeClient>,
     pub blobs: Arc<BlobAccess>,
     pub node: NodeId,
     pub program: JobProgram,
@@ -42,7 +42,7 @@ pub struct GrantRunner {
 /// A signal from the session to a grant's runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantSignal {
-    GoOn,
+    Continue,
     /// The grant was fenced or cancelled. A cancellation waits for the process to exit.
     Over,
     /// The session ends, and all its grants with it.
@@ -68,9 +68,9 @@ impl GrantRunner {
             }
         });
         tokio::select! {
-            () = self.tell(&granted.grant, end) => {}
+            () = self.report_end(&granted.grant, end) => {}
             // A leader that cannot be reached must not hold up the end of the session.
-            () = last_words_are_over(&mut signal) => {}
+            () = final_report_deadline(&mut signal) => {}
         }
         if let Err(error) = std::fs::remove_dir_all(&scratch) {
             tracing::debug!(%error, path = %scratch.display(), "scratch directory");
@@ -108,15 +108,15 @@ impl GrantRunner {
             }
         };
         tracing::info!(job = %granted.grant.job, pid = child.pid(), "job process started");
-        let followed = tokio::select! {
-            followed = self.follow(granted, &prepared.unlisted, &mut child) => followed,
-            _ = signal.changed() => Followed::GrantOver,
+        let supervised = tokio::select! {
+            supervised = self.supervise(granted, &prepared.unlisted, &mut child) => supervised,
+            _ = signal.changed() => SupervisionEnd::GrantOver,
         };
-        let end = match followed {
-            Followed::Ended(end) => return self.conclude(granted, assignment, end).await,
-            Followed::GrantOver => GrantEnd::Stopped,
-            Followed::OverTime(limit) => GrantEnd::TimedOut(limit),
-            Followed::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
+        let end = match supervised {
+            SupervisionEnd::Ended(end) => return self.conclude(granted, assignment, end).await,
+            SupervisionEnd::GrantOver => GrantEnd::Stopped,
+            SupervisionEnd::OverTime(limit) => GrantEnd::TimedOut(limit),
+            SupervisionEnd::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
         };
         // SIGKILL also ends a process that was suspended with SIGSTOP.
         child.kill().await;
@@ -137,7 +137,7 @@ impl GrantRunner {
                 self.device.worked();
                 GrantEnd::Outputs(vec![output])
             }
-            ChildEnd::Stopped(saved) => GrantEnd::GaveWay(match saved {
+            ChildEnd::Stopped(saved) => GrantEnd::Preempted(match saved {
                 Some(saved) => Some(self.keep(saved).await?),
                 None => None,
             }),
@@ -162,11 +162,11 @@ impl GrantRunner {
 
     /// Starts a cooldown and releases the job, so that another machine can take it.
     fn cannot_run(&self, fault: MachineFault, why: String) -> GrantEnd {
-        let rest = self.device.fail(fault, &why, Instant::now().into_std());
+        let cooldown = self.device.fail(fault, &why, Instant::now().into_std());
         let device = self.device.name();
         tracing::error!(
             device,
-            ?rest,
+            ?cooldown,
             why,
             "{fault}: this machine takes no jobs for now"
         );
@@ -174,12 +174,12 @@ impl GrantRunner {
     }
 }
 
-/// Completes [`LAST_WORDS_MAX`] after the session starts to close.
-async fn last_words_are_over(signal: &mut watch::Receiver<GrantSignal>) {
+/// Completes [`FINAL_REPORT_TIMEOUT`] after the session starts to close.
+async fn final_report_deadline(signal: &mut watch::Receiver<GrantSignal>) {
     let leaves = |signal: &GrantSignal| *signal == GrantSignal::Leaving;
     // An error means that the session was dropped, which also counts as closing.
     drop(signal.wait_for(leaves).await);
-    tokio::time::sleep(LAST_WORDS_MAX).await;
+    tokio::time::sleep(FINAL_REPORT_TIMEOUT).await;
 }
 
 /// Empties the scratch directory, because files from an earlier run belong to expired grants.

@@ -31,10 +31,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 pub use self::devices::WorkerDevices;
-use self::grant::{GrantRunner, GrantSignal, LAST_WORDS_MAX};
+use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
 pub use self::process::JobProgram;
 use super::blobs::BlobAccess;
-use super::client::{Client, deadlines};
+use super::client::{NodeClient, deadlines};
 use super::protocol::{Request, Response, WORK_WAIT_MAX};
 use riftmesh_api::client::CallFailure;
 
@@ -45,7 +45,8 @@ const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// The part of [`LEAVE_MAX`] reserved for proposing the session's end.
 const GOODBYE_MIN: Duration = Duration::from_millis(200);
-const _: () = assert!(LAST_WORDS_MAX.as_millis() + GOODBYE_MIN.as_millis() < LEAVE_MAX.as_millis());
+const _: () =
+    assert!(FINAL_REPORT_TIMEOUT.as_millis() + GOODBYE_MIN.as_millis() < LEAVE_MAX.as_millis());
 
 /// The settings of a [`WorkerAgent`].
 pub struct AgentConfig {
@@ -77,8 +78,8 @@ pub struct AgentConfig {
 pub struct WorkerAgent {
     config: AgentConfig,
     /// The client for session commands, which must not queue behind the jobs' slow commands.
-    session_client: Arc<Client>,
-    job_clients: Box<dyn Fn() -> Client + Send + Sync>,
+    session_client: Arc<NodeClient>,
+    job_clients: Box<dyn Fn() -> NodeClient + Send + Sync>,
     blobs: Arc<BlobAccess>,
 }
 
@@ -112,8 +113,8 @@ impl WorkerAgent {
     /// another.
     pub fn new(
         config: AgentConfig,
-        session_client: Arc<Client>,
-        job_clients: Box<dyn Fn() -> Client + Send + Sync>,
+        session_client: Arc<NodeClient>,
+        job_clients: Box<dyn Fn() -> NodeClient + Send + Sync>,
         blobs: Arc<BlobAccess>,
     ) -> Self {
         Self {
@@ -261,13 +262,13 @@ impl WorkerAgent {
         self.leave(session).await;
         if let SessionEnd::Stopping = end {
             let left = LEAVE_MAX.saturating_sub(begin.elapsed());
-            self.say_goodbye(id, left.max(GOODBYE_MIN)).await;
+            self.close_session(id, left.max(GOODBYE_MIN)).await;
         }
         end
     }
 
     /// Closes the session, so that the leader need not wait for it to expire.
-    async fn say_goodbye(&self, session: SessionId, within: Duration) {
+    async fn close_session(&self, session: SessionId, within: Duration) {
         let reason = Loss::Left;
         let end = Body::ExpireSession { session, reason };
         if let Err(error) = self.session_client.propose(end, within).await {
@@ -287,7 +288,7 @@ impl WorkerAgent {
     }
 
     fn may_claim(&self, session: &Session) -> bool {
-        let fit = self.config.devices.any_fit(Instant::now().into_std());
+        let fit = self.config.devices.any_available(Instant::now().into_std());
         fit && self.free_slots(session) > 0 && session.may_launch()
     }
 
@@ -314,7 +315,7 @@ impl WorkerAgent {
         let now = Instant::now().into_std();
         let device = self.config.devices.bind(grant.token, grant.spec.needs, now);
         tracing::info!(job = %grant.job, kind = %grant.spec.kind, token = %grant.token, device = device.name(), "granted");
-        let (signal, signalled) = watch::channel(GrantSignal::GoOn);
+        let (signal, signalled) = watch::channel(GrantSignal::Continue);
         session.held.insert(
             grant.job,
             Held {
@@ -397,7 +398,7 @@ impl Session {
 }
 
 async fn keep_alive(
-    client: Arc<Client>,
+    client: Arc<NodeClient>,
     request: Request,
 ) -> (Instant, Result<Response, CallFailure>) {
     let sent = Instant::now();
@@ -412,7 +413,7 @@ async fn pause() -> Result<Option<Vec<GrantedJob>>, CallFailure> {
 
 /// Long-polls for work, then claims it. Returns `None` if no claim was made.
 async fn claim(
-    client: Arc<Client>,
+    client: Arc<NodeClient>,
     devices: Arc<WorkerDevices>,
     session: SessionId,
     slots: u16,
@@ -424,10 +425,10 @@ async fn claim(
         slots,
         cuda,
     };
-    let patience = WORK_WAIT_MAX.duration() + Duration::from_secs(1);
-    match client.ask_leader(wait, patience).await? {
+    let deadline = WORK_WAIT_MAX.duration() + Duration::from_secs(1);
+    match client.ask_leader(wait, deadline).await? {
         // A cooldown may have started during the poll.
-        Response::Work { ready: true } if devices.any_fit(Instant::now().into_std()) => {}
+        Response::Work { ready: true } if devices.any_available(Instant::now().into_std()) => {}
         _ => return Ok(None),
     }
     // Retry for the whole TTL, because grants in a lost response would stay leased to this session.

@@ -46,10 +46,10 @@ impl GrantRunner {
                 Ok(model) => (Some(file), model),
                 Err(error) => {
                     tracing::warn!(job = %grant.job, %error, "self-play begins anew");
-                    (None, self.champion(grant).await?)
+                    (None, self.selfplay_model(grant).await?)
                 }
             },
-            (Payload::Selfplay { .. }, None) => (None, self.champion(grant).await?),
+            (Payload::Selfplay { .. }, None) => (None, self.selfplay_model(grant).await?),
         };
         let (mut needed, games) = match &payload {
             Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
@@ -120,12 +120,12 @@ impl GrantRunner {
     }
 
     /// Asks the leader for the current self-play model. Running jobs keep the model that they started with.
-    async fn champion(&self, grant: &Grant) -> anyhow::Result<Option<BlobHash>> {
-        let request = Request::Champion {
+    async fn selfplay_model(&self, grant: &Grant) -> anyhow::Result<Option<BlobHash>> {
+        let request = Request::SelfplayModel {
             configuration: grant.spec.configuration.clone(),
         };
         match self.client.ask_leader(request, deadlines::COMMAND).await? {
-            Response::Champion { model } => Ok(model),
+            Response::SelfplayModel { model } => Ok(model),
             other => anyhow::bail!("unexpected answer to the question for the champion: {other:?}"),
         }
     }

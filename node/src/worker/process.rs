@@ -71,13 +71,13 @@ pub enum ChildEnd {
 
 /// An event on the child's stdout.
 #[derive(Debug)]
-pub enum Heard {
+pub enum ChildEvent {
     /// A valid message.
     Line(ChildLine),
     /// Stdout closed without a final message.
     Closed,
     /// The output was unreadable or malformed.
-    Nonsense(ChildEnd),
+    Invalid(ChildEnd),
 }
 
 /// A running child. Dropping it kills the process.
@@ -89,7 +89,7 @@ pub struct JobChild {
     /// The partially read next line.
     line: Vec<u8>,
     /// True once the child has written to stdout.
-    has_spoken: bool,
+    has_output: bool,
     errors: tokio::task::JoinHandle<String>,
 }
 
@@ -122,7 +122,7 @@ impl JobChild {
             stdin,
             lines: BufReader::new(stdout),
             line: Vec::new(),
-            has_spoken: false,
+            has_output: false,
             errors: tokio::spawn(tail(stderr)),
         };
         let mut line = serde_json::to_vec(assignment)?;
@@ -156,27 +156,27 @@ impl JobChild {
     }
 
     /// Waits for the next line or the end of output. This is cancel safe: a partial line is kept.
-    pub async fn hear(&mut self) -> Heard {
+    pub async fn next_event(&mut self) -> ChildEvent {
         let room = LINE_BYTES_MAX.saturating_sub(self.line.len() as u64);
         let read = (&mut self.lines)
             .take(room)
             .read_until(b'\n', &mut self.line)
             .await;
         if let Err(error) = read {
-            return Heard::Nonsense(ChildEnd::Failed {
+            return ChildEvent::Invalid(ChildEnd::Failed {
                 error: format!("cannot read from the job process: {error}"),
                 retry: true,
             });
         }
         let line = std::mem::take(&mut self.line);
-        self.has_spoken |= !line.is_empty();
+        self.has_output |= !line.is_empty();
         match serde_json::from_slice(&line) {
-            Ok(line) => Heard::Line(line),
+            Ok(line) => ChildEvent::Line(line),
             // A line truncated by the child's death counts as end of output.
             Err(_) if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX => {
-                Heard::Closed
+                ChildEvent::Closed
             }
-            Err(error) => Heard::Nonsense(ChildEnd::Failed {
+            Err(error) => ChildEvent::Invalid(ChildEnd::Failed {
                 error: format!("the job process spoke out of turn: {error}"),
                 retry: false,
             }),
@@ -184,25 +184,25 @@ impl JobChild {
     }
 
     /// Waits for the child to exit after its final event, and returns the outcome.
-    pub async fn end(&mut self, heard: Heard) -> ChildEnd {
-        let end = match heard {
-            Heard::Line(ChildLine::Done { made }) => ChildEnd::Done(made),
-            Heard::Line(ChildLine::Stopped { saved }) => ChildEnd::Stopped(saved),
-            Heard::Line(ChildLine::Failed {
+    pub async fn end(&mut self, event: ChildEvent) -> ChildEnd {
+        let end = match event {
+            ChildEvent::Line(ChildLine::Done { made }) => ChildEnd::Done(made),
+            ChildEvent::Line(ChildLine::Stopped { saved }) => ChildEnd::Stopped(saved),
+            ChildEvent::Line(ChildLine::Failed {
                 error,
                 machine: Some(fault),
                 ..
             }) => ChildEnd::Machine(fault, error),
-            Heard::Line(ChildLine::Failed { error, retry, .. }) => {
+            ChildEvent::Line(ChildLine::Failed { error, retry, .. }) => {
                 ChildEnd::Failed { error, retry }
             }
-            Heard::Line(
+            ChildEvent::Line(
                 ChildLine::Progress { .. } | ChildLine::Working | ChildLine::Saved { .. },
             )
-            | Heard::Closed => {
+            | ChildEvent::Closed => {
                 return self.ended().await;
             }
-            Heard::Nonsense(end) => {
+            ChildEvent::Invalid(end) => {
                 self.kill().await;
                 return end;
             }
@@ -253,7 +253,7 @@ impl JobChild {
         let errors = errors.ok().and_then(Result::ok).unwrap_or_default();
         let error = format!("the job process left with {status}: {}", errors.trim());
         // No output at all suggests that the binary could not be loaded, which is a machine fault.
-        match self.has_spoken {
+        match self.has_output {
             true => ChildEnd::Failed { error, retry: true },
             false => ChildEnd::Machine(MachineFault::CannotStart, error),
         }

@@ -27,7 +27,7 @@ pub enum GrantEnd {
     /// The job is not at fault and is released without using up an attempt. Holds a message for the node's log.
     Release(Loss, String),
     /// The job was preempted, possibly with a checkpoint.
-    GaveWay(Option<JobCheckpoint>),
+    Preempted(Option<JobCheckpoint>),
     /// The grant was fenced or cancelled, or the session is closing.
     Stopped,
 }
@@ -94,28 +94,28 @@ impl GrantRunner {
         }
     }
 
-    pub(super) async fn tell(&self, grant: &Grant, end: GrantEnd) {
+    pub(super) async fn report_end(&self, grant: &Grant, end: GrantEnd) {
         let job = grant.job;
-        if let GrantEnd::GaveWay(Some(checkpoint)) = &end {
-            drop(self.tell_checkpoint(grant, checkpoint.clone()).await);
+        if let GrantEnd::Preempted(Some(checkpoint)) = &end {
+            drop(self.report_checkpoint(grant, checkpoint.clone()).await);
         }
-        let patience = if matches!(end, GrantEnd::Stopped) {
+        let deadline = if matches!(end, GrantEnd::Stopped) {
             deadlines::KEEPALIVE
         } else {
             deadlines::COMPLETE
         };
-        let word = last_word(grant, end);
-        let mut told = self.client.propose(word.clone(), patience).await;
-        if let Err(CallFailure::Unknown(_)) = &told {
+        let command = final_command(grant, end);
+        let mut result = self.client.propose(command.clone(), deadline).await;
+        if let Err(CallFailure::Unknown(_)) = &result {
             // If the first proposal was applied, this retry is fenced.
-            told = self.client.propose(word.clone(), patience).await;
+            result = self.client.propose(command.clone(), deadline).await;
         }
         // Keep retrying, because the job stays leased while the session lives. Closing the session cancels this.
-        while let Err(CallFailure::Unavailable(why)) = &told {
+        while let Err(CallFailure::Unavailable(why)) = &result {
             tracing::warn!(%job, why, "the end of the job cannot be told yet");
-            told = self.client.propose(word.clone(), patience).await;
+            result = self.client.propose(command.clone(), deadline).await;
         }
-        match told {
+        match result {
             Ok(_) => tracing::info!(%job, "told the log"),
             // The outcome was refused but the lease remains, so fail the attempt to free the job.
             Err(CallFailure::Refused(
@@ -123,11 +123,11 @@ impl GrantRunner {
             )) => {
                 let retry = matches!(refusal, Refusal::Full { .. });
                 let why = format!("the outcome was refused: {refusal}");
-                self.fail_untold(grant, why, retry).await;
+                self.fail_unreported(grant, why, retry).await;
             }
             Err(CallFailure::Unknown(why)) => {
                 let why = format!("the outcome may not have been told: {why}");
-                self.fail_untold(grant, why, true).await;
+                self.fail_unreported(grant, why, true).await;
             }
             Err(error) => tracing::warn!(%job, %error, "the end of the job could not be told"),
         }
@@ -135,7 +135,7 @@ impl GrantRunner {
 
     /// Records a checkpoint for the next grant. If this fails, that grant uses the previous checkpoint or starts from
     /// scratch.
-    pub(super) async fn tell_checkpoint(
+    pub(super) async fn report_checkpoint(
         &self,
         grant: &Grant,
         checkpoint: JobCheckpoint,
@@ -146,25 +146,25 @@ impl GrantRunner {
             token,
             checkpoint,
         });
-        let told = self.client.propose(body, deadlines::COMMAND).await;
-        if let Err(error) = &told {
+        let result = self.client.propose(body, deadlines::COMMAND).await;
+        if let Err(error) = &result {
             tracing::warn!(%job, %error, "the checkpoint could not be told");
         }
-        told
+        result
     }
 
     /// Fails an attempt whose outcome could not be recorded and whose lease may still be held.
-    async fn fail_untold(&self, grant: &Grant, why: String, retry: bool) {
+    async fn fail_unreported(&self, grant: &Grant, why: String, retry: bool) {
         let job = grant.job;
         tracing::warn!(%job, why, "the attempt has failed");
         let body = Body::Fail {
             job,
             token: grant.token,
-            error: cut(why),
+            error: truncate(why),
             retry,
         };
-        let patience = deadlines::COMPLETE;
-        while let Err(error) = self.client.propose(body.clone(), patience).await {
+        let deadline = deadlines::COMPLETE;
+        while let Err(error) = self.client.propose(body.clone(), deadline).await {
             tracing::warn!(%job, %error, "the failure could not be told");
             if matches!(error, CallFailure::Refused(_)) {
                 return;
@@ -174,7 +174,7 @@ impl GrantRunner {
 }
 
 /// Returns the command that ends a grant.
-pub fn last_word(grant: &Grant, end: GrantEnd) -> Body {
+pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
     let (job, token) = (grant.job, grant.token);
     match end {
         GrantEnd::Outputs(outputs) => Body::Complete {
@@ -187,7 +187,7 @@ pub fn last_word(grant: &Grant, end: GrantEnd) -> Body {
             Body::Fail {
                 job,
                 token,
-                error: cut(error),
+                error: truncate(error),
                 retry,
             }
         }
@@ -199,7 +199,7 @@ pub fn last_word(grant: &Grant, end: GrantEnd) -> Body {
             tracing::warn!(%job, why, "the job is given back");
             Body::Release { job, token, reason }
         }
-        GrantEnd::GaveWay(checkpoint) => {
+        GrantEnd::Preempted(checkpoint) => {
             let from = checkpoint.map_or_else(|| "nothing".to_owned(), |from| from.to_string());
             tracing::info!(%job, from, "the job gives way; another grant goes on from there");
             let reason = Loss::Left;
@@ -251,7 +251,7 @@ pub fn report(grant: &Grant, made: &Made) {
 }
 
 /// Truncates an error message to the state's limit.
-pub fn cut(mut error: String) -> String {
+pub fn truncate(mut error: String) -> String {
     let mut end = error.len().min(riftmesh_base::limits::NOTE_BYTES_MAX);
     while !error.is_char_boundary(end) {
         end -= 1;
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_given_back_burns_no_attempt() {
+    fn released_job_uses_no_attempt() {
         let grant = Grant {
             job: JobId(7),
             token: Token(3),
@@ -278,7 +278,7 @@ mod tests {
         };
         let end = GrantEnd::Release(Loss::Process, "no such device".to_owned());
         let (job, token, reason) = (JobId(7), Token(3), Loss::Process);
-        let told = last_word(&grant, end);
-        assert_eq!(told, Body::Release { job, token, reason });
+        let result = final_command(&grant, end);
+        assert_eq!(result, Body::Release { job, token, reason });
     }
 }

@@ -5,10 +5,10 @@ use riftmesh_base::Millis;
 /// A job counts as hung after this many of its average heartbeat intervals without output.
 const STEPS_MAX: u64 = 10;
 /// The interval between checks.
-pub const LOOK_EVERY: Millis = Millis(1_000);
+pub const CHECK_INTERVAL: Millis = Millis(1_000);
 /// The most time counted between two checks. A longer gap means that the machine slept, or the node and its jobs were
 /// suspended.
-const GAP_MAX: Millis = Millis(5 * LOOK_EVERY.0);
+const GAP_MAX: Millis = Millis(5 * CHECK_INTERVAL.0);
 
 /// A job's stall timeout and time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,13 +40,13 @@ pub enum JobPace {
 pub struct ProgressWatch {
     limits: JobLimits,
     /// The time of the last update.
-    looked: Millis,
+    updated: Millis,
     /// The running time, excluding suspensions.
     worked: Millis,
     /// The value of `worked` at the last heartbeat.
-    heard: Millis,
+    last_heartbeat: Millis,
     /// The number of heartbeats so far.
-    signs: u64,
+    heartbeats: u64,
 }
 
 impl ProgressWatch {
@@ -54,29 +54,33 @@ impl ProgressWatch {
     pub fn new(limits: JobLimits, now: Millis) -> Self {
         Self {
             limits,
-            looked: now,
+            updated: now,
             worked: Millis(0),
-            heard: Millis(0),
-            signs: 0,
+            last_heartbeat: Millis(0),
+            heartbeats: 0,
         }
     }
 
     /// Records a heartbeat. Any output counts as one.
-    pub fn hear(&mut self, now: Millis) {
+    pub fn heartbeat(&mut self, now: Millis) {
         self.pass(now);
-        self.heard = self.worked;
-        self.signs += 1;
+        self.last_heartbeat = self.worked;
+        self.heartbeats += 1;
     }
 
-    /// Checks the limits. Call this every [`LOOK_EVERY`].
-    pub fn look(&mut self, now: Millis) -> JobPace {
+    /// Checks the limits. Call this every [`CHECK_INTERVAL`].
+    pub fn check(&mut self, now: Millis) -> JobPace {
         self.pass(now);
         if self.limits.time.is_some_and(|limit| self.worked >= limit) {
             return JobPace::OverTime;
         }
-        let usual = self.heard.0.checked_div(self.signs).map(Millis);
+        let usual = self
+            .last_heartbeat
+            .0
+            .checked_div(self.heartbeats)
+            .map(Millis);
         let steps = usual.map_or(Millis(0), |usual| Millis(usual.0.saturating_mul(STEPS_MAX)));
-        let silent = self.worked.since(self.heard);
+        let silent = self.worked.since(self.last_heartbeat);
         match silent >= self.limits.silence.max(steps) {
             true => JobPace::Stalled { silent, usual },
             false => JobPace::Working,
@@ -84,8 +88,8 @@ impl ProgressWatch {
     }
 
     fn pass(&mut self, now: Millis) {
-        self.worked += now.since(self.looked).min(GAP_MAX);
-        self.looked = self.looked.max(now);
+        self.worked += now.since(self.updated).min(GAP_MAX);
+        self.updated = self.updated.max(now);
     }
 }
 
@@ -117,9 +121,9 @@ mod tests {
                 self.now += 1;
                 let now = Millis::from_secs(self.now);
                 if every.is_some_and(|every| second % every == 0) {
-                    self.watch.hear(now);
+                    self.watch.heartbeat(now);
                 }
-                let pace = self.watch.look(now);
+                let pace = self.watch.check(now);
                 if pace != JobPace::Working {
                     return pace;
                 }
@@ -148,7 +152,7 @@ mod tests {
 
     /// A job that reports every five minutes counts as hung only after fifty.
     #[test]
-    fn a_slow_job_has_more_patience() {
+    fn slow_job_gets_a_longer_stall_timeout() {
         let mut job = Watched::new(None);
         assert_eq!(job.pass(25 * MINUTE, Some(5 * MINUTE)), JobPace::Working);
         assert_eq!(job.pass(50 * MINUTE - 1, None), JobPace::Working);
@@ -166,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_limit_holds_for_a_job_that_works() {
+    fn time_limit_applies_despite_progress() {
         let mut job = Watched::new(Some(30 * MINUTE));
         assert_eq!(job.pass(30 * MINUTE - 1, Some(1)), JobPace::Working);
         assert_eq!(job.pass(1, Some(1)), JobPace::OverTime);

@@ -15,20 +15,20 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::GrantedJob;
 use super::grant::GrantRunner;
-use super::process::{ChildEnd, Heard, JobChild};
-use super::stall::{JobLimits, JobPace, LOOK_EVERY, ProgressWatch};
-use crate::client::{Client, deadlines};
+use super::process::{ChildEnd, ChildEvent, JobChild};
+use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
+use crate::client::{NodeClient, deadlines};
 use crate::job::wire::{ChildLine, Saved};
 
 /// The minimum interval between progress commands, because each is written to the log.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Unchanged progress is resent at this interval, because the reply signals preemption.
-const PROGRESS_SAID_AGAIN: Duration = Duration::from_secs(10);
+const PROGRESS_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
 const SAVE_MAX: Duration = Duration::from_secs(YIELD_GRACE.0 / 1_000 * 3 / 4);
 
 /// The reason why supervision ended. Except for `Ended`, the process is still running.
-pub enum Followed {
+pub enum SupervisionEnd {
     /// The process has exited.
     Ended(ChildEnd),
     /// The grant was fenced or cancelled, or a preempted process did not stop in time.
@@ -40,26 +40,30 @@ pub enum Followed {
 }
 
 /// The state machine's instruction in reply to a progress command.
-enum Heed {
-    GoOn,
+enum Instruction {
+    Continue,
     /// The grant is over.
     Stop,
     /// The job is preempted: write a checkpoint and stop.
-    GiveWay,
+    Preempt,
 }
 
 impl GrantRunner {
     /// Monitors the child until it exits or must be killed. Forwards its progress, and asks it to stop on preemption.
-    pub(super) async fn follow(
+    pub(super) async fn supervise(
         &self,
         granted: &GrantedJob,
         unlisted: &[BlobHash],
         child: &mut JobChild,
-    ) -> Followed {
+    ) -> SupervisionEnd {
         let grant = &granted.grant;
         // Aborted on return. The next training job on this node registers any remaining segments.
-        let mut telling = JoinSet::new();
-        telling.spawn(list(Arc::clone(&self.client), self.node, unlisted.to_vec()));
+        let mut registering = JoinSet::new();
+        registering.spawn(register_holder(
+            Arc::clone(&self.client),
+            self.node,
+            unlisted.to_vec(),
+        ));
         let begin = Instant::now();
         let clock = || Millis::from(begin.elapsed());
         let limits = JobLimits {
@@ -67,48 +71,51 @@ impl GrantRunner {
             time: granted.time_limit,
         };
         let mut watch = ProgressWatch::new(limits, clock());
-        let (mut rounds, mut looks) = (interval(PROGRESS_EVERY), interval(LOOK_EVERY.duration()));
+        let (mut rounds, mut checks) = (
+            interval(PROGRESS_EVERY),
+            interval(CHECK_INTERVAL.duration()),
+        );
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut done, mut said) = ((0, 0), ((0, 0), Instant::now()));
         // The timer is effectively off until the job is preempted.
         let save = sleep_until(Instant::now() + Duration::from_secs(u64::from(u32::MAX)));
         tokio::pin!(save);
-        let (mut asked, mut passed_on) = (false, None);
+        let (mut asked, mut last_checkpoint) = (false, None);
         loop {
             tokio::select! {
-                heard = child.hear() => {
-                    watch.hear(clock());
-                    match heard {
-                        Heard::Line(ChildLine::Progress { done: now, total }) => done = (now, total),
-                        Heard::Line(ChildLine::Working) => {}
-                        Heard::Line(ChildLine::Saved { saved }) => {
-                            self.pass_on(grant, saved, &mut passed_on).await;
+                event = child.next_event() => {
+                    watch.heartbeat(clock());
+                    match event {
+                        ChildEvent::Line(ChildLine::Progress { done: now, total }) => done = (now, total),
+                        ChildEvent::Line(ChildLine::Working) => {}
+                        ChildEvent::Line(ChildLine::Saved { saved }) => {
+                            self.record_checkpoint(grant, saved, &mut last_checkpoint).await;
                         }
-                        heard => return Followed::Ended(child.end(heard).await),
+                        event => return SupervisionEnd::Ended(child.end(event).await),
                     }
                 }
                 // A preempted job has its own deadline.
-                _ = looks.tick(), if !asked => match watch.look(clock()) {
+                _ = checks.tick(), if !asked => match watch.check(clock()) {
                     JobPace::Working => {}
                     JobPace::OverTime => {
-                        return Followed::OverTime(granted.time_limit.unwrap_or_default());
+                        return SupervisionEnd::OverTime(granted.time_limit.unwrap_or_default());
                     }
                     JobPace::Stalled { silent, usual } => {
                         let usual = usual.map(|usual| format!(", where it usually takes {usual}"));
                         let usual = usual.unwrap_or_default();
-                        return Followed::Stalled(format!("{} has shown no progress for {silent}{usual}", grant.job));
+                        return SupervisionEnd::Stalled(format!("{} has shown no progress for {silent}{usual}", grant.job));
                     }
                 },
                 _ = rounds.tick() => {
-                    if asked || (done == said.0 && said.1.elapsed() < PROGRESS_SAID_AGAIN) {
+                    if asked || (done == said.0 && said.1.elapsed() < PROGRESS_RESEND_INTERVAL) {
                         continue;
                     }
                     said = (done, Instant::now());
                     match self.progress(grant, done).await {
-                        Heed::GoOn => {}
-                        Heed::Stop => return Followed::GrantOver,
-                        Heed::GiveWay => {
+                        Instruction::Continue => {}
+                        Instruction::Stop => return SupervisionEnd::GrantOver,
+                        Instruction::Preempt => {
                             asked = true;
                             child.ask_to_save().await;
                             save.as_mut().reset(Instant::now() + SAVE_MAX);
@@ -117,14 +124,14 @@ impl GrantRunner {
                 }
                 () = &mut save => {
                     tracing::warn!(job = %grant.job, "the job process did not stop in time");
-                    return Followed::GrantOver;
+                    return SupervisionEnd::GrantOver;
                 }
             }
         }
     }
 
     /// Stores and records a checkpoint, then discards the previous one (`before`).
-    async fn pass_on(&self, grant: &Grant, saved: Saved, before: &mut Option<BlobHash>) {
+    async fn record_checkpoint(&self, grant: &Grant, saved: Saved, before: &mut Option<BlobHash>) {
         let checkpoint = match self.keep(saved).await {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
@@ -133,7 +140,7 @@ impl GrantRunner {
             }
         };
         let blob = checkpoint.blob;
-        let useless = match self.tell_checkpoint(grant, checkpoint).await {
+        let useless = match self.report_checkpoint(grant, checkpoint).await {
             Ok(_) => before.replace(blob).filter(|before| *before != blob),
             Err(CallFailure::Refused(_)) => Some(blob),
             // Keep both, because the proposal may have been applied.
@@ -156,7 +163,7 @@ impl GrantRunner {
     }
 
     /// Reports progress and returns the instruction in the reply.
-    async fn progress(&self, grant: &Grant, (done, total): (u64, u64)) -> Heed {
+    async fn progress(&self, grant: &Grant, (done, total): (u64, u64)) -> Instruction {
         let body = Body::Progress {
             job: grant.job,
             token: grant.token,
@@ -166,26 +173,26 @@ impl GrantRunner {
         match self.client.propose(body, deadlines::KEEPALIVE).await {
             Err(CallFailure::Refused(refusal)) => {
                 tracing::warn!(job = %grant.job, %refusal, "the grant is over");
-                Heed::Stop
+                Instruction::Stop
             }
             Ok(Reply::Cancelled { .. }) => {
                 tracing::info!(job = %grant.job, "cancelled");
-                Heed::Stop
+                Instruction::Stop
             }
             Ok(Reply::Yield { .. }) => {
                 tracing::info!(job = %grant.job, "gives way to a more urgent job");
-                Heed::GiveWay
+                Instruction::Preempt
             }
             Ok(_)
             | Err(
                 CallFailure::Unavailable(_) | CallFailure::Unknown(_) | CallFailure::Forgotten(_),
-            ) => Heed::GoOn,
+            ) => Instruction::Continue,
         }
     }
 }
 
 /// Registers `node` as a holder of these segments, so that they survive the worker that played them.
-async fn list(client: Arc<Client>, node: NodeId, segments: Vec<BlobHash>) {
+async fn register_holder(client: Arc<NodeClient>, node: NodeId, segments: Vec<BlobHash>) {
     for blob in segments {
         let body = Body::AddHolder { blob, node };
         match client.propose(body, deadlines::COMMAND).await {

@@ -33,7 +33,7 @@ fn address(node: NodeId) -> SocketAddr {
 /// A fake leader that accepts and records every command.
 #[derive(Default)]
 struct Leader {
-    told: Mutex<Vec<Body>>,
+    proposed: Mutex<Vec<Body>>,
     /// The nodes that have each segment.
     segments: BTreeMap<BlobHash, NodeId>,
     /// Claims are never answered.
@@ -41,13 +41,13 @@ struct Leader {
 }
 
 impl Leader {
-    fn told(&self) -> Vec<Body> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.clone()
+    fn proposed(&self) -> Vec<Body> {
+        let proposed = self.proposed.lock().unwrap_or_else(PoisonError::into_inner);
+        proposed.clone()
     }
 
     fn answer(&self, body: Body) -> Reply {
-        self.told.lock().unwrap().push(body.clone());
+        self.proposed.lock().unwrap().push(body.clone());
         match body {
             Body::OpenSession { .. } => Reply::Session {
                 session: SessionId(1),
@@ -73,7 +73,7 @@ impl LocalService for Leader {
                 }
                 Request::KeepAlive { .. } => Response::KeptAlive { stop: Vec::new() },
                 Request::WaitWork { .. } => Response::Work { ready: true },
-                Request::Champion { .. } => Response::Champion { model: None },
+                Request::SelfplayModel { .. } => Response::SelfplayModel { model: None },
                 Request::Locate { blobs, .. } => {
                     let located = blobs.into_iter().map(|blob| {
                         let node = self.segments.get(&blob);
@@ -107,9 +107,9 @@ impl VoterDirectory for Only {
 }
 
 /// Serves blobs to any peer.
-struct Giver(BlobStore);
+struct BlobServer(BlobStore);
 
-impl Handler for Giver {
+impl Handler for BlobServer {
     fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async { Err(Refused("it gives blobs and nothing else".to_owned())) })
     }
@@ -120,7 +120,7 @@ impl Handler for Giver {
 }
 
 /// A worker's components, without a node around them.
-struct Desk {
+struct Fixture {
     folder: tempfile::TempDir,
     network: MemoryNetwork,
     leader: Arc<Leader>,
@@ -128,7 +128,7 @@ struct Desk {
     blobs: Arc<BlobAccess>,
 }
 
-impl Desk {
+impl Fixture {
     fn new(leader: Leader) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let network = MemoryNetwork::new(Seed(1));
@@ -143,10 +143,10 @@ impl Desk {
         }
     }
 
-    fn client(&self) -> Client {
+    fn client(&self) -> NodeClient {
         let link = self.network.link(NodeId(9), address(NodeId(9)));
         let leader = Arc::clone(&self.leader) as Arc<dyn LocalService>;
-        Client::new(link, Arc::new(Only), Some((LEADER, leader)), 1)
+        NodeClient::new(link, Arc::new(Only), Some((LEADER, leader)), 1)
     }
 
     /// Runs a job with `script` as its process. Returns the last proposed command.
@@ -188,13 +188,13 @@ impl Desk {
             from: None,
             time_limit,
         };
-        let (_signal, signalled) = watch::channel(GrantSignal::GoOn);
+        let (_signal, signalled) = watch::channel(GrantSignal::Continue);
         runner.run(granted, signalled).await;
-        self.leader.told().pop().unwrap()
+        self.leader.proposed().pop().unwrap()
     }
 
-    fn is_resting(&self) -> bool {
-        !self.devices.any_fit(Instant::now().into_std())
+    fn is_in_cooldown(&self) -> bool {
+        !self.devices.any_available(Instant::now().into_std())
     }
 }
 
@@ -209,18 +209,18 @@ fn a_match() -> Payload {
 }
 
 /// True if the command releases the job for `fault`, which does not use up an attempt.
-fn is_given_back(told: &Body, fault: MachineFault) -> bool {
-    matches!(told, Body::Release { job: JobId(7), reason, .. } if *reason == fault.loss())
+fn is_released(proposed: &Body, fault: MachineFault) -> bool {
+    matches!(proposed, Body::Release { job: JobId(7), reason, .. } if *reason == fault.loss())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_process_made_is_told() {
-    let desk = Desk::new(Leader::default());
+async fn job_output_is_reported() {
+    let fixture = Fixture::new(Leader::default());
     let script = r#"
         read job
         echo '{"say":"progress","done":1,"total":4}'
         echo '{"say":"done","made":{"made":"match","wins":3,"losses":1}}'"#;
-    let told = desk.run(&a_match(), script).await;
+    let proposed = fixture.run(&a_match(), script).await;
     let made = MatchRecord {
         candidate: Player::Heuristic,
         opponent: Player::Random,
@@ -234,50 +234,68 @@ async fn what_a_process_made_is_told() {
         token,
         outputs,
     };
-    assert_eq!(told, done);
-    assert!(!desk.is_resting());
+    assert_eq!(proposed, done);
+    assert!(!fixture.is_in_cooldown());
 }
 
 /// Otherwise a worker with a missing binary would use up all attempts of all jobs within seconds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_cannot_start_costs_no_attempt() {
-    let desk = Desk::new(Leader::default());
-    let gone = JobProgram::new(desk.folder.path().join("deleted"), []);
-    let told = desk.run_with(&a_match(), gone, None).await;
-    assert!(is_given_back(&told, MachineFault::CannotStart), "{told:?}");
-    assert!(desk.is_resting());
-    let resting = desk.devices.resting(Instant::now().into_std()).unwrap();
-    assert!(resting.contains("No such file"), "{resting}");
+    let fixture = Fixture::new(Leader::default());
+    let gone = JobProgram::new(fixture.folder.path().join("deleted"), []);
+    let proposed = fixture.run_with(&a_match(), gone, None).await;
+    assert!(
+        is_released(&proposed, MachineFault::CannotStart),
+        "{proposed:?}"
+    );
+    assert!(fixture.is_in_cooldown());
+    let cooldown_reason = fixture
+        .devices
+        .cooldown_reason(Instant::now().into_std())
+        .unwrap();
+    assert!(
+        cooldown_reason.contains("No such file"),
+        "{cooldown_reason}"
+    );
     // The dynamic loader exits like this when a library is missing.
-    let desk = Desk::new(Leader::default());
-    let told = desk.run(&a_match(), "exit 127").await;
-    assert!(is_given_back(&told, MachineFault::CannotStart), "{told:?}");
+    let fixture = Fixture::new(Leader::default());
+    let proposed = fixture.run(&a_match(), "exit 127").await;
+    assert!(
+        is_released(&proposed, MachineFault::CannotStart),
+        "{proposed:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_fails_uses_an_attempt() {
-    let desk = Desk::new(Leader::default());
+    let fixture = Fixture::new(Leader::default());
     let script = r#"read job; echo '{"say":"failed","error":"an illegal move","retry":true}'"#;
-    let told = desk.run(&a_match(), script).await;
+    let proposed = fixture.run(&a_match(), script).await;
     let failed =
-        matches!(&told, Body::Fail { error, retry: true, .. } if error == "an illegal move");
-    assert!(failed, "{told:?}");
-    assert!(!desk.is_resting());
+        matches!(&proposed, Body::Fail { error, retry: true, .. } if error == "an illegal move");
+    assert!(failed, "{proposed:?}");
+    assert!(!fixture.is_in_cooldown());
     let full =
         r#"read job; echo '{"say":"failed","error":"full","retry":true,"machine":"no-space"}'"#;
-    let told = desk.run(&a_match(), full).await;
-    assert!(is_given_back(&told, MachineFault::NoSpace), "{told:?}");
+    let proposed = fixture.run(&a_match(), full).await;
+    assert!(
+        is_released(&proposed, MachineFault::NoSpace),
+        "{proposed:?}"
+    );
 }
 
 /// A suspended process cannot react to a request to stop.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hung_process_is_ended_and_its_job_given_back() {
-    let desk = Desk::new(Leader::default());
-    let pid = desk.folder.path().join("pid");
+async fn hung_process_is_killed_and_its_job_released() {
+    let fixture = Fixture::new(Leader::default());
+    let pid = fixture.folder.path().join("pid");
     let script = format!("read job; echo $$ > {}; kill -STOP $$", pid.display());
-    let told = desk.run(&a_match(), &script).await;
-    assert!(is_given_back(&told, MachineFault::Stalled), "{told:?}");
-    assert!(desk.is_resting());
+    let proposed = fixture.run(&a_match(), &script).await;
+    assert!(
+        is_released(&proposed, MachineFault::Stalled),
+        "{proposed:?}"
+    );
+    assert!(fixture.is_in_cooldown());
     assert!(!is_running(&pid));
 }
 
@@ -289,19 +307,19 @@ fn is_running(pid: &Path) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_ends_at_its_time_limit() {
-    let desk = Desk::new(Leader::default());
+    let fixture = Fixture::new(Leader::default());
     let busy = r#"read job; while sleep 0.1; do echo '{"say":"working"}'; done"#;
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
     let limit = Millis::from_secs(2);
-    let told = desk.run_with(&a_match(), shell, Some(limit)).await;
+    let proposed = fixture.run_with(&a_match(), shell, Some(limit)).await;
     let (job, token) = (JobId(7), Token(3));
-    assert_eq!(told, Body::TimedOut { job, token });
-    assert!(!desk.is_resting());
+    assert_eq!(proposed, Body::TimedOut { job, token });
+    assert!(!fixture.is_in_cooldown());
 }
 
 /// Segments on a dead node are skipped. Fetched segments are returned for registration as copies.
 #[tokio::test(start_paused = true)]
-async fn a_training_goes_without_lost_games_and_lists_the_others() {
+async fn gather_reports_missing_and_unlisted_segments() {
     let theirs = tempfile::tempdir().unwrap();
     let store = BlobStore::open(theirs.path()).unwrap();
     let kept = store.put(b"games").unwrap();
@@ -310,14 +328,14 @@ async fn a_training_goes_without_lost_games_and_lists_the_others() {
         segments: [(kept, GIVER), (lost, GONE)].into(),
         ..Leader::default()
     };
-    let desk = Desk::new(leader);
-    let giver = desk.network.link(GIVER, address(GIVER));
-    giver.serve(Arc::new(Giver(store)));
-    let (client, configuration) = (desk.client(), "hex8_2p".parse().unwrap());
+    let fixture = Fixture::new(leader);
+    let server = fixture.network.link(GIVER, address(GIVER));
+    server.serve(Arc::new(BlobServer(store)));
+    let (client, configuration) = (fixture.client(), "hex8_2p".parse().unwrap());
     let gather = |needed: Vec<BlobHash>, spare: Vec<BlobHash>| {
-        let (desk, client, configuration) = (&desk, &client, &configuration);
+        let (fixture, client, configuration) = (&fixture, &client, &configuration);
         async move {
-            let blobs = &desk.blobs;
+            let blobs = &fixture.blobs;
             blobs.gather(client, configuration, &needed, &spare).await
         }
     };
@@ -334,16 +352,16 @@ async fn a_training_goes_without_lost_games_and_lists_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trainer_tells_which_segments_it_has() {
+async fn trainer_registers_as_a_segment_holder() {
     let theirs = tempfile::tempdir().unwrap();
     let store = BlobStore::open(theirs.path()).unwrap();
     let kept = store.put(b"games").unwrap();
-    let desk = Desk::new(Leader {
+    let fixture = Fixture::new(Leader {
         segments: [(kept, GIVER)].into(),
         ..Leader::default()
     });
-    let giver = desk.network.link(GIVER, address(GIVER));
-    giver.serve(Arc::new(Giver(store)));
+    let server = fixture.network.link(GIVER, address(GIVER));
+    server.serve(Arc::new(BlobServer(store)));
     let training = Payload::Train(TrainOrder {
         seed: Seed(7),
         shape: NetShape::Tiny,
@@ -354,18 +372,18 @@ async fn a_trainer_tells_which_segments_it_has() {
         rows: 1,
     });
     let script = r#"read job; sleep 0.2; echo '{"say":"stopped","saved":null}'"#;
-    desk.run(&training, script).await;
+    fixture.run(&training, script).await;
     let holder = Body::AddHolder {
         blob: kept,
         node: WORKER,
     };
-    assert!(desk.leader.told().contains(&holder));
+    assert!(fixture.leader.proposed().contains(&holder));
 }
 
 /// An unanswered claim must not delay shutdown.
 #[tokio::test(start_paused = true)]
 async fn a_worker_leaves_within_a_second() {
-    let desk = Desk::new(Leader {
+    let fixture = Fixture::new(Leader {
         is_stuck: true,
         ..Leader::default()
     });
@@ -381,26 +399,26 @@ async fn a_worker_leaves_within_a_second() {
         gpu_memory_mib: 0,
         labels: BTreeSet::new(),
         cuda: false,
-        devices: Arc::clone(&desk.devices),
-        work_dir: desk.folder.path().join("work"),
-        optimizers: desk.folder.path().join("optimizers"),
+        devices: Arc::clone(&fixture.devices),
+        work_dir: fixture.folder.path().join("work"),
+        optimizers: fixture.folder.path().join("optimizers"),
         program: JobProgram::own(),
         silence: Millis::from_secs(900),
     };
-    let client = Arc::new(desk.client());
-    let no_jobs = || -> Client { panic!("nothing is granted") };
-    let blobs = Arc::clone(&desk.blobs);
+    let client = Arc::new(fixture.client());
+    let no_jobs = || -> NodeClient { panic!("nothing is granted") };
+    let blobs = Arc::clone(&fixture.blobs);
     let agent = WorkerAgent::new(config, client, Box::new(no_jobs), blobs);
     let (stop, stopping) = watch::channel(false);
     let agent = tokio::spawn(agent.run(stopping));
     let claims = |body: &Body| matches!(body, Body::Claim { .. });
-    while !desk.leader.told().iter().any(claims) {
+    while !fixture.leader.proposed().iter().any(claims) {
         sleep(Duration::from_millis(10)).await;
     }
     let begin = Instant::now();
     stop.send_replace(true);
     agent.await.unwrap().unwrap();
     assert!(begin.elapsed() <= LEAVE_MAX, "{:?}", begin.elapsed());
-    let last = desk.leader.told().pop().unwrap();
+    let last = fixture.leader.proposed().pop().unwrap();
     assert!(matches!(last, Body::ExpireSession { .. }), "{last:?}");
 }

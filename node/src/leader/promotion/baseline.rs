@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 /// A fixed opponent whose strength never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Yardstick {
+pub enum BaselineOpponent {
     /// Chooses among the legal actions at random.
     Random,
     /// Looks one ply ahead with a fixed evaluation.
     Heuristic,
 }
 
-impl Yardstick {
+impl BaselineOpponent {
     /// All baseline opponents.
     pub const ALL: [Self; 2] = [Self::Random, Self::Heuristic];
 
@@ -34,7 +34,7 @@ impl Yardstick {
     }
 }
 
-impl fmt::Display for Yardstick {
+impl fmt::Display for BaselineOpponent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Random => "random",
@@ -46,9 +46,9 @@ impl fmt::Display for Yardstick {
 /// A minimum win rate against a baseline opponent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Floor {
+pub struct BaselineRequirement {
     /// The opponent to measure against.
-    pub against: Yardstick,
+    pub against: BaselineOpponent,
     /// The required win rate with [a single seat](crate::job::judge::seating). Chance is 100 divided by the number of
     /// players.
     pub percent: u32,
@@ -58,7 +58,7 @@ pub struct Floor {
 
 /// A model's result for a baseline requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FloorStanding {
+pub enum BaselineStatus {
     /// The whole 95 % interval is above the threshold. For a champion, this makes the requirement binding.
     Clear,
     /// The win rate meets the threshold after `games_max` games.
@@ -69,40 +69,40 @@ pub enum FloorStanding {
     Open,
 }
 
-impl Floor {
+impl BaselineRequirement {
     /// Returns the defaults: 85 % against random and 60 % against the heuristic, scaled to the number of players.
-    pub fn usual(players: usize) -> Vec<Self> {
-        let floor = |against, percent| Self {
+    pub fn defaults(players: usize) -> Vec<Self> {
+        let baseline = |against, percent| Self {
             against,
-            percent: alone(percent, players),
+            percent: single_seat_percent(percent, players),
             games_max: 120,
         };
         vec![
-            floor(Yardstick::Random, 85),
-            floor(Yardstick::Heuristic, 60),
+            baseline(BaselineOpponent::Random, 85),
+            baseline(BaselineOpponent::Heuristic, 60),
         ]
     }
 
     /// Compares `score` with this requirement.
-    pub fn standing(&self, score: MatchScore) -> FloorStanding {
+    pub fn status(&self, score: MatchScore) -> BaselineStatus {
         let bar = f64::from(self.percent) / 100.0;
         let (low, high) = score.wilson();
         let is_over = score.games() >= self.games_max;
         if low >= bar {
-            FloorStanding::Clear
+            BaselineStatus::Clear
         } else if high < bar || (is_over && score.rate() < bar) {
-            FloorStanding::Missed
+            BaselineStatus::Missed
         } else if is_over {
-            FloorStanding::Reached
+            BaselineStatus::Reached
         } else {
-            FloorStanding::Open
+            BaselineStatus::Open
         }
     }
 }
 
 /// Converts a two-player win rate to the rate against `players - 1` copies of that opponent. For three and four
 /// players, 85 becomes 74 and 65, and 60 becomes 43 and 33.
-fn alone(percent: u32, players: usize) -> u32 {
+fn single_seat_percent(percent: u32, players: usize) -> u32 {
     let (ours, theirs) = (f64::from(percent), f64::from(100 - percent));
     (100.0 * ours / (ours + theirs * (players as f64 - 1.0))).round() as u32
 }
@@ -140,42 +140,46 @@ mod tests {
 
     /// The lower end of the 95 % interval clears a requirement. At the game limit, the win rate decides.
     #[test]
-    fn floors_are_cleared_by_the_lower_end() {
-        let [random, heuristic] = Floor::usual(2)[..] else {
+    fn baseline_is_cleared_by_the_lower_confidence_bound() {
+        let [random, heuristic] = BaselineRequirement::defaults(2)[..] else {
             panic!("two floors");
         };
-        let of = |floor: Floor, wins, games| {
-            floor.standing(MatchScore {
+        let of = |baseline: BaselineRequirement, wins, games| {
+            baseline.status(MatchScore {
                 wins,
                 losses: games - wins,
             })
         };
-        assert_eq!(of(random, 92, 100), FloorStanding::Clear);
-        assert_eq!(of(random, 91, 100), FloorStanding::Open);
-        assert_eq!(of(random, 102, 120), FloorStanding::Reached);
-        assert_eq!(of(random, 101, 120), FloorStanding::Missed);
-        assert_eq!(of(random, 60, 100), FloorStanding::Missed);
-        assert_eq!(of(random, 0, 0), FloorStanding::Open);
-        assert_eq!(of(heuristic, 70, 100), FloorStanding::Clear);
-        assert_eq!(of(heuristic, 69, 100), FloorStanding::Open);
+        assert_eq!(of(random, 92, 100), BaselineStatus::Clear);
+        assert_eq!(of(random, 91, 100), BaselineStatus::Open);
+        assert_eq!(of(random, 102, 120), BaselineStatus::Reached);
+        assert_eq!(of(random, 101, 120), BaselineStatus::Missed);
+        assert_eq!(of(random, 60, 100), BaselineStatus::Missed);
+        assert_eq!(of(random, 0, 0), BaselineStatus::Open);
+        assert_eq!(of(heuristic, 70, 100), BaselineStatus::Clear);
+        assert_eq!(of(heuristic, 69, 100), BaselineStatus::Open);
     }
 
     /// For any number of players, a score two standard deviations above chance still misses the requirements.
     #[test]
-    fn floors_lie_above_chance() {
-        let percents = |players| Floor::usual(players).into_iter().map(|f| f.percent);
+    fn baseline_requirements_are_above_chance() {
+        let percents = |players| {
+            BaselineRequirement::defaults(players)
+                .into_iter()
+                .map(|f| f.percent)
+        };
         assert!(percents(2).eq([85, 60]));
         assert!(percents(3).eq([74, 43]));
         assert!(percents(4).eq([65, 33]));
         for players in 2..=4 {
             let chance = 1.0 / players as f64;
-            for floor in Floor::usual(players) {
-                let games = f64::from(floor.games_max);
+            for baseline in BaselineRequirement::defaults(players) {
+                let games = f64::from(baseline.games_max);
                 let lucky = games * chance + 2.0 * (games * chance * (1.0 - chance)).sqrt();
                 let wins = lucky as u32;
-                let losses = floor.games_max - wins;
-                let standing = floor.standing(MatchScore { wins, losses });
-                assert_eq!(standing, FloorStanding::Missed, "{players} {floor:?}");
+                let losses = baseline.games_max - wins;
+                let status = baseline.status(MatchScore { wins, losses });
+                assert_eq!(status, BaselineStatus::Missed, "{players} {baseline:?}");
             }
         }
     }

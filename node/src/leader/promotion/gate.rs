@@ -1,48 +1,48 @@
 //! The checks that a candidate must pass in addition to beating the champion.
 
-use super::baseline::FloorStanding;
+use super::baseline::BaselineStatus;
 use riftmesh_statemachine::models::{RejectReason, WEIGHTS_LOST};
 
-use crate::leader::plan::{LoopFacts, ModelFact, is_held};
+use crate::leader::plan::{LoopFacts, ModelFact, is_binding};
 use crate::leader::settings::LoopSettings;
 
 /// The decision whether to request a verdict on a candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FloorGate {
+pub enum PromotionGate {
     /// The candidate meets all binding requirements, or has not beaten the champion yet.
     Open,
     /// More baseline games are needed.
-    Waits,
+    Pending,
     /// The candidate misses a requirement, has regressed or has lost its weights. Holds the reason and its description.
-    Shut(RejectReason, String),
+    Closed(RejectReason, String),
 }
 
 /// Checks a candidate for lost weights and, once it has beaten the champion, for regressions and missed baseline
 /// requirements.
-pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -> FloorGate {
-    let mut gate = FloorGate::Open;
+pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -> PromotionGate {
+    let mut gate = PromotionGate::Open;
     if candidate.is_lost {
-        return FloorGate::Shut(RejectReason::WeightsLost, WEIGHTS_LOST.to_owned());
+        return PromotionGate::Closed(RejectReason::WeightsLost, WEIGHTS_LOST.to_owned());
     }
     if !candidate.is_favoured {
         return gate;
     }
     if let Some(worse) = &candidate.regression {
         let reason = format!("beats the champion, but {worse}");
-        return FloorGate::Shut(RejectReason::Unlearned, reason);
+        return PromotionGate::Closed(RejectReason::Unlearned, reason);
     }
-    for (at, floor) in settings.floors.iter().enumerate() {
-        match candidate.floors.get(at) {
-            _ if !is_held(facts, at) => {}
-            Some(FloorStanding::Missed) => {
+    for (at, baseline) in settings.baselines.iter().enumerate() {
+        match candidate.baselines.get(at) {
+            _ if !is_binding(facts, at) => {}
+            Some(BaselineStatus::Missed) => {
                 let reason = format!(
                     "beats the champion, but not {} in {} % of the games as the champion does",
-                    floor.against, floor.percent
+                    baseline.against, baseline.percent
                 );
-                return FloorGate::Shut(RejectReason::Unlearned, reason);
+                return PromotionGate::Closed(RejectReason::Unlearned, reason);
             }
-            Some(FloorStanding::Clear | FloorStanding::Reached) => {}
-            Some(FloorStanding::Open) | None => gate = FloorGate::Waits,
+            Some(BaselineStatus::Clear | BaselineStatus::Reached) => {}
+            Some(BaselineStatus::Open) | None => gate = PromotionGate::Pending,
         }
     }
     gate

@@ -10,105 +10,109 @@ use riftmesh_learning::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelEntry, ModelState, RejectReason};
 
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
-const CHILDREN_ASTRAY: u32 = 2;
+const REJECTED_CHILDREN_MAX: u32 = 2;
 
 /// The most recent verdict among a network and its ancestors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Descent {
+pub enum Ancestry {
     /// The last judged network is or was champion, or won at least half of its games against one. The second case keeps
     /// a long lineage trusted after the registry has dropped its link to the champion.
-    Crowned,
+    Promoted,
     /// Neither the network nor any ancestor has been judged.
-    Open,
+    Unjudged,
     /// The last judged network was clearly worse than the champion, regressed, or was rejected by an operator. Also
     /// applies to an unjudged network with several rejected children.
-    Astray,
+    Rejected,
 }
 
 /// A network's place in its lineage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kin {
+pub struct Lineage {
     /// The network's own or inherited verdict.
-    pub descent: Descent,
+    pub ancestry: Ancestry,
     /// True if the parent is the previously registered network, as is usual in the learning loop.
-    pub goes_on: bool,
+    pub continues_parent: bool,
     /// True if a later network was trained from this one.
-    pub is_followed: bool,
+    pub has_successor: bool,
 }
 
 /// Returns the lineage of each model. `models` must be oldest first. Parents are reported by workers, so a parent that
 /// is newer than its child is ignored.
-pub fn kin(models: &[ModelEntry]) -> BTreeMap<BlobHash, Kin> {
-    let reigning = models.iter().find(|m| m.state == ModelState::Promoted);
-    let mut family = Family {
+pub fn lineages(models: &[ModelEntry]) -> BTreeMap<BlobHash, Lineage> {
+    let champion = models.iter().find(|m| m.state == ModelState::Promoted);
+    let mut builder = LineageBuilder {
         shapes: models
             .iter()
             .map(|model| (model.record.hash, model.record.shape.as_str()))
             .collect(),
-        reigning: reigning.map(|model| model.number),
+        champion_number: champion.map(|model| model.number),
         members: BTreeMap::new(),
     };
     let mut before = None;
     for model in models {
-        family.add(model, before);
+        builder.add(model, before);
         before = Some(model.record.hash);
     }
-    let members = family.members.into_iter();
-    members.map(|(hash, member)| (hash, member.kin)).collect()
+    let members = builder.members.into_iter();
+    members
+        .map(|(hash, member)| (hash, member.lineage))
+        .collect()
 }
 
 /// The networks of a configuration that have been visited so far.
-struct Family<'a> {
+struct LineageBuilder<'a> {
     shapes: BTreeMap<BlobHash, &'a str>,
     /// The champion's number.
-    reigning: Option<u32>,
+    champion_number: Option<u32>,
     members: BTreeMap<BlobHash, Member>,
 }
 
 struct Member {
-    kin: Kin,
+    lineage: Lineage,
     parent: Option<BlobHash>,
     is_judged: bool,
-    children_astray: u32,
+    rejected_children: u32,
 }
 
-impl Family<'_> {
+impl LineageBuilder<'_> {
     fn add(&mut self, model: &ModelEntry, before: Option<BlobHash>) {
-        let own = self.own(model);
+        let own_verdict = self.own_verdict(model);
         let parent = model.record.parent;
         let inherited = parent.and_then(|parent| {
             let parent = self.members.get_mut(&parent)?;
-            parent.kin.is_followed = true;
-            Some(parent.kin.descent)
+            parent.lineage.has_successor = true;
+            Some(parent.lineage.ancestry)
         });
-        let kin = Kin {
-            descent: own.or(inherited).unwrap_or(Descent::Open),
-            goes_on: inherited.is_some() && parent == before,
-            is_followed: false,
+        let lineage = Lineage {
+            ancestry: own_verdict.or(inherited).unwrap_or(Ancestry::Unjudged),
+            continues_parent: inherited.is_some() && parent == before,
+            has_successor: false,
         };
-        if own == Some(Descent::Astray) {
-            self.blame(parent);
+        if own_verdict == Some(Ancestry::Rejected) {
+            self.count_rejected_child(parent);
         }
         let member = Member {
-            kin,
+            lineage,
             parent,
-            is_judged: own.is_some(),
-            children_astray: 0,
+            is_judged: own_verdict.is_some(),
+            rejected_children: 0,
         };
         self.members.insert(model.record.hash, member);
     }
 
     /// Returns the ancestry that follows from the model's own verdict, if that is conclusive.
-    fn own(&self, model: &ModelEntry) -> Option<Descent> {
+    fn own_verdict(&self, model: &ModelEntry) -> Option<Ancestry> {
         match &model.state {
             ModelState::Candidate => return None,
-            ModelState::Promoted => return Some(Descent::Crowned),
+            ModelState::Promoted => return Some(Ancestry::Promoted),
             // A former champion that is newer than the current one was skipped by a rollback.
-            ModelState::Superseded if self.reigning.is_some_and(|now| model.number > now) => {
-                return Some(Descent::Astray);
+            ModelState::Superseded
+                if self.champion_number.is_some_and(|now| model.number > now) =>
+            {
+                return Some(Ancestry::Rejected);
             }
-            ModelState::Superseded => return Some(Descent::Crowned),
-            ModelState::RolledBack { .. } => return Some(Descent::Astray),
+            ModelState::Superseded => return Some(Ancestry::Promoted),
+            ModelState::RolledBack { .. } => return Some(Ancestry::Rejected),
             ModelState::Rejected { .. } => {}
         }
         match model.rejected_for {
@@ -118,7 +122,7 @@ impl Family<'_> {
                 RejectReason::Overtaken | RejectReason::PassedOver | RejectReason::WeightsLost,
             ) => return None,
             Some(RejectReason::Unlearned | RejectReason::Ordered) | None => {
-                return Some(Descent::Astray);
+                return Some(Ancestry::Rejected);
             }
         }
         let evidence = model.evidence;
@@ -130,21 +134,21 @@ impl Family<'_> {
         let is_like = opponent.is_none_or(|shape| *shape == model.record.shape);
         if score.wilson().1 < 0.5 {
             // A network of another shape starts from random weights, so losing does not mean that its lineage is bad.
-            return is_like.then_some(Descent::Astray);
+            return is_like.then_some(Ancestry::Rejected);
         }
-        (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Descent::Crowned)
+        (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Ancestry::Promoted)
     }
 
     /// Counts a rejected child against `parent`, and propagates upwards if that rejects the parent. Otherwise training
     /// would keep returning to a bad unjudged network instead of backing up towards the champion.
-    fn blame(&mut self, mut parent: Option<BlobHash>) {
+    fn count_rejected_child(&mut self, mut parent: Option<BlobHash>) {
         while let Some(member) = parent.and_then(|parent| self.members.get_mut(&parent)) {
-            member.children_astray += 1;
-            let is_astray = member.kin.descent == Descent::Astray;
-            if member.is_judged || is_astray || member.children_astray < CHILDREN_ASTRAY {
+            member.rejected_children += 1;
+            let is_rejected = member.lineage.ancestry == Ancestry::Rejected;
+            if member.is_judged || is_rejected || member.rejected_children < REJECTED_CHILDREN_MAX {
                 return;
             }
-            member.kin.descent = Descent::Astray;
+            member.lineage.ancestry = Ancestry::Rejected;
             parent = member.parent;
         }
     }
@@ -152,19 +156,19 @@ impl Family<'_> {
 
 /// Returns the model for self-play: the newest replicated network that has the champion's shape and promoted ancestry,
 /// or else the champion. Returns `None` without a champion. `models` must be oldest first.
-pub fn player(
+pub fn selfplay_model(
     models: &[ModelEntry],
     champion: Option<BlobHash>,
     voters: &[NodeId],
 ) -> Option<BlobHash> {
     let champion = champion?;
     let known = models.iter().find(|model| model.record.hash == champion)?;
-    let kin = kin(models);
+    let lineages = lineages(models);
     let can_play = |model: &&ModelEntry| {
-        let kin = kin.get(&model.record.hash);
+        let lineage = lineages.get(&model.record.hash);
         model.record.shape == known.record.shape
-            && kin.is_some_and(|kin| kin.descent == Descent::Crowned)
-            && is_kept(model, voters)
+            && lineage.is_some_and(|lineage| lineage.ancestry == Ancestry::Promoted)
+            && is_replicated(model, voters)
     };
     let newest = models.iter().rfind(can_play);
     Some(newest.map_or(champion, |model| model.record.hash))
@@ -172,7 +176,7 @@ pub fn player(
 
 /// True if every quorum includes a voter that holds the weights. Until then self-play would depend on the worker that
 /// trained the model, which may fail at any time.
-fn is_kept(model: &ModelEntry, voters: &[NodeId]) -> bool {
+fn is_replicated(model: &ModelEntry, voters: &[NodeId]) -> bool {
     let keepers = voters.iter().filter(|voter| model.holders.contains(voter));
     2 * keepers.count() >= voters.len().max(1)
 }
@@ -189,18 +193,18 @@ mod tests {
     fn plays(state: &State, voters: &[NodeId]) -> Option<u8> {
         let name = "hex8_2p".parse().unwrap();
         let models: Vec<_> = state.models(&name).cloned().collect();
-        let model = player(&models, state.champion(&name), voters)?;
+        let model = selfplay_model(&models, state.champion(&name), voters)?;
         Some(model.0[0])
     }
 
     /// Returns the self-play model after each script line.
     fn players(lines: &[&str]) -> Vec<Option<u8>> {
-        let mut story = Script::new();
-        let mut told = |line: &&str| {
-            story.line(line).unwrap();
-            plays(story.state(), &VOTERS)
+        let mut script = Script::new();
+        let mut after = |line: &&str| {
+            script.line(line).unwrap();
+            plays(script.state(), &VOTERS)
         };
-        lines.iter().map(&mut told).collect()
+        lines.iter().map(&mut after).collect()
     }
 
     /// The script registers all models with node 1 as their holder.
@@ -214,20 +218,20 @@ mod tests {
     ];
 
     #[test]
-    fn the_newest_network_from_a_champion_plays() {
-        let mut story = FOUNDED.to_vec();
-        story.extend(["register hex8_2p a2:a1", "register hex8_2p a3:a2"]);
+    fn selfplay_uses_the_newest_descendant_of_a_champion() {
+        let mut script = FOUNDED.to_vec();
+        script.extend(["register hex8_2p a2:a1", "register hex8_2p a3:a2"]);
         // A model without a parent must be evaluated first.
-        story.push("register hex8_2p b1");
+        script.push("register hex8_2p b1");
         let (a1, a2, a3) = (Some(0xa1), Some(0xa2), Some(0xa3));
-        assert_eq!(players(&story), [None, None, None, a1, a2, a3, a3]);
+        assert_eq!(players(&script), [None, None, None, a1, a2, a3, a3]);
     }
 
     /// A clearly worse network is abandoned with its descendants. An equally strong one is not.
     #[test]
-    fn a_verdict_ends_a_line_that_went_astray() {
-        let mut story = FOUNDED.to_vec();
-        story.extend([
+    fn clear_loss_rejects_all_descendants() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
             "register hex8_2p a2:a1",
             "register hex8_2p a3:a2",
             "register hex8_2p a4:a3",
@@ -235,17 +239,17 @@ mod tests {
             "promote hex8_2p a3 over=a1",
             "register hex8_2p a5:a4",
         ]);
-        assert_eq!(players(&story)[8..], [Some(0xa2), Some(0xa2)]);
-        story[7] = "match hex8_2p 02 a3@16:200-200:a1@16";
-        assert_eq!(players(&story)[8..], [Some(0xa4), Some(0xa5)]);
+        assert_eq!(players(&script)[8..], [Some(0xa2), Some(0xa2)]);
+        script[7] = "match hex8_2p 02 a3@16:200-200:a1@16";
+        assert_eq!(players(&script)[8..], [Some(0xa4), Some(0xa5)]);
     }
 
     /// The lineage stays trusted when the registry drops its oldest networks.
     #[test]
-    fn a_long_line_without_a_new_champion_goes_on() {
-        let mut story = vec!["bounds models_kept=6"];
-        story.extend(FOUNDED);
-        story.extend([
+    fn lineage_survives_registry_eviction() {
+        let mut script = vec!["bounds models_kept=6"];
+        script.extend(FOUNDED);
+        script.extend([
             "register hex8_2p a2:a1",
             "register hex8_2p a3:a2",
             "register hex8_2p a4:a3",
@@ -256,19 +260,21 @@ mod tests {
             "register hex8_2p a7:a6",
         ]);
         let models = [0xa2, 0xa3, 0xa4, 0xa4, 0xa4, 0xa5, 0xa6, 0xa7].map(Some);
-        assert_eq!(players(&story)[5..], models);
+        assert_eq!(players(&script)[5..], models);
     }
 
     /// Returns each model's ancestry, by the first byte of its hash.
-    fn descents(lines: &[&str]) -> BTreeMap<u8, Descent> {
-        let mut story = Script::new();
+    fn ancestries(lines: &[&str]) -> BTreeMap<u8, Ancestry> {
+        let mut script = Script::new();
         lines
             .iter()
-            .for_each(|line| drop(story.line(line).unwrap()));
+            .for_each(|line| drop(script.line(line).unwrap()));
         let name = "hex8_2p".parse().unwrap();
-        let models: Vec<_> = story.state().models(&name).cloned().collect();
-        let kin = kin(&models).into_iter();
-        kin.map(|(model, kin)| (model.0[0], kin.descent)).collect()
+        let models: Vec<_> = script.state().models(&name).cloned().collect();
+        let lineages = lineages(&models).into_iter();
+        lineages
+            .map(|(model, lineage)| (model.0[0], lineage.ancestry))
+            .collect()
     }
 
     /// A decline may start at a network that was never evaluated. Training must not return to it for ever.
@@ -283,12 +289,12 @@ mod tests {
             let passed =
                 format!("reject hex8_2p a2 {PASSED_OVER} ; reject hex8_2p a3 {PASSED_OVER}");
             let failed = [lost(1, "a3"), lost(2, "a3"), lost(3, "a2")];
-            let mut story = FOUNDED.to_vec();
-            story.push("register hex8_2p a2:a1 ; register hex8_2p a3:a2");
-            story.push(&passed);
-            story.extend(failed[..failures].iter().map(String::as_str));
-            let found = descents(&story);
-            [0xa1, 0xa2, 0xa3].map(|model| found[&model] == Descent::Crowned)
+            let mut script = FOUNDED.to_vec();
+            script.push("register hex8_2p a2:a1 ; register hex8_2p a3:a2");
+            script.push(&passed);
+            script.extend(failed[..failures].iter().map(String::as_str));
+            let found = ancestries(&script);
+            [0xa1, 0xa2, 0xa3].map(|model| found[&model] == Ancestry::Promoted)
         };
         assert_eq!(after(1), [true, true, true]);
         assert_eq!(after(2), [true, true, false]);
@@ -298,56 +304,56 @@ mod tests {
     /// A new shape starts from random weights, so its lineage survives losses to the champion.
     #[test]
     fn another_shape_has_time_to_learn() {
-        let mut story = FOUNDED.to_vec();
+        let mut script = FOUNDED.to_vec();
         let lost = "match hex8_2p 02 b1@16:10-90:a1@16 ; promote hex8_2p b1 over=a1";
-        story.extend(["register hex8_2p b1::small", lost]);
-        assert_eq!(descents(&story)[&0xb1], Descent::Open);
-        story[4] = "register hex8_2p b1";
-        assert_eq!(descents(&story)[&0xb1], Descent::Astray);
+        script.extend(["register hex8_2p b1::small", lost]);
+        assert_eq!(ancestries(&script)[&0xb1], Ancestry::Unjudged);
+        script[4] = "register hex8_2p b1";
+        assert_eq!(ancestries(&script)[&0xb1], Ancestry::Rejected);
     }
 
     /// An operator's rejection counts regardless of the score.
     #[test]
-    fn what_a_person_rejects_is_not_gone_on_with() {
-        let mut story = FOUNDED.to_vec();
-        story.push("register hex8_2p a2:a1 ; match hex8_2p 02 a2@16:16-14:a1@16");
-        story.push("reject hex8_2p a2 trained on damaged games");
-        assert_eq!(descents(&story)[&0xa2], Descent::Astray);
-        story[5] = "reject hex8_2p a2 overtaken by events: trained on damaged games";
-        assert_eq!(descents(&story)[&0xa2], Descent::Astray);
+    fn operator_rejection_ends_a_lineage() {
+        let mut script = FOUNDED.to_vec();
+        script.push("register hex8_2p a2:a1 ; match hex8_2p 02 a2@16:16-14:a1@16");
+        script.push("reject hex8_2p a2 trained on damaged games");
+        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Rejected);
+        script[5] = "reject hex8_2p a2 overtaken by events: trained on damaged games";
+        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Rejected);
         let lost = format!("reject hex8_2p a2 {WEIGHTS_LOST}");
-        story[5] = &lost;
-        assert_eq!(descents(&story)[&0xa2], Descent::Crowned);
+        script[5] = &lost;
+        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Promoted);
         // From level 8, an operator's text is never parsed as a built-in reason.
         let levels = (2..=8).map(|level| format!("upgrade {level} n9"));
         let upgrade = levels.collect::<Vec<_>>().join(" ; ");
-        story.insert(0, &upgrade);
-        story.insert(0, "admit n9 voter");
-        assert_eq!(descents(&story)[&0xa2], Descent::Astray);
+        script.insert(0, &upgrade);
+        script.insert(0, "admit n9 voter");
+        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Rejected);
     }
 
     /// A rollback over several champions also abandons those in between.
     #[test]
-    fn champions_that_were_skipped_on_the_way_back_are_out() {
-        let mut story = FOUNDED.to_vec();
-        story.extend([
+    fn rollback_rejects_skipped_champions() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
             "register hex8_2p a2:a1 ; match hex8_2p 02 a2@16:70-24:a1@16 ; promote hex8_2p a2 over=a1",
             "register hex8_2p a3:a2 ; match hex8_2p 03 a3@16:70-24:a2@16 ; promote hex8_2p a3 over=a2",
             "rollback hex8_2p a1 both lose to the heuristic",
         ]);
-        assert_eq!(players(&story)[4..], [0xa2, 0xa3, 0xa1].map(Some));
+        assert_eq!(players(&script)[4..], [0xa2, 0xa3, 0xa1].map(Some));
     }
 
     /// A model is reliably available only once voters hold it.
     #[test]
-    fn a_network_that_only_its_maker_has_does_not_play() {
-        let mut story = Script::new();
+    fn unreplicated_model_is_not_used_for_selfplay() {
+        let mut script = Script::new();
         let lines = FOUNDED.iter().chain(&["register hex8_2p a2:a1"]);
-        lines.for_each(|line| drop(story.line(line).unwrap()));
+        lines.for_each(|line| drop(script.line(line).unwrap()));
         let voters = [2, 3, 4].map(NodeId);
         let mut plays = |line: &str| {
-            story.line(line).unwrap();
-            plays(story.state(), &voters)
+            script.line(line).unwrap();
+            plays(script.state(), &voters)
         };
         assert_eq!(plays("admit n2 voter ; admit n4 voter"), Some(0xa1));
         assert_eq!(plays("holder a2 n2"), Some(0xa1), "one voter may be away");

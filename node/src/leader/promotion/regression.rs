@@ -6,7 +6,7 @@
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::query::PairView;
 
-use super::baseline::{Yardstick, score};
+use super::baseline::{BaselineOpponent, score};
 
 /// The minimum number of games per model for a comparison.
 const GAMES_MIN: u32 = 40;
@@ -19,13 +19,13 @@ pub fn regression(
     simulations: u32,
     pairs: &[PairView],
 ) -> Option<String> {
-    Yardstick::ALL.into_iter().find_map(|yardstick| {
-        let score = |model| score(model, simulations, &yardstick.player(), pairs);
+    BaselineOpponent::ALL.into_iter().find_map(|opponent| {
+        let score = |model| score(model, simulations, &opponent.player(), pairs);
         let (now, before) = (score(later), score(earlier));
         let met = now.games().min(before.games()) >= GAMES_MIN;
         (met && now.wilson().1 < before.wilson().0).then(|| {
             format!(
-                "does worse against {yardstick} than {}: {} of {} games, not {} of {}",
+                "does worse against {opponent} than {}: {} of {} games, not {} of {}",
                 earlier.short(),
                 now.wins,
                 now.games(),
@@ -66,7 +66,7 @@ mod tests {
 
     /// Small differences, games at another budget and too few games are not regressions.
     #[test]
-    fn only_a_clear_loss_counts() {
+    fn regression_requires_a_significant_difference() {
         let judge = |pairs: &[PairView]| regression(NEW, OLD, 16, pairs);
         let old = met(OLD, 16, 40, 0);
         let reason = judge(&[old.clone(), met(NEW, 16, 30, 10)]).unwrap();
@@ -83,7 +83,7 @@ mod tests {
 
     /// Both models nearly always beat random play.
     #[test]
-    fn the_heuristic_tells_what_random_play_cannot() {
+    fn regression_against_only_the_heuristic_is_detected() {
         let heuristic = |model, wins, losses| against(Player::Heuristic, model, 16, wins, losses);
         let mut pairs = vec![
             met(OLD, 16, 79, 1),

@@ -6,16 +6,16 @@ use riftmesh_base::Term;
 use riftmesh_raft::RaftNode;
 
 /// The timeout for a new leader's read barrier. The next check retries it.
-const CONFIRM_MAX: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One task's view of this node's leadership.
-pub struct Office {
+pub struct Leadership {
     raft: RaftNode,
     /// The term in which the read barrier last succeeded.
     confirmed: Option<Term>,
 }
 
-impl Office {
+impl Leadership {
     pub fn new(raft: RaftNode) -> Self {
         Self {
             raft,
@@ -28,7 +28,7 @@ impl Office {
     pub async fn term(&mut self) -> Option<Term> {
         let term = self.raft.term_led().filter(|_| self.raft.leads());
         if term.is_some() && term != self.confirmed {
-            self.raft.linearizable(CONFIRM_MAX).await.ok()?;
+            self.raft.linearizable(CONFIRM_TIMEOUT).await.ok()?;
         }
         self.confirmed = term;
         term

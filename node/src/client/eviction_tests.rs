@@ -72,11 +72,11 @@ impl Cluster {
         self.state.lock().unwrap().jobs_in(JobPhase::Ready)
     }
 
-    fn client(self: &Arc<Self>) -> Client {
+    fn client(self: &Arc<Self>) -> NodeClient {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 7_000));
         let link = MemoryNetwork::new(Seed(1)).link(NODE, address);
         let service = Arc::clone(self) as Arc<dyn LocalService>;
-        Client::new(link, Arc::new(Here(address)), Some((NODE, service)), 7)
+        NodeClient::new(link, Arc::new(Here(address)), Some((NODE, service)), 7)
     }
 }
 
@@ -121,7 +121,7 @@ fn submission() -> Body {
 
 /// An evicted or unknown client can still propose new commands.
 #[tokio::test(start_paused = true)]
-async fn a_forgotten_client_is_heard() {
+async fn evicted_client_can_propose_new_commands() {
     let cluster = Cluster::new();
     let client = cluster.client();
     for jobs in 1..4 {
@@ -143,7 +143,7 @@ async fn a_forgotten_client_is_heard() {
 /// If a response is lost and the client is evicted before its retry, the command is neither applied twice nor reported
 /// as failed.
 #[tokio::test(start_paused = true)]
-async fn a_forgotten_repeat_has_an_unknown_outcome() {
+async fn retry_after_eviction_has_an_unknown_outcome() {
     let cluster = Cluster::new();
     let client = cluster.client();
     let known = client.propose(Body::Tick, deadlines::COMMAND).await;

@@ -22,7 +22,7 @@ const FILE: &str = "copied";
 ///
 /// # Errors
 /// Fails if the duplicate still runs, or if the marker file cannot be read or removed.
-pub async fn give_way_again(
+pub async fn ensure_duplicate_gone(
     dir: &Path,
     link: &SharedLink,
     node: NodeId,
@@ -43,7 +43,11 @@ pub async fn give_way_again(
 }
 
 /// Waits until this node must exit in favour of a process with the same id, and returns the reason.
-pub async fn give_way(membership: Membership, raft: Option<RaftNode>, dir: PathBuf) -> String {
+pub async fn wait_for_duplicate(
+    membership: Membership,
+    raft: Option<RaftNode>,
+    dir: PathBuf,
+) -> String {
     let (node, own) = (membership.node(), membership.own_process());
     let mut met = membership.twin();
     loop {
@@ -51,7 +55,7 @@ pub async fn give_way(membership: Membership, raft: Option<RaftNode>, dir: PathB
             return std::future::pending().await;
         }
         let other = *met.borrow_and_update();
-        let Some(other) = other.filter(|other| gives_way(&own, other, raft.as_ref())) else {
+        let Some(other) = other.filter(|other| must_exit(&own, other, raft.as_ref())) else {
             continue;
         };
         let file = dir.join(FILE);
@@ -62,7 +66,7 @@ pub async fn give_way(membership: Membership, raft: Option<RaftNode>, dir: PathB
     }
 }
 
-fn gives_way(own: &Twin, other: &Twin, raft: Option<&RaftNode>) -> bool {
+fn must_exit(own: &Twin, other: &Twin, raft: Option<&RaftNode>) -> bool {
     let Some(raft) = raft else {
         return other.is_later_than(own);
     };

@@ -6,23 +6,23 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// The minimum interval between computations, which caps the cost regardless of the number of clients.
-const EVERY: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Holds the last value for callers that arrived before its computation started.
-pub struct Shared<T>(Mutex<Option<Made<T>>>);
+pub struct Coalescer<T>(Mutex<Option<Computed<T>>>);
 
-struct Made<T> {
+struct Computed<T> {
     begun: Instant,
     value: T,
 }
 
-impl<T> Default for Shared<T> {
+impl<T> Default for Coalescer<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T: Clone> Shared<T> {
+impl<T: Clone> Coalescer<T> {
     /// Returns a value whose computation started after this call, which preserves linearizability. Callers that arrive
     /// during a computation share the next one.
     pub async fn get(&self, make: impl Future<Output = T>) -> T {
@@ -32,11 +32,11 @@ impl<T: Clone> Shared<T> {
             if made.begun >= asked {
                 return made.value.clone();
             }
-            sleep_until(made.begun + EVERY).await;
+            sleep_until(made.begun + INTERVAL).await;
         }
         let begun = Instant::now();
         let value = make.await;
-        *last = Some(Made {
+        *last = Some(Computed {
             begun,
             value: value.clone(),
         });
@@ -55,13 +55,13 @@ mod tests {
 
     /// Twenty clients query in a closed loop for two seconds. None gets a value older than its request.
     #[tokio::test(start_paused = true)]
-    async fn those_who_ask_together_share_one_answer() {
-        let (shared, made, begin) = (Shared::default(), AtomicU32::new(0), Instant::now());
+    async fn concurrent_callers_share_one_computation() {
+        let (coalescer, made, begin) = (Coalescer::default(), AtomicU32::new(0), Instant::now());
         let client = async |late: u64| {
             sleep(Duration::from_millis(late)).await;
             while begin.elapsed() < Duration::from_secs(2) {
                 let asked = Instant::now();
-                let answer = shared.get(async {
+                let answer = coalescer.get(async {
                     let begun = Instant::now();
                     made.fetch_add(1, Ordering::Relaxed);
                     sleep(Duration::from_millis(30)).await;
@@ -76,11 +76,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_gives_up_holds_up_nobody() {
-        let shared = Shared::default();
-        let never = shared.get(std::future::pending());
+    async fn cancelled_caller_does_not_block_others() {
+        let coalescer = Coalescer::default();
+        let never = coalescer.get(std::future::pending());
         let given_up = tokio::time::timeout(Duration::from_millis(10), never);
         assert!(given_up.await.is_err());
-        assert_eq!(shared.get(async { 7 }).await, 7);
+        assert_eq!(coalescer.get(async { 7 }).await, 7);
     }
 }
