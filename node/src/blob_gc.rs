@@ -73,7 +73,7 @@ impl BlobCollector {
                     found.keep
                 }
                 Err(error) => {
-                    tracing::warn!("what is of no use stays on this disk for now: {error:#}");
+                    tracing::warn!("blob garbage collection failed: {error:#}");
                     KEEP_DEFAULT
                 }
             };
@@ -98,7 +98,7 @@ impl BlobCollector {
             move || touch_and_remove(&store, &referenced, &candidates, wall_clock(), keep);
         let removed = tokio::task::spawn_blocking(removal).await??;
         if removed > 0 {
-            tracing::info!(removed, "removed blobs that nothing has named for {keep}");
+            tracing::info!(removed, "removed blobs that were unreferenced for {keep}");
         }
         Ok(found)
     }

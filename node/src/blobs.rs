@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// A blob is larger than its declared or permitted size.
 #[derive(Debug, thiserror::Error)]
-#[error("it has {bytes} bytes, and no more than {max} are wanted of it")]
+#[error("its size of {bytes} bytes exceeds the limit of {max}")]
 pub struct TooLarge {
     bytes: u64,
     max: u64,
@@ -199,7 +199,7 @@ impl BlobAccess {
                 if is_last {
                     return Err(error);
                 }
-                tracing::info!(%error, blobs = open.len(), "inputs are not here yet");
+                tracing::info!(%error, blobs = open.len(), "inputs are unavailable; retrying");
             }
             sleep(PAUSE).await;
         }

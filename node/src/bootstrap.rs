@@ -121,7 +121,7 @@ pub async fn join(
             BootstrapDecision::Join => return Ok(()),
             BootstrapDecision::Initialise(voters) => {
                 if let Err(error) = raft.initialize(voters).await {
-                    tracing::warn!(%error, "initialising");
+                    tracing::warn!(%error, "cannot initialize Raft");
                 }
             }
             BootstrapDecision::Wait(_) => disagreeing = None,
@@ -156,7 +156,7 @@ async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
             }
             Ok(Response::Introduction(fact)) => known.note(fact),
             Ok(other) => tracing::debug!(?other, "unexpected answer to an introduction"),
-            Err(error) => tracing::warn!(%error, "a seed answered nonsense"),
+            Err(error) => tracing::warn!(%error, "malformed response from a seed"),
         }
     }
 }

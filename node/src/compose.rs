@@ -195,16 +195,17 @@ pub async fn start(
         parts.stopping.clone(),
     );
     tasks.push(work.spawn(async move {
-        publishing.await.inspect_err(|error| {
-            tracing::error!("others hear no more of this node's load: {error:#}")
-        })
+        publishing
+            .await
+            .inspect_err(|error| tracing::error!("stopped publishing this node's load: {error:#}"))
     }));
     let (failed, watched) = (parts.failed.clone(), Arc::clone(&store));
     work.spawn(async move {
         while !watched.is_stopped() {
             sleep(BLOB_STORE_CHECK_INTERVAL).await;
         }
-        let reason = "the disk did not keep a blob; a new process can look what it has";
+        let reason =
+            "a blob could not be written durably; restart the node to recover the blob store";
         failed.send_replace(Some(reason.to_owned()));
     });
     let collector = BlobCollector {
@@ -491,7 +492,7 @@ impl Node {
     pub async fn stop(self) {
         for task in self.tasks {
             if let Err(error) = task.await {
-                tracing::warn!(%error, "a task did not end well");
+                tracing::warn!(%error, "a task failed during shutdown");
             }
         }
         if let Some(raft) = &self.raft {

@@ -102,7 +102,7 @@ async fn send_goodbyes(
     };
     let listen = SocketAddr::new(any, 0);
     let link = QuicLink::bind(listen, credential, QuicSettings::default())
-        .context("cannot open a socket to testify")?;
+        .context("cannot open a socket to announce the exit")?;
     let calls = members.into_iter().map(|Member { node, addresses }| {
         let link = Arc::clone(&link);
         async move {
@@ -113,7 +113,9 @@ async fn send_goodbyes(
             let member = Target { node, address };
             let response = link.call(member, Lane::Mesh, goodbye(generation), TIMEOUT);
             let response = response.await;
-            response.inspect_err(|error| tracing::debug!(%error, "a goodbye was not heard"))
+            response.inspect_err(
+                |error| tracing::debug!(%error, "a member did not ack the exit announcement"),
+            )
         }
     });
     let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);

@@ -137,7 +137,7 @@ pub async fn publish_metadata(
     cooldown_reason: impl Fn() -> Option<String>,
     mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    body.check().context("what this node says of itself")?;
+    body.check().context("invalid node metadata")?;
     membership.publish(body.to_bytes().into()).await?;
     let mut gauges = Gauges::new()?;
     tokio::select! {

@@ -137,7 +137,7 @@ impl HostList {
                 drop(turn);
             });
             if timeout(ANSWER_WITHIN, look).await.is_err() {
-                tracing::warn!(hosts = ?self, "the system's resolver takes its time");
+                tracing::warn!(hosts = ?self, "the DNS lookup is slow");
             }
         }
         self.addresses()
@@ -217,15 +217,13 @@ impl HostList {
         match answer {
             Some(Ok(addresses)) => {
                 if found.addresses != addresses {
-                    tracing::info!(%host, ?addresses, "found");
+                    tracing::info!(%host, ?addresses, "resolved");
                 }
                 let failure = None;
                 *found = FoundHost { addresses, failure };
             }
             Some(Err(reason)) if found.failure.as_ref() != Some(&reason) => {
-                tracing::warn!(
-                    "cannot find the address of {host}: {reason}; it is looked for again"
-                );
+                tracing::warn!("cannot find the address of {host}: {reason}; retrying");
                 found.failure = Some(reason);
             }
             Some(Err(_)) | None => {}

@@ -140,7 +140,7 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
             }
             reason = node.failure() => Err(anyhow::anyhow!(reason)),
             () = node.leave_requested() => {
-                tracing::info!("leaving, as somebody asked over HTTP");
+                tracing::info!("leaving on an HTTP request");
                 Ok(())
             }
         };
@@ -191,7 +191,7 @@ fn asked_to_end(lifeline: bool) -> anyhow::Result<impl Future<Output = &'static 
         tokio::select! {
             _ = interrupt.recv() => "interrupted",
             _ = terminate.recv() => "asked to terminate",
-            () = cut => "the process that started this node has let go of it",
+            () = cut => "the parent process closed stdin",
         }
     })
 }

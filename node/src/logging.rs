@@ -64,7 +64,7 @@ impl LogSettings {
             false => log.try_init(),
         };
         if started.is_err() {
-            tracing::debug!("the log was started before");
+            tracing::debug!("a logger is already installed");
         }
     }
 }

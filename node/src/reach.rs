@@ -134,7 +134,7 @@ async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
         let is_elsewhere = |seed: &SocketAddr| !seed.ip().is_loopback();
         if missing.is_empty() || addresses.first().is_some_and(is_elsewhere) {
             let mut found = addresses.iter().map(|seed| {
-                source_address(*seed).with_context(|| format!("no way to {seed}: give --listen"))
+                source_address(*seed).with_context(|| format!("no route to {seed}: give --listen"))
             });
             let first = found.next().context("there are no seeds")?;
             return first.or_else(|error| found.find_map(Result::ok).ok_or(error));

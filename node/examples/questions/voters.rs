@@ -118,5 +118,5 @@ fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> anyhow::Result<T
         }
         std::thread::park_timeout(CHECK_INTERVAL);
     }
-    bail!("waited in vain: {what}");
+    bail!("timed out waiting for: {what}");
 }

@@ -275,7 +275,7 @@ impl NodeClient {
         {
             return match timeout_at(end, service.handle(Caller::Own, request.clone())).await {
                 Ok(response) => Attempt::Answer(response),
-                Err(_) => Attempt::Lost("this node did not answer itself in time".to_owned()),
+                Err(_) => Attempt::Lost("the local request timed out".to_owned()),
             };
         }
         let left = end.saturating_duration_since(Instant::now());
@@ -287,9 +287,10 @@ impl NodeClient {
         {
             Ok(reply) => match riftmesh_base::decode(&reply) {
                 Ok(response) => Attempt::Answer(response),
-                Err(error) => {
-                    Attempt::Lost(format!("{} answered nonsense: {error}", target.address))
-                }
+                Err(error) => Attempt::Lost(format!(
+                    "malformed response from {}: {error}",
+                    target.address
+                )),
             },
             Err(CallError::Unknown(reason) | CallError::Lost(reason)) => Attempt::Lost(reason),
             Err(error) => Attempt::NotDone(error.to_string()),

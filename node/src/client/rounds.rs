@@ -266,7 +266,7 @@ impl Rounds {
                 (Some(reason), None) => CallFailure::Refused(Refusal::Invalid(reason)),
                 // The retry may have been rejected because the first attempt succeeded.
                 (Some(reason), Some(doubt)) => {
-                    CallFailure::Unknown(format!("{doubt}; who was asked again said: {reason}"))
+                    CallFailure::Unknown(format!("{doubt}; the retry was refused: {reason}"))
                 }
                 (None, Some(doubt)) => CallFailure::Unknown(doubt),
                 (None, None) => CallFailure::Unavailable(format!(

@@ -60,7 +60,7 @@ pub async fn wait_for_duplicate(
         };
         let file = dir.join(FILE);
         if let Err(error) = fs::write(&file, format!("{}\n", other.address)) {
-            tracing::error!(%error, file = %file.display(), "this node would start again beside the other one");
+            tracing::error!(%error, file = %file.display(), "cannot record the duplicate process; a restart will not check for it");
         }
         return explain(node, other.address, own.address);
     }

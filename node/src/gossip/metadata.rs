@@ -117,7 +117,7 @@ const _: () = assert!(
         + COOLDOWN_REASON_BYTES_MAX
         + 128
         <= BODY_BYTES_MAX,
-    "whatever keeps to its bounds can be said"
+    "the largest valid body must fit the mesh's size limit"
 );
 
 /// The change in memory use, in percent of the total, that triggers an update. Each update goes to every node.

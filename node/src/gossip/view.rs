@@ -64,7 +64,7 @@ impl MeshView for Gossip {
         let bodies = view.nodes.values().filter_map(|node| {
             let known = node.body.as_ref()?;
             let body = MetadataBody::from_bytes(&known.bytes)
-                .inspect_err(|error| tracing::debug!(node = %node.id, %error, "cannot be read"))
+                .inspect_err(|error| tracing::debug!(node = %node.id, %error, "cannot decode member metadata"))
                 .ok()?;
             let age = now.since(known.since);
             Some((node.id, MemberMetadata { age, body }))

@@ -50,7 +50,7 @@ pub async fn serve(listener: TcpListener, router: Router, max: usize) {
             }
             Err(error) if is_connection_error(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot take an HTTP connection");
+                tracing::warn!(%error, "cannot accept an HTTP connection");
                 // Close a connection, because the process may be out of file descriptors.
                 connections.make_room(connections.all.len());
                 sleep(ACCEPT_BACKOFF).await;
@@ -258,7 +258,10 @@ mod tests {
         let mut more = [0; 512];
         for _ in 0..3 {
             let read = timeout(MOMENT, watching.read(&mut more)).await;
-            assert!(read.unwrap().unwrap() > 0, "what is in use stays");
+            assert!(
+                read.unwrap().unwrap() > 0,
+                "an active connection must stay open"
+            );
         }
     }
 

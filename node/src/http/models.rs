@@ -80,7 +80,7 @@ impl ModelHandler {
     /// Returns a model as a bundle, fetching its files if necessary. `wanted` is resolved as in [`Query::Model`].
     pub async fn export(&self, wanted: String) -> Result<Vec<u8>, AnswerError> {
         let away =
-            |why: String| AnswerError::Unavailable(format!("the network cannot be had: {why}"));
+            |why: String| AnswerError::Unavailable(format!("the network is unavailable: {why}"));
         let found = Query::Model(wanted);
         let found = self.queries.answer(found, ReadWish::default()).await?;
         let found: Envelope<ModelAnswer> =
@@ -144,5 +144,5 @@ fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
 
 /// Returns the error for an import that failed without effect, for a reason other than the model.
 fn unavailable(error: impl std::fmt::Display) -> AnswerError {
-    AnswerError::Unavailable(format!("the network could not be taken: {error:#}"))
+    AnswerError::Unavailable(format!("the network could not be imported: {error:#}"))
 }

@@ -60,7 +60,7 @@ fn start() -> anyhow::Result<bool> {
         .read_line(&mut line)
         .context("cannot read the assignment")?;
     let assignment: Assignment =
-        serde_json::from_str(&line).context("the assignment is not one")?;
+        serde_json::from_str(&line).context("the assignment is malformed")?;
     let (sender, events) = sync_channel(2);
     let stop = Arc::new(AtomicBool::new(false));
     let out = assignment.out.clone();
@@ -85,7 +85,7 @@ fn start() -> anyhow::Result<bool> {
             false
         }
         Ok(Event::NodeGone) => false,
-        Err(_) => anyhow::bail!("the job's thread ended without a word"),
+        Err(_) => anyhow::bail!("the job's thread exited without a result"),
     })
 }
 
@@ -183,6 +183,6 @@ fn say(line: &ChildLine) {
         writeln!(stdout, "{text}").and_then(|()| stdout.flush())
     });
     if !matches!(written, Ok(Ok(()))) {
-        tracing::debug!("the node does not listen");
+        tracing::debug!("cannot write to the node");
     }
 }

@@ -107,9 +107,9 @@ impl fmt::Display for MachineFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::CannotStart => "job processes cannot be started",
-            Self::NoSpace => "the disk takes nothing",
-            Self::NoDevice => "the device cannot be had",
-            Self::MissingInput => "inputs of jobs cannot be had",
+            Self::NoSpace => "the disk is full or not writable",
+            Self::NoDevice => "the device is unavailable",
+            Self::MissingInput => "job inputs are unavailable",
             Self::Stalled => "a job made no progress",
         })
     }

@@ -75,7 +75,7 @@ impl TrainFollower for Saver<'_, '_> {
         let file = self.folder.join(SAVES[self.written % SAVES.len()]);
         match write_pause(&pause, file) {
             Ok(saved) => self.progress.listener.saved(saved),
-            Err(error) => super::run::say(&format!("not saved this time: {error:#}")),
+            Err(error) => super::run::say(&format!("cannot write a checkpoint: {error:#}")),
         }
     }
 }

@@ -99,7 +99,7 @@ impl Scheduler {
             return Duration::ZERO;
         };
         if self.planned.0 != Some(term) {
-            tracing::info!(%term, "in office");
+            tracing::info!(%term, "became leader; starting the scheduler");
             self.judged.clear();
             self.planned = (Some(term), LogIndex(0));
         }
@@ -197,12 +197,12 @@ impl Scheduler {
             .await
         {
             Ok((_, Reply::Refused(refusal))) => {
-                tracing::warn!(%refusal, words, "a chore was refused")
+                tracing::warn!(%refusal, command = words, "a scheduler command was refused")
             }
             Ok((_, Reply::Judged { verdict, .. })) => tracing::info!(?verdict, "judged"),
             Ok(_) => {}
             Err(error) => {
-                tracing::info!(%error, "a chore waits for the next round");
+                tracing::info!(%error, "a scheduler command failed; retrying in the next round");
                 return false;
             }
         }

@@ -397,7 +397,7 @@ fn candidate_must_meet_the_baselines_that_the_champion_clears() {
     assert_eq!(gate([Open, Missed]), PromotionGate::Pending);
     assert_eq!(gate([Reached, Missed]), PromotionGate::Open);
     let PromotionGate::Closed(_, reason) = gate([Missed, Reached]) else {
-        panic!("the champion's floor was missed");
+        panic!("a missed baseline must close the gate");
     };
     assert!(reason.contains("not random in 85 %"), "{reason}");
 }

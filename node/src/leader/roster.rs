@@ -36,7 +36,7 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
         if left <= roomy || (left <= tight && expires > now) {
             break;
         }
-        tracing::info!(%node, "forgetting a worker that is away: the roster is nearly full");
+        tracing::info!(%node, "evicting an absent worker: the roster is nearly full");
         bodies.push(Body::ForgetNode { node });
         left -= 1;
     }

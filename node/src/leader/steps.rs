@@ -216,9 +216,12 @@ mod tests {
         ]);
         let b3 = BlobHash([0xb3; 32]);
         assert_eq!(verdicts(&cluster.steps()), [(b3, Some(B2))]);
-        assert!(verdicts(&cluster.steps()).is_empty(), "there is no news");
+        assert!(verdicts(&cluster.steps()).is_empty(), "no new results");
         cluster.apply("rollback hex8_2p b1 it was worse");
-        assert!(verdicts(&cluster.steps()).is_empty(), "nor a game yet");
+        assert!(
+            verdicts(&cluster.steps()).is_empty(),
+            "no games against the restored champion"
+        );
         cluster.apply("match hex8_2p 04 b3@16:38-2:b1@16");
         assert_eq!(verdicts(&cluster.steps()), [(b3, Some(B1))]);
     }
@@ -276,6 +279,9 @@ mod tests {
         cluster.apply("match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none");
         assert_eq!(cancelled(cluster.steps()), [2, 1]);
         cluster.apply("cancel j1 ; cancel j2");
-        assert!(cancelled(cluster.steps()).is_empty(), "it has been told");
+        assert!(
+            cancelled(cluster.steps()).is_empty(),
+            "the jobs are already being cancelled"
+        );
     }
 }

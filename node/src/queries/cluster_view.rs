@@ -229,7 +229,7 @@ impl ClusterView<'_> {
         problems.extend(expiring(&facts.expiries, &members, wall_clock()));
         problems.extend(facts.authority.clone());
         let learning = facts.learning.iter();
-        problems.extend(learning.map(|problem| format!("learning rests: {problem}")));
+        problems.extend(learning.map(|problem| format!("learning is paused: {problem}")));
         let autopilot = self.autopilot.problem.iter();
         problems.extend(autopilot.map(|problem| format!("voters: {problem}")));
         let health = match (self.confirmed, problems.is_empty()) {
@@ -275,7 +275,7 @@ impl ClusterView<'_> {
             match (facts.summary.sessions, at_work) {
                 (0, _) => problems.push("no worker has a session: nothing runs".to_owned()),
                 (sessions, 0) => problems.push(format!(
-                    "none of the {sessions} workers takes jobs: each is gone, rests or is being drained"
+                    "none of the {sessions} workers takes jobs: each is gone, in cooldown or being drained"
                 )),
                 _ => {}
             }
@@ -306,7 +306,7 @@ impl ClusterView<'_> {
         if let Some(worst) = self.stalled.first() {
             let node = name_of(&facts.roster, worst.node);
             problems.push(format!(
-                "{} jobs get no further; the first is {} on {}, without progress for {}",
+                "{} jobs are stalled; the first is {} on {}, without progress for {}",
                 self.stalled.len(),
                 worst.job,
                 node.unwrap_or_else(|| worst.node.to_string()),

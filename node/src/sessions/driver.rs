@@ -101,7 +101,7 @@ impl SessionKeeper {
         let body = Body::ExpireSession { session, reason };
         let command = Command { origin: None, body };
         if let Err(error) = self.raft.propose(command, PROPOSE_TIMEOUT).await {
-            tracing::info!(%session, %error, "the end of a session waits for the next look");
+            tracing::info!(%session, %error, "cannot expire the session; retrying");
         }
     }
 

@@ -24,7 +24,7 @@ const CHECK_GAP_MAX: Millis = Millis(2_000);
 
 const _: () = assert!(
     SILENCE_WITH_EVIDENCE.0 > HEARD_LATELY.0,
-    "whoever was heard lately is not ended on the word of others"
+    "gossip must not expire a session with a recent keep-alive"
 );
 
 /// The time of each session's last keep-alive, on the leader's monotonic clock.

@@ -75,7 +75,7 @@ fn failed_minority_expires_without_a_rate_limit() {
     assert_eq!(fleet.until(18.0), 0, "gossip says nothing yet");
     fleet.silent_are(true, false);
     assert_eq!(fleet.until(18.5), 40);
-    assert_eq!(fleet.until(600.0), 0, "whoever speaks stays");
+    assert_eq!(fleet.until(600.0), 0, "live sessions must not expire");
 }
 
 /// To a partitioned leader, gossip reports all other nodes as down.

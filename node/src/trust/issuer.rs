@@ -170,14 +170,14 @@ impl Issuer {
             Ok(request) => request,
             Err(reason) => {
                 self.refusals.note("malformed");
-                tracing::warn!(%from, reason, "a stranger was sent away");
+                tracing::warn!(%from, reason, "rejected a join request");
                 return JoinReply::Rejected { reason };
             }
         };
         let (node, token) = (request.node, request.token);
         match self.admit(&request).await {
             Ok(certified) => {
-                tracing::info!(%from, %node, %token, "a node was let in");
+                tracing::info!(%from, %node, %token, "admitted a node");
                 JoinReply::Certified {
                     certificate: certified.certificate,
                     authority: certified.authority,
@@ -185,11 +185,11 @@ impl Issuer {
             }
             Err(NotIssued::Rejected(word, reason)) => {
                 self.refusals.note(word);
-                tracing::warn!(%from, %node, %token, reason, "a stranger was sent away");
+                tracing::warn!(%from, %node, %token, reason, "rejected a join request");
                 JoinReply::Rejected { reason }
             }
             Err(NotIssued::RetryLater(reason)) => {
-                tracing::info!(%from, %node, %token, reason, "a stranger has to ask again");
+                tracing::info!(%from, %node, %token, reason, "deferred a join request");
                 JoinReply::RetryLater { reason }
             }
         }

@@ -260,11 +260,11 @@ fn accept(
 ) -> anyhow::Result<NodeCredential> {
     let credential = key
         .certified(certificate, authority, wall_clock())
-        .context("the certificate that came is not usable")?;
+        .context("the issued certificate is not usable")?;
     let facts = credential.facts();
     ensure!(
         facts.name.cluster == token.cluster && facts.name.node == node && facts.role == token.role,
-        "the certificate that came is for {} as {}, not for this node",
+        "the issued certificate is for {} as {}, not for this node",
         facts.name,
         facts.role
     );
@@ -322,7 +322,7 @@ async fn ask(
             bail!("nobody let this node in within {JOIN_MAX:?}:\n{reasons}");
         }
         if logged != reasons {
-            tracing::warn!("not let in yet:\n{reasons}");
+            tracing::warn!("not admitted yet:\n{reasons}");
             logged = reasons;
         }
         sleep(ROUND).await;

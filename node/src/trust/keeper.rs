@@ -51,7 +51,7 @@ impl Expiries {
     pub(super) fn of(credential: &NodeCredential) -> Self {
         let certificate = credential.expires();
         let authority = credential.authority_expires().inspect_err(
-            |error| tracing::error!(%error, "the authority does not say when it ends"),
+            |error| tracing::error!(%error, "cannot read the certificate authority's expiry"),
         );
         Self {
             certificate,
@@ -157,7 +157,7 @@ impl CertificateKeeper {
         if let Err(error) = self.accept_all_join_tokens().await {
             tracing::error!(
                 error,
-                "tokens that pin another authority are of no use here"
+                "cannot accept join tokens that pin another authority"
             );
         }
         let mut warned = None;

@@ -116,7 +116,7 @@ impl AuthorityRing {
         let next = ClusterAuthority::from_pem(pem).context("the next authority")?;
         anyhow::ensure!(
             next.fingerprint() == fingerprint && next.cluster() == self.present().cluster(),
-            "another authority came than the one asked for"
+            "the received authority is not the requested one"
         );
         self.keep(next)
     }

@@ -52,7 +52,7 @@ impl AuthorityState {
         if trusted.len() <= TRUSTED_MAX && trusted.iter().all(small) && next.is_none_or(known) {
             return Ok(());
         }
-        Err("malformed news about authorities".to_owned())
+        Err("malformed list of certificate authorities".to_owned())
     }
 
     /// Returns the authority that should issue certificates, or `None` before the first rotation.
@@ -100,8 +100,10 @@ pub async fn poll_authorities(
                 Ok(Response::Authorities { authority_state }) => {
                     keeper.reconcile(&authority_state, &client).await
                 }
-                Ok(other) => tracing::warn!(?other, "unexpected news about authorities"),
-                Err(error) => tracing::debug!(%error, "no voter says whom to trust"),
+                Ok(other) => {
+                    tracing::warn!(?other, "unexpected response to a request for authorities")
+                }
+                Err(error) => tracing::debug!(%error, "cannot fetch the trusted authorities"),
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -115,7 +117,7 @@ impl CertificateKeeper {
         if let Err(reason) = self.try_reconcile(authority_state, client).await {
             tracing::warn!(
                 reason,
-                "the authority is being replaced, and this node waits"
+                "cannot complete the authority rotation step; retrying"
             );
         }
     }
@@ -154,7 +156,7 @@ impl CertificateKeeper {
         self.install(&mut credential, updated)?;
         tracing::info!(
             authorities = authorities.len(),
-            "other authorities are trusted"
+            "updated the trusted authorities"
         );
         Ok(())
     }
@@ -173,9 +175,9 @@ impl CertificateKeeper {
         match client.ask_any(asked, deadlines::COMMAND).await {
             Ok(Response::AuthorityKey { key }) => ring
                 .take(key.as_str(), next)
-                .map(|_| tracing::info!(authority = %next.short(), "the next authority's key is here"))
+                .map(|_| tracing::info!(authority = %next.short(), "received the next authority's key"))
                 .map_err(|error| format!("{error:#}")),
-            Ok(_) => Err("unexpected answer to the question for the next authority".to_owned()),
+            Ok(_) => Err("unexpected response to the request for the next authority".to_owned()),
             Err(error) => Err(format!("no voter gives the next authority's key: {error}")),
         }
     }
@@ -197,7 +199,9 @@ impl CertificateKeeper {
         self.renew().await?;
         let now = self.credential.lock().await.authority();
         if now != wanted {
-            return Err("the voter that renewed the certificate has not heard yet".to_owned());
+            return Err(
+                "the voter that renewed the certificate still uses another authority".to_owned(),
+            );
         }
         Ok(())
     }
@@ -242,7 +246,7 @@ impl CertificateKeeper {
             return Ok(());
         }
         if ring.settle().map_err(|error| error.to_string())? {
-            tracing::info!(authority = %credential.authority().short(), "the authority is settled");
+            tracing::info!(authority = %credential.authority().short(), "the authority rotation has ended");
             let renewed = self.link.renew_with_others(&credential, Vec::new());
             renewed.map_err(|error| error.to_string())?;
         }

@@ -51,7 +51,7 @@ pub async fn poll_revocations(
                     link.revoke(known.clone());
                 }
                 Ok(other) => tracing::warn!(?other, "unexpected list of revoked nodes"),
-                Err(error) => tracing::debug!(%error, "no voter says who was revoked"),
+                Err(error) => tracing::debug!(%error, "cannot fetch the revocation list"),
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -59,7 +59,7 @@ impl ArchiveKeeper {
             let own = self.raft.node();
             for (link, bytes) in self.raft.read(|_, state| pending_batches(state, own)) {
                 if let Err(error) = self.store(link, bytes).await {
-                    tracing::warn!(%error, %link, "a part of the archive could not be kept yet");
+                    tracing::warn!(%error, %link, "cannot store an archive batch; retrying");
                 }
             }
             if let Some(head) = self.raft.read(|_, state| state.archive_head()) {
@@ -97,7 +97,7 @@ impl ArchiveKeeper {
         let reached = looked.next.map_or(0, |next| next.number);
         known.following = match (looked.broken, looked.next) {
             (Some((link, problem)), _) => {
-                tracing::warn!(%link, problem, "a part of the archive is not here; asking the other voters");
+                tracing::warn!(%link, problem, "an archive batch is missing; asking the other voters");
                 self.fetch(link).await;
                 Some((head, link))
             }
@@ -124,7 +124,7 @@ impl ArchiveKeeper {
         });
         let holders: Vec<_> = holders.collect();
         if let Err(error) = self.blobs.fetch(link.hash, &holders).await {
-            tracing::warn!(%error, %link, "a part of the archive cannot be had yet");
+            tracing::warn!(%error, %link, "cannot fetch an archive batch; retrying");
         }
     }
 }

@@ -176,7 +176,7 @@ fn fact(node: NodeId, roster: &[RosterVoter], mesh: &[MeshMember]) -> VoterFact 
 fn policy(state: &State) -> Result<Option<AutopilotPolicy>, String> {
     let value = |key| state.setting(key).map(|setting| setting.value.as_str());
     let wrong = |key: &str, value: &str, expected: &str| {
-        format!("autopilot rests: setting {key} is `{value}`, {expected}")
+        format!("autopilot is paused: setting {key} is `{value}`, {expected}")
     };
     match value(ENABLED) {
         None | Some("true") => {}

@@ -273,7 +273,7 @@ async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = fact() {
             return found;
         }
-        assert!(Instant::now() < end, "waited in vain: {what}");
+        assert!(Instant::now() < end, "timed out waiting for: {what}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -330,7 +330,11 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
         let status = machines.voters[&old].0.raft.status();
         (!status.has_quorum).then_some(status)
     });
-    assert_eq!(lonely.await.role, RaftRole::Leader, "it knows no better");
+    assert_eq!(
+        lonely.await.role,
+        RaftRole::Leader,
+        "it has not seen the new term"
+    );
     let wait = Request::WaitWork {
         kinds: Vec::new(),
         slots: 1,

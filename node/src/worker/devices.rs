@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(fail(&first, now), FIRST);
         assert_eq!(fail(&first, now), FIRST, "the same failure");
         drop(first);
-        let text = "cuda:0: the device cannot be had: gone";
+        let text = "cuda:0: the device is unavailable: gone";
         assert_eq!(devices.cooldown_reason(now).as_deref(), Some(text));
         let second = bind(now);
         assert_eq!(second.name(), "cuda:1");
@@ -266,7 +266,7 @@ mod tests {
         fail(&second, now);
         drop(second);
         assert!(!devices.any_available(now));
-        let text = "the device cannot be had: gone";
+        let text = "the device is unavailable: gone";
         assert_eq!(devices.cooldown_reason(now).as_deref(), Some(text));
         let later = now + FIRST;
         assert!(devices.any_available(later));

@@ -73,7 +73,7 @@ impl GrantRunner {
             () = final_report_deadline(&mut signal) => {}
         }
         if let Err(error) = std::fs::remove_dir_all(&scratch) {
-            tracing::debug!(%error, path = %scratch.display(), "scratch directory");
+            tracing::debug!(%error, path = %scratch.display(), "cannot remove the scratch directory");
         }
     }
 

@@ -246,7 +246,7 @@ impl WorkerAgent {
                         break SessionEnd::Over;
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "claim");
+                        tracing::debug!(%error, "claim failed");
                         claims.spawn(pause());
                     }
                 },
@@ -272,7 +272,7 @@ impl WorkerAgent {
         let reason = Loss::Left;
         let end = Body::ExpireSession { session, reason };
         if let Err(error) = self.session_client.propose(end, within).await {
-            tracing::info!(%session, %error, "the session ends by itself later");
+            tracing::info!(%session, %error, "cannot close the session; it will expire");
         }
     }
 
@@ -390,7 +390,7 @@ impl Session {
                 Ok(())
             }
             Err(error) => {
-                tracing::debug!(%error, "keep-alive");
+                tracing::debug!(%error, "keep-alive failed");
                 Ok(())
             }
         }

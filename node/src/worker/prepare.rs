@@ -45,7 +45,7 @@ impl GrantRunner {
             (Payload::Selfplay { .. }, Some(file)) => match self.player_of(grant, &file).await {
                 Ok(model) => (Some(file), model),
                 Err(error) => {
-                    tracing::warn!(job = %grant.job, %error, "self-play begins anew");
+                    tracing::warn!(job = %grant.job, %error, "cannot resume self-play; starting from scratch");
                     (None, self.selfplay_model(grant).await?)
                 }
             },
@@ -63,7 +63,7 @@ impl GrantRunner {
             .await?;
         if !obtained.missing.is_empty() {
             let (missing, named) = (obtained.missing.len(), games.len());
-            tracing::warn!(job = %grant.job, missing, named, "no node gives some of the segments: training goes without them");
+            tracing::warn!(job = %grant.job, missing, named, "some segments are unavailable; training without them");
         }
         let unlisted = obtained.unlisted.into_iter().collect();
         let seed = payload.job_seed(grant.job);
@@ -102,7 +102,7 @@ impl GrantRunner {
                 obtained.files.remove(&from.blob)
             }
             Err(error) => {
-                tracing::warn!(%job, %error, "the checkpoint cannot be had: the job begins anew");
+                tracing::warn!(%job, %error, "the checkpoint is unavailable; starting from scratch");
                 None
             }
         }
@@ -126,7 +126,9 @@ impl GrantRunner {
         };
         match self.client.ask_leader(request, deadlines::COMMAND).await? {
             Response::SelfplayModel { model } => Ok(model),
-            other => anyhow::bail!("unexpected answer to the question for the champion: {other:?}"),
+            other => anyhow::bail!(
+                "unexpected response to the request for the self-play model: {other:?}"
+            ),
         }
     }
 }

@@ -151,7 +151,7 @@ impl JobChild {
     pub async fn ask_to_save(&mut self) {
         let line = format!("{SAVE_LINE}\n");
         if let Err(error) = self.stdin.write_all(line.as_bytes()).await {
-            tracing::debug!(%error, "the job process does not listen");
+            tracing::debug!(%error, "cannot write to the job process");
         }
     }
 

@@ -112,11 +112,11 @@ impl GrantRunner {
         }
         // Keep retrying, because the job stays leased while the session lives. Closing the session cancels this.
         while let Err(CallFailure::Unavailable(why)) = &result {
-            tracing::warn!(%job, why, "the end of the job cannot be told yet");
+            tracing::warn!(%job, why, "cannot report the job's outcome; retrying");
             result = self.client.propose(command.clone(), deadline).await;
         }
         match result {
-            Ok(_) => tracing::info!(%job, "told the log"),
+            Ok(_) => tracing::info!(%job, "reported the job's outcome"),
             // The outcome was refused but the lease remains, so fail the attempt to free the job.
             Err(CallFailure::Refused(
                 refusal @ (Refusal::Invalid(_) | Refusal::Conflict(_) | Refusal::Full { .. }),
@@ -129,7 +129,7 @@ impl GrantRunner {
                 let why = format!("the outcome may not have been told: {why}");
                 self.fail_unreported(grant, why, true).await;
             }
-            Err(error) => tracing::warn!(%job, %error, "the end of the job could not be told"),
+            Err(error) => tracing::warn!(%job, %error, "cannot report the job's outcome"),
         }
     }
 
@@ -148,7 +148,7 @@ impl GrantRunner {
         });
         let result = self.client.propose(body, deadlines::COMMAND).await;
         if let Err(error) = &result {
-            tracing::warn!(%job, %error, "the checkpoint could not be told");
+            tracing::warn!(%job, %error, "cannot report the checkpoint");
         }
         result
     }
@@ -165,7 +165,7 @@ impl GrantRunner {
         };
         let deadline = deadlines::COMPLETE;
         while let Err(error) = self.client.propose(body.clone(), deadline).await {
-            tracing::warn!(%job, %error, "the failure could not be told");
+            tracing::warn!(%job, %error, "cannot report the failure");
             if matches!(error, CallFailure::Refused(_)) {
                 return;
             }
@@ -196,12 +196,12 @@ pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
             Body::TimedOut { job, token }
         }
         GrantEnd::Release(reason, why) => {
-            tracing::warn!(%job, why, "the job is given back");
+            tracing::warn!(%job, why, "releasing the job");
             Body::Release { job, token, reason }
         }
         GrantEnd::Preempted(checkpoint) => {
             let from = checkpoint.map_or_else(|| "nothing".to_owned(), |from| from.to_string());
-            tracing::info!(%job, from, "the job gives way; another grant goes on from there");
+            tracing::info!(%job, from, "the job was preempted; the next grant resumes it");
             let reason = Loss::Left;
             Body::Release { job, token, reason }
         }
@@ -230,7 +230,7 @@ pub fn report(grant: &Grant, made: &Made) {
                     batch_fill = device.batch_fill,
                     queue_wait_ms = device.queue_wait_ms,
                     busy = device.busy,
-                    "how the device was used"
+                    "device utilization"
                 );
             }
             if again.differed > 0 {
@@ -241,7 +241,7 @@ pub fn report(grant: &Grant, made: &Made) {
             }
         }
         Made::Model { gate, missing, .. } if !gate.is_clean() => {
-            tracing::warn!(%job, %gate, missing_segments = missing, "look at the games of this training");
+            tracing::warn!(%job, %gate, missing_segments = missing, "the training data failed validation checks");
         }
         Made::Model { gate, missing, .. } => {
             tracing::info!(%job, %gate, missing_segments = missing, "trained");

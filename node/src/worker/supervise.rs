@@ -135,7 +135,7 @@ impl GrantRunner {
         let checkpoint = match self.keep(saved).await {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
-                tracing::warn!(job = %grant.job, %error, "a checkpoint could not be kept");
+                tracing::warn!(job = %grant.job, %error, "cannot store a checkpoint");
                 return;
             }
         };
@@ -180,7 +180,7 @@ impl GrantRunner {
                 Instruction::Stop
             }
             Ok(Reply::Yield { .. }) => {
-                tracing::info!(job = %grant.job, "gives way to a more urgent job");
+                tracing::info!(job = %grant.job, "preempted by a more urgent job");
                 Instruction::Preempt
             }
             Ok(_)
@@ -199,10 +199,10 @@ async fn register_holder(client: Arc<NodeClient>, node: NodeId, segments: Vec<Bl
             Ok(_) => {}
             // The state has dropped the segment meanwhile.
             Err(CallFailure::Refused(refusal)) => {
-                tracing::debug!(blob = blob.short(), %refusal, "not listed");
+                tracing::debug!(blob = blob.short(), %refusal, "holder registration was refused");
             }
             Err(error) => {
-                tracing::info!(%error, "the cluster hears later which segments are here");
+                tracing::info!(%error, "cannot register as a segment holder; the next training job retries");
                 return;
             }
         }

@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn baseline_is_cleared_by_the_lower_confidence_bound() {
         let [random, heuristic] = BaselineRequirement::defaults(2)[..] else {
-            panic!("two floors");
+            panic!("expected two baselines");
         };
         let of = |baseline: BaselineRequirement, wins, games| {
             baseline.status(MatchScore {
