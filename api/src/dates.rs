@@ -1,10 +1,13 @@
-//! Dates in answers. The cluster counts a time of its own, which stands still while it has no leader; beside each such field
-//! `x` an answer has `x_date`, the same moment as RFC 3339 in UTC, as far as it is known.
+//! Dates in responses.
+//!
+//! Cluster time stops while there is no leader, so it is not a date. Next to a cluster time field `x`, a response has
+//! `x_date`: the same moment as RFC 3339 in UTC, if known.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use riftmesh_base::Millis;
 
-/// A time in milliseconds since the Unix epoch as RFC 3339, such as `2026-12-24T20:30:57Z`. None if it is beyond the calendar.
+/// Formats milliseconds since the Unix epoch as RFC 3339, such as `2026-12-24T20:30:57Z`. Returns `None` if the time is
+/// out of range.
 pub fn rfc3339(date: Millis) -> Option<String> {
     let millis = i64::try_from(date.0).ok()?;
     let date = DateTime::<Utc>::from_timestamp_millis(millis)?;

@@ -1,5 +1,4 @@
-//! A look through the jobs that are over, those that ended last first: what the state still has, then the archive, batch
-//! by batch.
+//! Pages through finished jobs, most recently finished first: first those in the state, then the archive's batches.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
@@ -11,44 +10,44 @@ use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord};
 use riftmesh_statemachine::query::JobFilter;
 use serde::{Deserialize, Serialize};
 
-/// Jobs in one answer at most.
+/// The maximum number of jobs in one page.
 pub const HISTORY_JOBS_MAX: u32 = 200;
-/// Batches read for one answer at most, so that it comes in time: sixteen megabytes. Who wants more asks again.
+/// The maximum number of archive batches (16 MB in total) read for one page, to bound the response time.
 pub const HISTORY_BATCHES: usize = 16;
 
-/// Which jobs, and from where on. Also the query string of `/v1/history`.
+/// The filters and the cursor of a history query. Also the query string of `/v1/history`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HistoryQuery {
-    /// Only of this kind.
+    /// Selects only jobs of this kind.
     pub kind: Option<JobKind>,
-    /// Only those that ended like this.
+    /// Selects only jobs that ended in this state.
     pub state: Option<JobPhase>,
-    /// Only of this configuration.
+    /// Selects only jobs of this configuration.
     pub configuration: Option<ConfigurationName>,
-    /// Only this one.
+    /// Selects only this job.
     pub job: Option<JobId>,
-    /// Where an earlier answer stopped; none for the beginning.
+    /// The cursor from the previous page. `None` requests the first page.
     pub from: Option<HistoryPlace>,
-    /// At most this many, and never more than [`HISTORY_JOBS_MAX`]; zero for that many.
+    /// The page size, capped at [`HISTORY_JOBS_MAX`]. Zero requests the maximum.
     pub limit: u32,
 }
 
-/// Some jobs that are over. A node answers with a [`JobAnswer`](crate::answers::JobAnswer) of each.
+/// One page of finished jobs. A node returns each job as a [`JobAnswer`](crate::answers::JobAnswer).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryAnswer<J = JobRecord> {
-    /// Those that ended last first.
+    /// The jobs, most recently finished first.
     pub jobs: Vec<J>,
-    /// Jobs in all batches of the archive.
+    /// The total number of jobs in the archive.
     pub archived: u64,
-    /// Where to go on; none when everything has been looked at.
+    /// The cursor of the next page. `None` on the last page.
     pub next: Option<HistoryPlace>,
-    /// The batch at which the look had to stop, and why: this node does not have it, or has it damaged.
+    /// The batch that stopped the scan, with the reason: it is missing or corrupt on this node.
     pub broken: Option<String>,
 }
 
 impl<J> HistoryAnswer<J> {
-    /// The same with other words about each job.
+    /// Converts each job and keeps the other fields.
     pub fn map<K>(self, tell: impl FnMut(J) -> K) -> HistoryAnswer<K> {
         HistoryAnswer {
             jobs: self.jobs.into_iter().map(tell).collect(),
@@ -59,19 +58,19 @@ impl<J> HistoryAnswer<J> {
     }
 }
 
-/// A place in the history. Stays good when more jobs end and when jobs move on to the archive.
+/// A cursor into the history. It stays valid when more jobs finish and when jobs move to the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum HistoryPlace {
-    /// Behind this job, which the state had.
+    /// After this job, which was still in the state.
     After(JobId),
     /// The beginning of this batch.
     Batch(ArchiveLink),
-    /// Behind this job, which is in this batch or a later one.
+    /// After this job, which is in this batch or one that is scanned later.
     Within(JobId, ArchiveLink),
 }
 
-/// A text that names no place in the history.
+/// The error for an invalid history cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no place in the history; use what an earlier answer gave as `next`")]
 pub struct ParsePlaceError(String);
@@ -121,23 +120,23 @@ impl TryFrom<String> for HistoryPlace {
     }
 }
 
-/// A look that is under way: first through a state, then through the archive, which needs no state.
+/// A history scan in progress. It reads the state first and then the archive, for which it no longer needs the state.
 #[derive(Debug)]
 pub struct HistoryLook {
     job: Option<JobId>,
     filter: JobFilter,
     /// Skip everything up to this job.
     past: Option<JobId>,
-    /// The batch to go on with.
+    /// The next batch to read.
     at: Option<ArchiveLink>,
     answer: HistoryAnswer,
 }
 
 impl HistoryLook {
-    /// What `query` asks of a state. The rest of it is for [`HistoryLook::through_archive`].
+    /// Starts a scan with the jobs that are still in `state`. Finish it with [`HistoryLook::through_archive`].
     ///
     /// # Errors
-    /// The place to go on from is none any more, in words.
+    /// Fails if the cursor's job is being retried, which invalidates the cursor.
     pub fn through_state(query: &HistoryQuery, state: &State) -> Result<Self, String> {
         let limit = match query.limit {
             0 => HISTORY_JOBS_MAX,
@@ -171,7 +170,7 @@ impl HistoryLook {
                         "{job} is tried again, so nothing comes after it; begin anew"
                     ));
                 }
-                // Whatever ended before it is in the archive by now, if it is.
+                // If the job has moved to the archive, so have all jobs that finished before it.
                 if state.ended().any(|record| record.id == job) {
                     look.state(state);
                 }
@@ -194,7 +193,7 @@ impl HistoryLook {
         }
     }
 
-    /// Looks at one job; true if that is enough.
+    /// Adds the job to the page if it matches. Returns true if the page is full.
     fn see(&mut self, record: &JobRecord) -> bool {
         if let Some(past) = self.past {
             if record.id == past {
@@ -209,10 +208,10 @@ impl HistoryLook {
         self.answer.jobs.len() >= self.filter.limit
     }
 
-    /// Goes on in the archive, at most [`HISTORY_BATCHES`] of it; `read` gives the bytes under a hash, or says why not.
+    /// Continues the scan in the archive, for at most [`HISTORY_BATCHES`] batches. `read` loads a batch by its hash.
     ///
     /// # Errors
-    /// The place to go on from is nowhere, in words.
+    /// Fails if the cursor's job is not in the history.
     pub fn through_archive(
         mut self,
         mut read: impl FnMut(&BlobHash) -> Result<Vec<u8>, String>,

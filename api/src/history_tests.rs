@@ -23,8 +23,8 @@ fn ids(answer: &HistoryAnswer) -> Vec<u64> {
     answer.jobs.iter().map(|job| job.id.0).collect()
 }
 
-/// Pages of any size give every job that ended once, the last first, although more jobs end between two pages and push
-/// those of the first page into the archive.
+/// Pages of any size list each finished job once, newest first, even if more jobs finish between pages and push earlier
+/// ones into the archive.
 #[test]
 fn pages_miss_nothing_and_repeat_nothing() {
     for limit in [1, 7, 64, 200] {
@@ -51,7 +51,7 @@ fn pages_miss_nothing_and_repeat_nothing() {
     }
 }
 
-/// One job is found in the ring and in the archive, and filters pass what they should.
+/// A job is found both in the state and in the archive, and filters apply.
 #[test]
 fn one_job_is_found_wherever_it_is() {
     let (state, files) = ended_jobs(600);
@@ -69,7 +69,7 @@ fn one_job_is_found_wherever_it_is() {
     assert!(ids(&look(&dead, &state, &files).unwrap()).is_empty());
 }
 
-/// A batch that is not there ends the look with its name, after what there was before it.
+/// A missing batch ends the scan. The page has the jobs found so far and names the batch.
 #[test]
 fn a_missing_batch_is_named() {
     let (state, mut files) = ended_jobs(600);
@@ -81,7 +81,6 @@ fn a_missing_batch_is_named() {
     assert_eq!(broken, format!("{head}: it is not here"));
 }
 
-/// Places that make no sense are refused with what to do.
 #[test]
 fn wrong_places_are_refused() {
     let (mut state, files) = ended_jobs(300);

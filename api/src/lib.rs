@@ -1,6 +1,6 @@
-//! What programs and nodes say to each other over HTTP: questions, answers, orders, and a client.
+//! The HTTP API of a riftmesh cluster: queries, responses, orders and a client.
 //!
-//! A program that uses this crate compiles neither the learning nor the consensus of a node.
+//! This crate depends on neither the learning code nor the consensus code.
 
 pub mod answers;
 pub mod client;

@@ -1,20 +1,21 @@
-//! A network's two files as one message: the length of the manifest in eight bytes (little-endian), the manifest, the weights.
+//! Packs a network's two files into one message: the manifest's length (8 bytes, little-endian), the manifest, and the
+//! weights.
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 
-/// Longest message: four times the largest network there is.
+/// The maximum size of a bundle: four times the size of the largest network.
 pub const PARCEL_BYTES_MAX: usize = 128 << 20;
 
-/// Packs the bytes of the two files.
+/// Packs a manifest and weights into a bundle.
 pub fn pack(manifest: &[u8], weights: &[u8]) -> Vec<u8> {
     let length = (manifest.len() as u64).to_le_bytes();
     [&length, manifest, weights].concat()
 }
 
-/// The bytes of the manifest and of the weights.
+/// Splits a bundle into its manifest and its weights.
 ///
 /// # Errors
-/// In words, when they cannot be told apart.
+/// Fails if the length prefix is missing or out of range.
 pub fn unpack(parcel: &[u8]) -> Result<(&[u8], &[u8]), String> {
     let expected = "a network is sent as the length of its manifest in eight bytes (little-endian), its manifest, its weights";
     let (length, files) = parcel.split_first_chunk().ok_or(expected)?;

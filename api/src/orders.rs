@@ -1,7 +1,6 @@
-//! What an operator may order over HTTP: the part of the commands that a person has reason to give. Each is one entry in the
-//! log, or a refusal.
+//! Orders: an operator's requests over HTTP to change the cluster. Each becomes one log command or is refused.
 //!
-//! The verbs of workers and of the leader are not among them: the HTTP edge asks for no credential.
+//! The commands of workers and of the leader are not available as orders, because the HTTP API is unauthenticated.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
@@ -26,37 +25,39 @@ use super::payload::Payload;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OrderRequest {
-    /// A random number that names this order for ever: asked again, on whatever node, it gets the answer it got.
+    /// A random number that identifies this order. A retry on any node gets the original response.
     ///
-    /// The cluster keeps the answers to the last few thousand clients. An order that may be repeated after that says in the
-    /// query string since when it is there, as [`OrderMark`] has it: then it is never carried out twice.
+    /// The cluster keeps the responses of the last few thousand clients. An order that may be retried later than that
+    /// should carry an [`OrderMark`] in the query string, so that it is never executed twice.
     pub client: u64,
-    /// What to do.
+    /// The order to execute.
     pub order: Order,
 }
 
-/// The answer to `GET /v1/orders`, and the query string of `POST /v1/orders`: since when there is an order.
+/// A log position that precedes an order. It lets the cluster detect a retry that is too old to deduplicate.
+///
+/// This is the response to `GET /v1/orders` and the query string of `POST /v1/orders`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderMark {
-    /// An entry that was in the log before the order was given for the first time; whenever it is repeated, the same. None as
-    /// long as the cluster is at a level that makes nothing of it.
+    /// The index of an entry that was in the log before the order was first sent. Retries must use the same index.
+    /// `None` if the cluster's feature level does not support marks.
     pub after: Option<LogIndex>,
 }
 
 impl OrderRequest {
-    /// The order called `id`.
+    /// Creates the request that sends `order` with this id.
     pub fn new(id: OrderId, order: Order) -> Self {
         let client = id.number;
         Self { client, order }
     }
 }
 
-/// Names an order: given again under the same id, to whatever node, it is the same order. It is carried out once, and whoever
-/// gives it again gets the answer that there was. Written as 20 hexadecimal digits, with the mark behind them if it has one.
+/// The idempotency key of an order. An order is executed once, and a retry with the same id on any node gets the
+/// original response. The text form is 20 hexadecimal digits, followed by the [`OrderMark`] if there is one.
 ///
-/// An id does not fit another order, so that nobody is told of one what became of another. The cluster remembers the last
-/// four thousand orders and clients. Of an older one with a mark it says that it does not know; without a mark it would carry
-/// it out again.
+/// The id includes a checksum of its order, so that reuse for a different order can be detected. The cluster remembers
+/// the last four thousand orders and clients. A retry of an older order is reported as forgotten if it has a mark, and
+/// is executed again if it has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OrderId {
     number: u64,
@@ -64,13 +65,13 @@ pub struct OrderId {
     mark: OrderMark,
 }
 
-/// The text is not the id of an order.
+/// The error for an invalid order id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("an order has an id of 20 hexadecimal digits or a few more")]
 pub struct ParseOrderIdError;
 
 impl OrderId {
-    /// An id for `order`; `number` must be random.
+    /// Creates an id for `order`. `number` must be random.
     pub fn new(number: u64, order: &Order) -> Self {
         let check = order.check();
         let mark = OrderMark::default();
@@ -81,7 +82,7 @@ impl OrderId {
         }
     }
 
-    /// The same with what a node said before the order was given.
+    /// Attaches a mark, which must have been fetched before the order was first sent.
     #[must_use]
     pub fn marked(self, mark: OrderMark) -> Self {
         Self { mark, ..self }
@@ -93,7 +94,7 @@ impl OrderId {
         after.map_or_else(String::new, |after| format!("?after={after}"))
     }
 
-    /// Whether this is the id of `order`.
+    /// True if this id's checksum matches `order`.
     pub fn is_of(self, order: &Order) -> bool {
         self.check == order.check()
     }
@@ -131,122 +132,123 @@ impl FromStr for OrderId {
     }
 }
 
-/// One order.
+/// An operator's request to change the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Order {
-    /// Stops a job; what it has made so far does not count.
+    /// Cancels a job and discards its partial results.
     CancelJob(JobId),
     /// Makes a dead or cancelled job ready again, with fresh counters.
     RetryJob(JobId),
-    /// Takes a job from whoever holds it.
+    /// Takes a job back from the worker that holds its lease.
     TakeJobBack(JobId),
-    /// Has the promotion rule look at a candidate.
+    /// Applies the promotion rule to a candidate.
     JudgeModel {
-        /// Of this configuration.
+        /// The candidate's configuration.
         configuration: ConfigurationName,
-        /// The candidate.
+        /// The candidate to judge.
         model: BlobHash,
         /// The champion the operator saw.
         expected: Option<BlobHash>,
     },
-    /// Rejects a candidate whatever its evidence.
+    /// Rejects a candidate regardless of its match results.
     RejectModel {
-        /// Of this configuration.
+        /// The candidate's configuration.
         configuration: ConfigurationName,
-        /// The candidate.
+        /// The candidate to reject.
         model: BlobHash,
-        /// Why.
+        /// The reason to record.
         reason: String,
     },
-    /// Puts a former champion back.
+    /// Restores a former champion.
     RollBackModel {
-        /// Of this configuration.
+        /// The champion's configuration.
         configuration: ConfigurationName,
         /// The former champion.
         model: BlobHash,
-        /// The champion the operator saw; none if it may be any.
+        /// The current champion as the operator saw it. `None` skips the check.
         #[serde(default)]
         expected: Option<BlobHash>,
-        /// Why.
+        /// The reason to record.
         reason: String,
     },
     /// Writes or deletes a setting.
     WriteSetting(SettingWrite),
-    /// Takes, holds or gives back a lock.
+    /// Acquires, renews or releases a lock.
     Lock(LockVerb),
-    /// Raises the cluster's level of behaviour to the next that all its voters know.
+    /// Raises the cluster's feature level by one, if all voters support that level.
     RaiseLevel,
-    /// Gives a tenant its share of the cluster, or takes it away.
+    /// Sets or removes a tenant's share of the cluster.
     SetTenant {
-        /// Whose.
+        /// The tenant's name.
         tenant: String,
-        /// None for what anybody is entitled to.
+        /// The new share. `None` restores the default.
         share: Option<TenantShare>,
     },
-    /// Makes a join token, whose secret stays with whoever orders it. On a voter's machine only, like the next two.
+    /// Creates a join token. Its secret stays with the caller. Only accepted on a voter's machine.
     CreateToken(NewToken),
-    /// Lets nobody in with this token from now on.
+    /// Revokes a join token. Only accepted on a voter's machine.
     RevokeToken(JoinTokenId),
-    /// Trusts a node no more, for ever.
+    /// Permanently revokes a node's certificate. Only accepted on a voter's machine.
     RevokeCertificate {
-        /// Which.
+        /// The node to revoke.
         node: NodeId,
-        /// Why.
+        /// The reason to record.
         reason: String,
     },
-    /// Grants a node no more work. On a voter's machine only, like the next two.
+    /// Stops granting jobs to a node. Only accepted on a voter's machine.
     DrainNode {
-        /// Which.
+        /// The node to drain.
         node: NodeId,
-        /// How long it has for the jobs it holds; none for as long as they take.
+        /// The time that the node has to finish its current jobs. `None` means no limit.
         within: Option<Millis>,
     },
-    /// Grants a node work again.
+    /// Resumes granting jobs to a node. Only accepted on a voter's machine.
     UndrainNode(NodeId),
-    /// Takes a node without a session out of the roster.
+    /// Removes a node without a session from the roster. Only accepted on a voter's machine.
     ForgetNode(NodeId),
-    /// Ends a phase of replacing the authority without the nodes that are waited for. On a voter's machine only, like the
-    /// next.
+    /// Ends this phase of a certificate authority rotation without waiting for the remaining nodes. Only accepted on a
+    /// voter's machine.
     ForceRotation(RotationPhase),
-    /// Gives up replacing the authority.
+    /// Aborts a certificate authority rotation. Only accepted on a voter's machine.
     AbortRotation,
-    /// Enters jobs, all or none.
+    /// Submits jobs atomically.
     SubmitJobs {
-        /// What is to be done, and on which terms.
+        /// The jobs and their scheduling terms.
         jobs: Vec<JobRequest>,
-        /// While one of them runs, it may be asked to stop and go on later, for a more urgent one.
+        /// True if more urgent jobs may preempt these jobs.
         give_way: bool,
     },
-    /// Enters jobs with options, such as a time limit. Like [`Order::SubmitJobs`] otherwise.
+    /// Like [`Order::SubmitJobs`], with options such as a time limit.
     SubmitJobsWith {
-        /// What is to be done, on which terms and with which options.
+        /// The jobs with their scheduling terms and options.
         jobs: Vec<NewJob>,
-        /// While one of them runs, it may be asked to stop and go on later, for a more urgent one.
+        /// True if more urgent jobs may preempt these jobs.
         give_way: bool,
     },
 }
 
-/// What became of an order.
+/// The result of an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderAnswer {
-    /// In words.
+    /// A human-readable description of the result.
     pub said: String,
-    /// As a value.
+    /// The state machine's reply.
     pub reply: Reply,
 }
 
-/// What the voters said of their levels.
+/// The feature levels that the voters reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Levels {
     /// The level of the newest state.
     pub at: u32,
-    /// The highest level that each voter's build knows.
+    /// The highest level that each voter's build supports.
     pub known: Vec<(NodeId, u32)>,
 }
 
 impl OrderRequest {
-    /// The command that carries the order out. Its origin is the order's own, so repeating it is safe.
+    /// Returns the command that executes the order. Its origin is derived from the order's id, so retries are
+    /// deduplicated.
     pub fn command(self, mark: OrderMark, levels: &Levels) -> Command {
         let client = self.client;
         let origin = match mark.after {
@@ -261,9 +263,10 @@ impl OrderRequest {
 }
 
 impl Levels {
-    /// The upgrade to the next level, with those that know it. The state machine knows whether these are all.
+    /// Returns the command that upgrades to the next level, listing the voters that support it. The state machine
+    /// checks that no voter is missing.
     pub fn raise(&self) -> Body {
-        // A cluster that nobody answers for is at the first level at least.
+        // `at` is 0 if no voter responded, but levels start at 1.
         let level = self.at.max(1) + 1;
         let knowing = self.known.iter().filter(|(_, known)| *known >= level);
         Body::UpgradeTo {
@@ -273,7 +276,7 @@ impl Levels {
     }
 }
 
-/// The command that every build knows, where it can say what is meant.
+/// Returns the oldest command that can express the submission, so that older builds understand it where possible.
 fn submission(jobs: Vec<JobRequest>, give_way: bool) -> Body {
     if give_way {
         return Body::Hold(HoldVerb::SubmitYielding { jobs });
@@ -285,10 +288,10 @@ fn submission(jobs: Vec<JobRequest>, give_way: bool) -> Body {
     Body::Submit { jobs }
 }
 
-/// Whether the jobs of a submission are such that a worker of this build can run them.
+/// Checks that a worker of this build can run each job of a submission.
 ///
 /// # Errors
-/// In words: which job, and what is wrong with it.
+/// Names the first invalid job and its problem.
 pub fn check_jobs<'a>(
     jobs: impl IntoIterator<Item = &'a JobRequest, IntoIter: ExactSizeIterator>,
 ) -> Result<(), String> {
@@ -312,11 +315,11 @@ pub fn check_jobs<'a>(
 }
 
 impl Order {
-    /// A sum over what whoever gives the order has a say in.
+    /// Returns a checksum of the fields that the operator chooses.
     fn check(&self) -> u16 {
         let mut said = self.clone();
         match &mut said {
-            // What the cluster told of its champion and of its time when the order was made may be out of date.
+            // The champion and the cluster time are read from the cluster, so they may differ in a retry.
             Self::JudgeModel { expected, .. } | Self::RollBackModel { expected, .. } => {
                 *expected = None;
             }
@@ -432,7 +435,7 @@ mod tests {
         }
     }
 
-    /// An id comes back from its text, fits the same order typed a minute later, and no other.
+    /// An id round-trips through text. It matches the same order typed a minute later, but no other order.
     #[test]
     fn an_id_belongs_to_one_order() {
         let order = submission(7, Millis(60_000));

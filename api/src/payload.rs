@@ -5,21 +5,23 @@ use riftmesh_search::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_statemachine::job::{JobKind, Player};
 use serde::{Deserialize, Serialize};
 
-/// Games of one job at most, as `riftmesh selfplay` and `riftmesh match` take them.
+/// The maximum number of games per job, the same as for `riftmesh selfplay` and `riftmesh match`.
 const GAMES_MAX: u64 = 1_000_000;
-/// Optimiser steps of one job at most, as `riftmesh train` takes them.
+/// The maximum number of optimiser steps per job, the same as for `riftmesh train`.
 const STEPS_MAX: u64 = 10_000_000;
-/// Rows of one optimiser step at most, as `riftmesh train` takes them.
+/// The maximum batch size in rows, the same as for `riftmesh train`.
 const BATCH_MAX: u64 = 65_536;
 
-/// What a job is to do. Unknown fields are refused: a newer leader's job is not run half understood. What is at its default
-/// is left out, so that older workers understand it too.
+/// The parameters of a job.
+///
+/// Unknown fields are rejected, so that a worker never runs a newer leader's job with parameters ignored. Newer fields
+/// are omitted at their default value, so that older workers can still read the payload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "do", deny_unknown_fields)]
 pub enum Payload {
-    /// Games against itself of the network that plays when the job starts: the newest that comes from a champion.
+    /// Self-play with the newest network that descends from a champion when the job starts.
     Selfplay {
-        /// Who plays while there is no champion.
+        /// The player to use while there is no champion.
         #[serde(default)]
         beginner: Beginner,
         /// The run's seed; the job's is derived from it and the job's id.
@@ -33,17 +35,18 @@ pub enum Payload {
         full_percent: u32,
         /// Shape of the network while there is no champion.
         shape: NetShape,
-        /// Who makes the decisions. Only those that were searched become rows.
+        /// The engines that choose moves. Only searched decisions become rows.
         #[serde(default, skip_serializing_if = "is_default")]
         engine: EngineMix,
-        /// How moves are sampled; none samples those of the opening by their visits, as many as the board's size suggests.
+        /// The temperature for sampling moves. `None` samples the opening moves by visit count, with an opening length
+        /// that depends on the board size.
         #[serde(default, skip_serializing_if = "is_default")]
         temperature: Option<TemperatureSchedule>,
-        /// How far training has come, for temperatures that depend on it; 100 at most.
+        /// The training progress from 0 to 100, for temperature schedules that depend on it.
         #[serde(default, skip_serializing_if = "is_default")]
         progress_percent: u32,
     },
-    /// Optimiser steps on a window of replay.
+    /// Training on a window of self-play games.
     Train(TrainOrder),
     /// Paired games between two players.
     Evaluate {
@@ -55,12 +58,12 @@ pub enum Payload {
         candidate: Player,
         /// The player it is judged against.
         opponent: Player,
-        /// Games in all, an even number: each opening is played twice with seats exchanged.
+        /// The total number of games. It is even, because each opening is played twice with the seats swapped.
         games: u32,
     },
 }
 
-/// Every decision is fully searched: what older leaders meant.
+/// The default of `full_percent`, for payloads from leaders that lack the field.
 fn all() -> u32 {
     100
 }
@@ -69,7 +72,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Who plays the first games of a run, before there is a champion.
+/// The player of a run's first games, before there is a champion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
@@ -81,7 +84,7 @@ pub enum Beginner {
     Heuristic,
 }
 
-/// Optimiser steps on a window of replay.
+/// The parameters of a training job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrainOrder {
@@ -89,15 +92,15 @@ pub struct TrainOrder {
     pub seed: Seed,
     /// Shape of the network.
     pub shape: NetShape,
-    /// Weights to start from; none starts afresh.
+    /// The weights to start from. `None` starts from an untrained network.
     pub parent: Option<BlobHash>,
     /// Segments to sample from, oldest first.
     pub segments: Vec<BlobHash>,
-    /// Optimiser steps to make.
+    /// The number of optimiser steps.
     pub steps: u64,
-    /// Rows in one step.
+    /// The batch size, in rows.
     pub batch: u32,
-    /// Rows in the ledger when the job was planned.
+    /// The total number of accepted rows when the job was planned.
     pub rows: u64,
 }
 
@@ -111,18 +114,18 @@ impl Payload {
         serde_json::to_string(self).expect("a payload is always valid JSON")
     }
 
-    /// Reads `JobSpec::payload`.
+    /// Parses `JobSpec::payload`.
     ///
     /// # Errors
-    /// The text is not a payload of this build; whoever submitted the job is at fault.
+    /// Fails if the text is not a valid payload for this build. This is the submitter's error, not the worker's.
     pub fn from_json(text: &str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(text)
     }
 
-    /// Whether its numbers are such that there is something to do, and no more than any worker can hold in memory.
+    /// Checks that the job has work to do and is small enough for a worker's memory.
     ///
     /// # Errors
-    /// In words: which field has which number, and which it may have.
+    /// Names the invalid field, its value and the allowed range.
     pub fn check(&self) -> Result<(), String> {
         let within = |field: &str, found: u64, least: u64, most: u64| match found {
             found if (least..=most).contains(&found) => Ok(()),
@@ -139,8 +142,7 @@ impl Payload {
                 progress_percent,
                 ..
             } => {
-                // Only searched decisions become rows: a search without simulations plays games that nobody can learn
-                // from.
+                // Only searched decisions become rows, so a search without simulations yields no training data.
                 let searches = engine.shares().any(|(engine, _)| engine >= Engine::Mcts);
                 within("games", (*games).into(), 1, GAMES_MAX)?;
                 within(
@@ -170,7 +172,7 @@ impl Payload {
             } => {
                 within("games", (*games).into(), 1, GAMES_MAX)?;
                 for (field, player) in [("candidate", candidate), ("opponent", opponent)] {
-                    // A player without simulations is its network's bare policy.
+                    // With zero simulations, a player uses its network's policy without search.
                     let simulations = player.simulations().into();
                     within(
                         &format!("{field}.simulations"),
@@ -184,7 +186,7 @@ impl Payload {
         }
     }
 
-    /// The kind of job it is for.
+    /// Returns the kind of job that this payload describes.
     pub fn kind(&self) -> JobKind {
         match self {
             Self::Selfplay { .. } => JobKind::Selfplay,
@@ -227,7 +229,7 @@ impl Payload {
 mod tests {
     use super::*;
 
-    /// The JSON form is read by workers of other builds: it may not change by accident.
+    /// Workers of other builds read the JSON form, so it must not change by accident.
     #[test]
     fn the_json_form_is_pinned() {
         let payload = Payload::Selfplay {
@@ -251,7 +253,7 @@ mod tests {
         assert_eq!(Payload::from_json(&json).unwrap().to_json(), json);
     }
 
-    /// A job that no worker could do is refused where it is typed, with the field and what it may be.
+    /// An invalid job is rejected on submission, with the field and its allowed values.
     #[test]
     fn impossible_numbers_and_names_are_refused() {
         let selfplay = |change: &str, to: &str| {

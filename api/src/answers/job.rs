@@ -1,26 +1,26 @@
-//! What a node tells of jobs, settings and the work of nodes: records of the state, with dates and names beside them.
+//! Responses about jobs, settings and per-node job counts: records of the state, with dates and names added.
 
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::job::JobRecord;
 use riftmesh_statemachine::setting::{SettingChange, SettingRecord};
 use serde::{Deserialize, Serialize};
 
-/// A job with what belongs to it and is not in its record.
+/// A job's record, with its dates, time limit and attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobAnswer {
-    /// As the state has it.
+    /// The record as stored in the state.
     #[serde(flatten)]
     pub record: JobRecord,
-    /// When it was submitted, as RFC 3339.
+    /// The submission time, as RFC 3339.
     #[serde(default)]
     pub submitted_date: Option<String>,
-    /// When its state changed last, as RFC 3339: of a job that is over, when it ended.
+    /// The time of the last state change, as RFC 3339. For a finished job, this is its end time.
     #[serde(default)]
     pub changed_date: Option<String>,
-    /// How long an attempt may take; none for as long as it takes.
+    /// The time limit of one attempt. `None` means no limit.
     #[serde(default)]
     pub time_limit_ms: Option<u64>,
-    /// The last attempts, the oldest first, the one that goes on among them.
+    /// The most recent attempts, oldest first, including the running one.
     #[serde(default)]
     pub attempts: Vec<AttemptAnswer>,
 }
@@ -28,48 +28,48 @@ pub struct JobAnswer {
 /// An attempt at a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptAnswer {
-    /// The node that made it.
+    /// The node that ran the attempt.
     pub node: NodeId,
-    /// Its name, while it is in the roster.
+    /// The node's name, if it is still in the roster.
     pub name: Option<String>,
     /// `running`, `done`, `failed`, `lost`, `returned`, `gave way` or `cancelled`.
     pub outcome: String,
-    /// Why, if there is more to say.
+    /// The reason for the outcome, if there is one.
     pub reason: Option<String>,
-    /// Cluster time at which it began.
+    /// The start time, in cluster time.
     pub began: Millis,
-    /// The same as RFC 3339.
+    /// The start time, as RFC 3339.
     pub began_date: Option<String>,
-    /// Cluster time at which it ended; none while it goes on.
+    /// The end time, in cluster time. `None` while the attempt is running.
     pub ended: Option<Millis>,
-    /// The same as RFC 3339.
+    /// The end time, as RFC 3339.
     pub ended_date: Option<String>,
 }
 
-/// How the attempts of a node ended, since the cluster keeps count.
+/// A node's attempts, counted by outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkAnswer {
-    /// Jobs done.
+    /// The number of completed jobs.
     pub done: u64,
-    /// Attempts that failed there.
+    /// The number of failed attempts.
     pub failed: u64,
-    /// Jobs lost with the node, or taken from it.
+    /// The number of jobs that were lost with the node or taken from it.
     pub lost: u64,
-    /// Jobs that it gave back because it could not run them.
+    /// The number of jobs that the node released because it could not run them.
     pub returned: u64,
-    /// What went wrong last, if something did since a job was done.
+    /// The most recent problem since the node last completed a job.
     pub trouble: Option<String>,
-    /// The node gets no work for so much cluster time because of that; zero if it is given one job to try.
+    /// The remaining cooldown after that problem, in cluster time. At zero, the node gets one job as a trial.
     pub rests_for_ms: Option<u64>,
 }
 
 /// A setting and when it was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingAnswer {
-    /// As the state has it.
+    /// The record as stored in the state.
     #[serde(flatten)]
     pub record: SettingRecord,
-    /// When it was written, as RFC 3339.
+    /// The time of the last write, as RFC 3339.
     #[serde(default)]
     pub changed_date: Option<String>,
 }
@@ -77,10 +77,10 @@ pub struct SettingAnswer {
 /// A change of a setting and when it was made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingChangeAnswer {
-    /// As the state has it.
+    /// The change as stored in the state.
     #[serde(flatten)]
     pub change: SettingChange,
-    /// When it was made, as RFC 3339.
+    /// The time of the change, as RFC 3339.
     #[serde(default)]
     pub at_date: Option<String>,
 }

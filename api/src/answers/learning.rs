@@ -1,4 +1,4 @@
-//! What a node tells of models, matches and the learning loop.
+//! Responses about models, matches and the learning loop.
 
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use riftmesh_statemachine::job::{JobKind, Player};
@@ -8,86 +8,86 @@ use serde::{Deserialize, Serialize};
 /// A model with its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelAnswer {
-    /// For which configuration.
+    /// The configuration that the model plays.
     pub configuration: ConfigurationName,
-    /// As in the registry.
+    /// The model's registry entry.
     pub entry: ModelEntry,
-    /// Rating in milli-Elo over random = 0, none before it has played. With more than two players that is over the random
-    /// players at the table together (docs/adr/0033).
+    /// The rating in milli-Elo, where random play is 0. `None` until the model has played. With more than two players,
+    /// it is relative to all random opponents in the game together (docs/adr/0033).
     pub rating_milli_elo: Option<i64>,
-    /// It is the champion.
+    /// True if this model is the champion.
     pub champion: bool,
-    /// When it was registered, as RFC 3339.
+    /// The registration time, as RFC 3339.
     #[serde(default)]
     pub registered_date: Option<String>,
-    /// When its state changed last, as RFC 3339.
+    /// The time of the last state change, as RFC 3339.
     #[serde(default)]
     pub changed_date: Option<String>,
 }
 
-/// The loop of one configuration, in numbers that move.
+/// The progress of one configuration's learning loop.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProgressAnswer {
-    /// Which.
+    /// The configuration being learned.
     pub configuration: ConfigurationName,
-    /// `self-play`, `self-play + train`, ...: kinds running now.
+    /// The kinds of jobs running now, such as `self-play` or `self-play + train`.
     pub phase: String,
-    /// Accepted self-play games.
+    /// The number of accepted self-play games.
     pub games: u64,
-    /// Training rows in them.
+    /// The number of training rows in those games.
     pub rows: u64,
-    /// Cluster time, for rates.
+    /// The current cluster time, for computing rates.
     pub now_ms: u64,
-    /// Running jobs.
+    /// The jobs running now.
     pub running: Vec<RunningAnswer>,
-    /// The champion, none while the untrained network plays.
+    /// The champion. `None` until a model has been promoted.
     pub champion: Option<ChampionAnswer>,
     /// Promotions and rejections, oldest first.
     pub verdicts: Vec<VerdictAnswer>,
-    /// Last match that was reported.
+    /// A summary of the last reported match.
     pub last_match: Option<String>,
     /// Losses of the last training, by head.
     pub losses: Vec<(String, f64)>,
 }
 
-/// A network from outside the cluster that was entered.
+/// The result of importing a network into the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelEnteredAnswer {
     /// The hash of its weights.
     pub model: BlobHash,
-    /// What it plays.
+    /// The configuration that the network plays.
     pub configuration: ConfigurationName,
-    /// The cluster did not know it, and it is a candidate now.
+    /// True if the network was not registered before and is now a candidate.
     pub is_new: bool,
 }
 
-/// A running job in one line.
+/// A summary of a running job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningAnswer {
-    /// Which.
+    /// The job's id.
     pub job: JobId,
-    /// What kind.
+    /// The job's kind.
     pub kind: JobKind,
-    /// Who runs it.
+    /// The node that runs the job.
     pub node: NodeId,
-    /// Done.
+    /// The units of work finished so far.
     pub done: u64,
-    /// Out of.
+    /// The total units of work.
     pub total: u64,
 }
 
-/// The champion in one line.
+/// A summary of the champion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChampionAnswer {
-    /// Its number, for people.
+    /// The model's number, a short name for display.
     pub number: u32,
-    /// Its id.
+    /// The hash of its weights.
     pub model: BlobHash,
-    /// Rating in milli-Elo over random = 0.
+    /// The rating in milli-Elo, where random play is 0.
     pub rating_milli_elo: Option<i64>,
-    /// Its standard error in milli-Elo.
+    /// The standard error of the rating, in milli-Elo.
     pub standard_error_milli_elo: Option<u64>,
-    /// Nodes that have its weights.
+    /// The number of nodes that store its weights.
     pub holders: usize,
 }
 
@@ -96,11 +96,11 @@ pub struct ChampionAnswer {
 pub struct VerdictAnswer {
     /// The model's number.
     pub number: u32,
-    /// The model.
+    /// The hash of the model's weights.
     pub model: BlobHash,
-    /// Whether it became champion.
+    /// True if the model became champion.
     pub promoted: bool,
-    /// The rule's words.
+    /// The reason for the verdict.
     pub reason: String,
 }
 
@@ -108,14 +108,14 @@ pub struct VerdictAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MatchRequest {
-    /// For which configuration.
+    /// The configuration to play.
     pub configuration: ConfigurationName,
     /// The player being judged.
     pub candidate: Player,
     /// The player it is judged against.
     pub opponent: Player,
-    /// Games in all; rounded up to whole jobs.
+    /// The total number of games, rounded up to whole jobs.
     pub games: u32,
-    /// Names the match: a repeated request finds the jobs of the first.
+    /// An idempotency key: a repeated request returns the jobs that the first one created.
     pub key: String,
 }

@@ -1,72 +1,72 @@
-//! What a node tells of its machine.
+//! A node's report of its hardware and load.
 
 use riftmesh_base::Millis;
 use serde::{Deserialize, Serialize};
 
-/// Every node looks at its machine this often.
+/// The interval at which a node samples its hardware and load.
 pub const REPORT_EVERY: Millis = Millis(5_000);
-/// GPUs of one report.
+/// The maximum number of GPUs in a report.
 pub const DEVICES_MAX: usize = 16;
 
-/// What a node says about its machine.
+/// The hardware and load of a node's machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Its GPUs, as their driver numbers them; at most [`DEVICES_MAX`].
+    /// The GPUs in the driver's order, at most [`DEVICES_MAX`].
     pub devices: Vec<DeviceReport>,
-    /// How busy it is.
+    /// The CPU and memory load.
     pub load: LoadReport,
 }
 
-/// A GPU.
+/// The model and load of one GPU.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceReport {
-    /// Its number as the driver counts. CUDA may count in another order, and only some of them.
+    /// The driver's index of the GPU. CUDA may number GPUs differently and may see only some of them.
     pub index: u32,
-    /// What it is.
+    /// The product name.
     pub model: String,
     /// The version of its driver.
     pub driver: String,
-    /// Its memory in MiB; 0 if the driver does not tell.
+    /// The total memory in MiB, or 0 if the driver does not report it.
     pub memory_mib: u32,
-    /// How much of that is in use, by all processes together.
+    /// The memory used by all processes together, in MiB.
     pub memory_used_mib: u32,
-    /// How much of the last moments it was busy, if it tells.
+    /// The recent utilization, if the driver reports it.
     pub busy_percent: Option<u8>,
 }
 
-/// How busy a machine is.
+/// The CPU and memory load of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadReport {
-    /// Processors.
+    /// The number of CPU cores.
     pub cores: u16,
-    /// How busy they were since the last look, all together.
+    /// The utilization of all cores together since the previous sample.
     pub cpu_percent: u8,
-    /// Memory in MiB.
+    /// The total memory in MiB.
     pub memory_mib: u32,
-    /// Of that in use.
+    /// The memory in use, in MiB.
     pub memory_used_mib: u32,
 }
 
 /// A report and its age.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportAnswer {
-    /// How long ago the node that answers learned it; it has not changed much since.
+    /// The time since the responding node received the report. The values have not changed much since.
     pub age_ms: u64,
-    /// What it said.
+    /// The reported hardware and load.
     #[serde(flatten)]
     pub report: NodeReport,
 }
 
 impl DeviceReport {
-    /// Bytes of its texts at most.
+    /// The maximum length of `model` and `driver`, in bytes.
     pub const TEXT_BYTES_MAX: usize = 64;
 }
 
 impl NodeReport {
-    /// Whether it keeps to its bounds.
+    /// Checks the report's size limits.
     ///
     /// # Errors
-    /// The first that it breaks.
+    /// Describes the first limit that is exceeded.
     pub fn check(&self) -> Result<(), String> {
         if self.devices.len() > DEVICES_MAX {
             return Err(format!("{} GPUs in one report", self.devices.len()));

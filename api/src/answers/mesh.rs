@@ -1,4 +1,4 @@
-//! What a node tells of the mesh.
+//! Requests and responses about the mesh (SWIM membership).
 
 use std::net::SocketAddr;
 
@@ -12,59 +12,60 @@ use super::{ReportAnswer, WorkAnswer};
 /// One member of the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAnswer {
-    /// Its id.
+    /// The member's node id.
     pub node: NodeId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// What it is for, none when it has not said.
+    /// Its role, if known.
     pub role: Option<Role>,
     /// Its QUIC address.
     pub address: String,
     /// Other QUIC addresses at which it is reached.
     #[serde(default)]
     pub advertised: Vec<String>,
-    /// The QUIC address of the relay by which it is reached, if nobody can dial it.
+    /// The QUIC address of its relay, if it cannot be dialled directly.
     #[serde(default)]
     pub relay: Option<String>,
-    /// Its HTTP address, if it has said.
+    /// Its HTTP address, if known.
     pub http: Option<String>,
-    /// `up`, `suspect`, `down`, `left` or `unknown` (in the roster, never heard).
+    /// `up`, `suspect`, `down`, `left` or `unknown` (in the roster, but never seen by gossip).
     pub state: String,
-    /// Its life, rising with each restart; none while gossip has not heard of it.
+    /// Its restart counter. `None` if gossip has not seen the member.
     pub generation: Option<u64>,
-    /// The version of its binary, if it has said.
+    /// The version of its binary, if known.
     pub version: Option<String>,
-    /// How long a packet takes to it and back from the node that answers, in microseconds, if they are connected.
+    /// The round-trip time from the responding node in microseconds, if the two are connected.
     pub rtt_us: Option<u64>,
-    /// Whether it is being left without new work.
+    /// True if the member is being drained, and so gets no new jobs.
     pub draining: bool,
-    /// In how much cluster time what it still holds is taken back, if it is drained with such a time.
+    /// The cluster time left until its remaining jobs are taken back, if the drain has a deadline.
     pub drained_in_ms: Option<u64>,
     /// Labels it offers to jobs.
     pub labels: Vec<String>,
-    /// Where it stands, if it has said.
+    /// Its zone, if known.
     #[serde(default)]
     pub zone: Option<String>,
-    /// The wire protocols that it speaks, if it has said.
+    /// The wire protocol versions that it supports, if known.
     #[serde(default)]
     pub protocols: Option<ProtocolRange>,
-    /// What it said last about its machine. It says so again when that has changed by more than a little.
+    /// Its latest hardware report. A member publishes a new report when the values change significantly.
     pub report: Option<ReportAnswer>,
-    /// How long ago the node that answers learned that and what the member says of its zone, version and HTTP address.
+    /// The time since the responding node received the member's report, zone, version and HTTP address.
     #[serde(default)]
     pub told_ms: Option<u64>,
-    /// Age of that state.
+    /// The time since `state` last changed.
     pub since_ms: Option<u64>,
     /// Its worker session.
     pub session: Option<SessionId>,
-    /// Slots it offers.
+    /// The number of job slots that it offers.
     pub slots: u16,
-    /// Jobs it runs, as the log has it.
+    /// The number of jobs that it runs, according to the log.
     pub jobs: usize,
-    /// What became of the jobs that it held.
+    /// Its attempts, counted by outcome.
     #[serde(default)]
     pub work: Option<WorkAnswer>,
-    /// Why it takes no jobs for now, in its own words; none if it does. Given by nodes that know this field.
+    /// The reason that the member gives for not claiming jobs at the moment. `None` if it claims jobs, or if the
+    /// responding node is too old to send this field.
     #[serde(default)]
     pub resting: Option<String>,
 }
@@ -72,105 +73,105 @@ pub struct MemberAnswer {
 /// Versions of the protocol between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProtocolRange {
-    /// The first that is spoken.
+    /// The oldest supported version.
     pub oldest: u16,
-    /// The last.
+    /// The newest supported version.
     pub newest: u16,
 }
 
-/// Body of `POST /v1/mesh/ping`: one round trip from the node that is asked.
+/// Body of `POST /v1/mesh/ping`: measures one round trip from the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PingRequest {
-    /// To whom.
+    /// The node to ping.
     pub node: NodeId,
-    /// How long to wait for the answer.
+    /// The time to wait for the reply.
     pub timeout_ms: u64,
 }
 
 /// The answer to a [`PingRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PingAnswer {
-    /// To whom.
+    /// The node that was pinged.
     pub node: NodeId,
-    /// Where it was looked for.
+    /// The address that the ping was sent to.
     pub address: String,
-    /// How long it took in microseconds; none when it was lost.
+    /// The round-trip time in microseconds. `None` if the ping failed.
     pub rtt_us: Option<u64>,
-    /// Why it was lost.
+    /// The reason that the ping failed.
     pub lost: Option<String>,
-    /// What the node that answers and that one have sent each other since the former was started.
+    /// The traffic between the two nodes since the responding node started.
     #[serde(default)]
     pub traffic: Option<PeerTraffic>,
 }
 
-/// The answer to `GET /v1/mesh/timing`: how long the mesh waits before it takes a node for dead, and what that means for jobs. All times
-/// are in milliseconds.
+/// The response to `GET /v1/mesh/timing`: the timeouts of failure detection and their effect on jobs. All times are in
+/// milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimingAnswer {
-    /// What the node was started with: its machine's and others' may be frozen for so long.
+    /// The configured pause tolerance: the time for which any machine may freeze without being declared down.
     pub pause_tolerance_ms: u64,
-    /// A node whose port two others saw closed has so long to object.
+    /// The time that a node has to refute after two other nodes found its port closed.
     pub closed_port_ms: u64,
-    /// By then all others have given up a machine that fell silent.
+    /// The time until all members have declared a silent node down.
     pub silent_down_ms: u64,
-    /// By then its jobs are ready again.
+    /// The time until the jobs of a silent node are ready again.
     pub silent_jobs_ms: u64,
-    /// A worker whom only the leader does not hear loses its jobs after so long.
+    /// The time until a worker loses its jobs if only the leader has lost contact with it.
     pub unheard_jobs_ms: u64,
 }
 
-/// A line of `GET /v1/mesh/events`: what the node that answers saw happen in the mesh.
+/// A line of `GET /v1/mesh/events`: a membership change that the responding node observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MeshLine {
-    /// Something happened to a node.
+    /// A member's state or address changed.
     Seen {
-        /// When it was seen, in milliseconds since the Unix epoch by the clock of the node that answers.
+        /// The time of the observation, in milliseconds since the Unix epoch on the responding node's clock.
         at: Millis,
-        /// To whom.
+        /// The affected member.
         node: NodeId,
-        /// Its name as far as it was known then.
+        /// The member's name as known at that time.
         name: String,
-        /// Its life.
+        /// The member's restart counter.
         generation: u64,
-        /// What.
+        /// The kind of change.
         what: MeshHappening,
     },
-    /// Some lines are missing here: the reader was slow, or came late.
+    /// Some lines are missing here, because the reader was slow or connected late.
     Gap,
 }
 
-/// What can happen to a node in the eyes of another.
+/// A change of one member, as observed by another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MeshHappening {
-    /// It was not known before.
+    /// The member was seen for the first time.
     Joined {
-        /// Where it is.
+        /// The member's address.
         address: SocketAddr,
     },
-    /// It was gone, or a former life of it was there, and it is back.
+    /// The member is back after being gone, or has restarted.
     Returned {
-        /// Where it is.
+        /// The member's address.
         address: SocketAddr,
     },
-    /// It has not answered somebody.
+    /// The member failed to ack a probe.
     Suspected,
-    /// It was suspected and answers.
+    /// The member was suspected and responds again.
     Recovered,
-    /// It is gone without a word, or somebody testified to its death.
+    /// The member was declared down, after a timeout or on evidence that its process exited.
     Died,
-    /// It said goodbye.
+    /// The member left gracefully.
     Left,
-    /// It is where it was not before.
+    /// The member's address changed.
     Moved {
-        /// From there.
+        /// The old address.
         from: SocketAddr,
-        /// To there.
+        /// The new address.
         to: SocketAddr,
     },
-    /// It was gone for so long that it is known no more.
+    /// The member was gone long enough to be removed from the member list.
     Forgotten,
 }
 

@@ -1,5 +1,4 @@
-//! What a node tells people: the values behind the HTTP API and the command line. Human text and JSON are made
-//! from the same values.
+//! Query and response types of the HTTP API. The command line renders both text and JSON from these values.
 
 mod job;
 mod learning;
@@ -28,59 +27,59 @@ pub use raft::{EventLine, MemberChangeAnswer, MemberRequest, RaftAnswer, Snapsho
 pub use read::ReadWish;
 pub use trust::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, RotationAnswer};
 
-/// A question.
+/// A read-only request. Each variant names its response type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// [`StatusAnswer`].
+    /// Returns a [`StatusAnswer`].
     Status,
-    /// [`LeaderAnswer`].
+    /// Returns a [`LeaderAnswer`].
     Leader,
-    /// [`QuorumAnswer`].
+    /// Returns a [`QuorumAnswer`].
     Quorum,
-    /// `Vec<MemberAnswer>`.
+    /// Returns a `Vec<MemberAnswer>`.
     Members,
-    /// `Vec<JobRecord>`, newest first.
+    /// Returns a `Vec<JobRecord>`, newest first.
     Jobs {
-        /// Only of this kind.
+        /// Selects only jobs of this kind.
         kind: Option<JobKind>,
-        /// Only those in a state of this name, such as `ready`.
+        /// Selects only jobs in this state, such as `ready`.
         state: Option<String>,
-        /// At most this many.
+        /// The maximum number of jobs to return.
         limit: u32,
     },
-    /// [`JobAnswer`].
+    /// Returns a [`JobAnswer`].
     Job(JobId),
-    /// `Vec<ModelAnswer>`, newest first.
+    /// Returns a `Vec<ModelAnswer>`, newest first.
     Models,
-    /// `ModelAnswer`, found by the start of its hash or by its number.
+    /// Returns the `ModelAnswer` of the model with this hash prefix or number.
     Model(String),
-    /// `Vec<ProgressAnswer>`, one per configuration.
+    /// Returns a `Vec<ProgressAnswer>`, one per configuration.
     Progress,
-    /// `QueueView`.
+    /// Returns a `QueueView`.
     Queue,
-    /// `Vec<LockRecord>`, by name.
+    /// Returns a `Vec<LockRecord>`, sorted by name.
     Locks,
-    /// `Vec<SettingAnswer>`, by key.
+    /// Returns a `Vec<SettingAnswer>`, sorted by key.
     Settings,
-    /// `Vec<SettingChangeAnswer>`, newest first, of one setting or of all.
+    /// Returns a `Vec<SettingChangeAnswer>`, newest first, for one setting or for all.
     SettingChanges(Option<String>),
-    /// `Vec<ModelAnswer>`: a model, found like [`Query::Model`], then its parent, and so on to the oldest that is known.
+    /// Returns a `Vec<ModelAnswer>`: a model, selected as in [`Query::Model`], followed by its known ancestors.
     Lineage(String),
-    /// [`RaftAnswer`].
+    /// Returns a [`RaftAnswer`].
     Raft,
-    /// `Vec<JoinTokenView>`, by id.
+    /// Returns a `Vec<JoinTokenView>`, sorted by id.
     Tokens,
-    /// [`CertificatesAnswer`].
+    /// Returns a [`CertificatesAnswer`].
     Certificates,
-    /// [`AuthorityAnswer`].
+    /// Returns an [`AuthorityAnswer`].
     Authority,
-    /// [`HistoryAnswer`](super::history::HistoryAnswer) of [`JobAnswer`].
+    /// Returns a [`HistoryAnswer`](super::history::HistoryAnswer) of [`JobAnswer`].
     History(HistoryQuery),
-    /// [`OrderMark`](super::orders::OrderMark).
+    /// Returns an [`OrderMark`](super::orders::OrderMark).
     OrderMark,
 }
 
-/// Whether an answer says of itself that it was confirmed by a quorum.
+/// True if this JSON response is marked as linearizable, which means that a quorum confirmed it.
 pub fn is_confirmed(json: &str) -> bool {
     #[derive(Deserialize)]
     struct Freshness {
@@ -89,27 +88,27 @@ pub fn is_confirmed(json: &str) -> bool {
     serde_json::from_str::<Freshness>(json).is_ok_and(|known| known.mode == ReadMode::Linearizable)
 }
 
-/// Every answer says who gave it and how fresh it is.
+/// Wraps every response with the responding node and the freshness of its data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Envelope<T> {
-    /// Who answered.
+    /// The responding node's id.
     pub node: NodeId,
-    /// Its name.
+    /// The responding node's name.
     pub name: String,
-    /// How fresh the state behind it is.
+    /// The consistency of the read.
     pub mode: ReadMode,
-    /// Last log index applied where the state was read; none without a state.
+    /// The last applied log index on the node that read the state. `None` if no state was read.
     pub applied_index: Option<u64>,
-    /// Raft term there.
+    /// The Raft term on that node.
     pub term: Option<u64>,
     /// Age of that node's last contact with a leader (zero on a leader whose quorum confirmed it just now).
     pub leader_contact_ms: Option<u64>,
-    /// The answer itself.
+    /// The response body.
     pub answer: T,
 }
 
 impl<T> Envelope<T> {
-    /// The same around another answer.
+    /// Replaces the body and keeps the metadata.
     pub fn with<U>(self, answer: U) -> Envelope<U> {
         Envelope {
             node: self.node,
@@ -122,7 +121,7 @@ impl<T> Envelope<T> {
         }
     }
 
-    /// Around an answer of a node that has no state of its own to give an index and a term of.
+    /// Wraps a response that was not read from the replicated state, and so has no index or term.
     pub fn without_state(node: NodeId, name: &str, mode: ReadMode, answer: T) -> Self {
         Self {
             node,
@@ -136,17 +135,17 @@ impl<T> Envelope<T> {
     }
 }
 
-/// How fresh an answer is.
+/// The consistency that a response was read with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReadMode {
-    /// Includes every write acknowledged before the question was asked.
+    /// Includes every write acknowledged before the query was sent.
     Linearizable,
-    /// From this node's own copy, as old as its contact with the leader.
+    /// Read from this node's replica, which is as old as its last contact with the leader.
     Stale,
-    /// From this node's own copy, which is at most as old as the question allowed.
+    /// Read from this node's replica, which is no older than the query allowed.
     Bounded,
-    /// No state at all, from gossip alone.
+    /// Built from gossip alone, without the replicated state.
     Gossip,
 }
 
@@ -161,13 +160,13 @@ impl std::fmt::Display for ReadMode {
     }
 }
 
-/// How the cluster is, worst wins. The exit code of the query commands.
+/// The health of the cluster, ordered from best to worst. Determines the exit code of the query commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
     /// Quorum confirmed, all voters up.
     Healthy,
-    /// Quorum confirmed, something is missing.
+    /// Quorum confirmed, but there are problems.
     Degraded,
     /// No quorum, or none could be confirmed.
     NoQuorum,
@@ -183,34 +182,34 @@ impl std::fmt::Display for Health {
     }
 }
 
-/// `status`: everything at a glance.
+/// The response to `status`: an overview of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StatusAnswer {
-    /// The verdict, and why it is not better.
+    /// The overall health.
     pub health: Health,
-    /// What is missing, in words; empty when healthy.
+    /// A description of each problem. Empty if the cluster is healthy.
     pub problems: Vec<String>,
     /// The cluster's id, none before it is founded.
     pub cluster: Option<String>,
-    /// Who leads.
+    /// The current leader.
     pub leader: LeaderAnswer,
-    /// Quorum.
+    /// The state of the voters.
     pub quorum: QuorumAnswer,
-    /// Members known to gossip or the roster, and how many are up.
+    /// The number of members known to gossip or the roster.
     pub members: usize,
-    /// Of these, up.
+    /// The number of members that are up.
     pub members_up: usize,
-    /// Open worker sessions.
+    /// The number of open worker sessions.
     pub sessions: usize,
-    /// Slots they offer.
+    /// The number of job slots in those sessions.
     pub slots: u32,
-    /// Jobs by state.
+    /// The number of jobs in each state.
     pub jobs: JobCounts,
-    /// The loop, per configuration.
+    /// The progress of each configuration's learning loop.
     pub progress: Vec<ProgressAnswer>,
 }
 
-/// Jobs by state.
+/// The number of jobs in each state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCounts {
     /// Waiting for other jobs, or delayed.
@@ -225,48 +224,48 @@ pub struct JobCounts {
     pub dead: u64,
 }
 
-/// `leader`: who leads, and how sure that is.
+/// The response to `leader`: the current leader and its last confirmation by a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderAnswer {
     /// The leader, none when unknown.
     pub node: Option<NodeId>,
-    /// Its name.
+    /// The leader's name.
     pub name: Option<String>,
-    /// Its QUIC address.
+    /// The leader's QUIC address.
     pub address: Option<String>,
-    /// The term.
+    /// The current Raft term.
     pub term: u64,
     /// Age of the last acknowledgement by a quorum, as known to the leader itself.
     pub quorum_ack_ms: Option<u64>,
-    /// A quorum acknowledged it while this question was being answered.
+    /// True if a quorum acknowledged the leader during this query.
     pub confirmed: bool,
 }
 
-/// `quorum`: the voters one by one.
+/// The response to `quorum`: the state of each voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumAnswer {
-    /// Confirmed while this question was being answered.
+    /// True if a quorum was confirmed during this query.
     pub confirmed: bool,
-    /// Voters.
+    /// All voters of the cluster.
     pub voters: Vec<VoterAnswer>,
-    /// Voters that must agree.
+    /// The number of voters that form a quorum.
     pub needed: usize,
-    /// Voters that can fail from here before quorum is lost; none when that cannot be known.
+    /// The number of further voters that can fail without losing quorum, if known.
     pub failure_tolerance: Option<usize>,
 }
 
 /// One voter as the answering node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterAnswer {
-    /// Its id.
+    /// The voter's node id.
     pub node: NodeId,
-    /// Its name.
+    /// The voter's name.
     pub name: String,
-    /// Its QUIC address.
+    /// The voter's QUIC address.
     pub address: String,
-    /// It leads.
+    /// True if this voter is the leader.
     pub leader: bool,
-    /// Whether gossip has it up; none when gossip has not heard of it.
+    /// True if gossip reports the voter as up. `None` if gossip has not seen it.
     pub up: Option<bool>,
     /// Entries behind the leader, known on the leader only.
     pub lag: Option<u64>,

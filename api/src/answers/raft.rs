@@ -1,4 +1,4 @@
-//! What a voter tells of its log and its group, and of what happens to the state.
+//! Requests and responses about a voter's log, the Raft membership and applied entries.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use riftmesh_base::consensus::{AutopilotReport, MemberOrder, RaftStatus};
 use riftmesh_statemachine::Effect;
 use serde::{Deserialize, Serialize};
 
-/// `raft status`: what the voter that answers knows of its log and its group.
+/// The response to `raft status`: the responding voter's view of its log and the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftAnswer {
-    /// As it knows it.
+    /// The voter's Raft status.
     pub status: RaftStatus,
-    /// Names of the members, by their ids; a member that the roster does not have is missing.
+    /// Member names by node id. Members that are not in the roster are omitted.
     pub names: BTreeMap<String, String>,
-    /// What keeps the voters healthy; its problem and its last step are known to the leader alone.
+    /// The state of the autopilot, which replaces dead voters. Only the leader knows its problem and its last step.
     #[serde(default)]
     pub autopilot: AutopilotReport,
 }
@@ -23,39 +23,39 @@ pub struct RaftAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
-    /// What to do.
+    /// The membership change to make.
     pub order: MemberOrder,
-    /// Log index of the members that the operator saw: if they have changed since, nothing is done.
+    /// The log index of the membership that the operator saw. If the membership has changed since, nothing is done.
     pub expected: Option<LogIndex>,
 }
 
-/// How far a [`MemberRequest`] has come.
+/// The progress of a [`MemberRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChangeAnswer {
-    /// Things are as ordered. Otherwise a step was taken, or has to be waited for: order again.
+    /// True if the change is complete. Otherwise a step was taken or is pending, and the request must be repeated.
     pub done: bool,
-    /// In words.
+    /// A human-readable description of the progress.
     pub said: String,
-    /// Log index of the members as they are now.
+    /// The log index of the current membership.
     pub members_index: Option<LogIndex>,
 }
 
-/// `raft snapshot`: a snapshot that was made.
+/// The response to `raft snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotAnswer {
-    /// The last entry it covers.
+    /// The last entry that the snapshot covers.
     pub index: LogIndex,
 }
 
-/// A line of `GET /v1/events`: what happened to the state of the voter that answers.
+/// A line of `GET /v1/events`: a change to the responding voter's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EventLine {
     /// An entry was applied.
     Applied {
-        /// Which; lines come in this order.
+        /// The entry's index. Lines arrive in index order.
         index: LogIndex,
-        /// What it did.
+        /// The effects of applying the entry.
         effects: Vec<Effect>,
     },
     /// Some lines are missing here: the watcher was slow or away for too long, or a snapshot was installed.

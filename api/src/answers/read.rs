@@ -1,20 +1,20 @@
-//! How old the state behind an answer may be, as whoever asks wants it.
+//! The read consistency that a client requests.
 
 use std::str::FromStr;
 
 use riftmesh_base::Millis;
 
-/// What `?read=` asks for.
+/// The value of the `?read=` parameter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReadWish {
-    /// The newest state if a quorum confirms it in time, or else this node's own, marked as stale.
+    /// A linearizable read if a quorum confirms it in time. Otherwise a local read, marked as stale.
     #[default]
     Newest,
-    /// The newest state, or no answer: `linearizable`.
+    /// A linearizable read or an error: `linearizable`.
     Linearizable,
-    /// What this node has, if that is at most so old, or else the newest: `bounded:500`, in milliseconds.
+    /// A local read if the replica is at most this old, otherwise the newest state: `bounded:500`, in milliseconds.
     Bounded(Millis),
-    /// What this node has, however old: `stale`.
+    /// A local read, however old the replica is: `stale`.
     Stale,
 }
 

@@ -1,4 +1,4 @@
-//! What a node tells of certificates and of the authority behind them.
+//! Responses about certificates and the certificate authority (CA).
 
 use std::collections::BTreeMap;
 
@@ -8,66 +8,66 @@ use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::{CertificateRecord, Revocation};
 use serde::{Deserialize, Serialize};
 
-/// The certificate of the node that answers.
+/// The certificate of the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateAnswer {
-    /// The cluster it is for.
+    /// The cluster that the certificate is valid for.
     pub cluster: ClusterId,
-    /// What it allows the node to be.
+    /// The role that the certificate grants.
     pub role: Role,
-    /// Hash of the certificate of the authority that issued it.
+    /// The hash of the issuing CA's certificate.
     pub authority: BlobHash,
-    /// Hashes of the certificates of all authorities that the node trusts, that one first.
+    /// The hashes of all CA certificates that the node trusts, the issuer's first.
     pub trusted: Vec<BlobHash>,
     /// Hash of the node's public key.
     pub key: BlobHash,
     /// Valid from, in milliseconds since the Unix epoch.
     pub issued: Millis,
-    /// When it is renewed, likewise.
+    /// The renewal time, in milliseconds since the Unix epoch.
     pub renews: Millis,
-    /// When it expires, likewise.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires: Millis,
-    /// How long that is from now; zero when it is over.
+    /// The time left until expiry, or zero if the certificate has expired.
     pub expires_in_ms: u64,
-    /// When the authority that issued it expires.
+    /// The expiry time of the issuing CA.
     #[serde(default)]
     pub authority_expires: Option<Millis>,
-    /// Whether the node holds the cluster's authority, and so certifies itself.
+    /// True if the node has the CA's key, and so issues its own certificates.
     pub holds_authority: bool,
-    /// How often this node has turned somebody away since it started, by reason.
+    /// The number of times that this node has rejected a peer since it started, by reason.
     pub refused: BTreeMap<String, u64>,
 }
 
-/// What the cluster knows of certificates that were issued for join tokens.
+/// The certificates that were issued for join tokens, and the revocations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificatesAnswer {
-    /// By node.
+    /// The issued certificates, sorted by node.
     pub certificates: Vec<CertificateRecord>,
-    /// Nodes that are trusted no more.
+    /// The nodes whose certificates were revoked.
     pub revoked: Vec<Revocation>,
 }
 
-/// What the cluster has agreed on about its authority.
+/// The replicated state of the certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityAnswer {
-    /// Hashes of the certificates of those that are trusted, the one in force first; none as long as there never was
-    /// another than the one that nodes were given.
+    /// The hashes of the trusted CA certificates, the active one first. Empty if the cluster has only ever had its
+    /// initial CA.
     pub trusted: Vec<BlobHash>,
-    /// How far another is with replacing it.
+    /// The CA rotation in progress, if any.
     pub rotation: Option<RotationAnswer>,
 }
 
-/// How far a rotation of the authority is.
+/// The progress of a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotationAnswer {
-    /// Hash of the certificate of the one to come.
+    /// The hash of the new CA's certificate.
     pub next: BlobHash,
-    /// What nodes are doing now.
+    /// The current phase.
     pub phase: RotationPhase,
-    /// When it began, in milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub begun: Millis,
-    /// Names of the nodes that have done it.
+    /// The names of the nodes that have completed the phase.
     pub done: Vec<String>,
-    /// Names of the nodes that have not.
+    /// The names of the nodes that have not completed the phase.
     pub awaited: Vec<String>,
 }

@@ -1,18 +1,18 @@
-//! Where nodes answer HTTP, as people type it.
+//! Parses the HTTP addresses of nodes from user input.
 
 use std::net::Ipv6Addr;
 
 /// The port of a node that was started without `--http`.
 const PORT: u16 = 7700;
-/// The port of a URL that names none.
+/// The default port of a URL.
 const URL_PORT: u16 = 80;
 const EXAMPLE: &str = "host:port, such as 127.0.0.1:7700";
 
-/// The nodes that `text` names, parted by commas or blanks, each as `host:port`. A host without a port is asked at
-/// port 7700, and `http://host:port/` is the same as `host:port`.
+/// Parses a list of addresses, separated by commas or whitespace, into `host:port` form. A bare host gets port 7700,
+/// and `http://host:port/` is the same as `host:port`.
 ///
 /// # Errors
-/// In words: what is no address, and how to write it.
+/// Names the invalid address and shows the correct form.
 pub fn parse_addresses(text: &str) -> Result<Vec<String>, String> {
     let parts = text.split(|c: char| c == ',' || c.is_whitespace());
     let addresses = parts.filter(|part| !part.is_empty()).map(parse_address);
@@ -43,7 +43,7 @@ fn parse_address(text: &str) -> Result<String, String> {
     }
 }
 
-/// `place` as `host:port`, with `port` if it has none; or how it should have been written.
+/// Normalizes `place` to `host:port`, with `port` as the default. The error is the form to suggest to the user.
 fn host_and_port(place: &str, port: u16) -> Result<String, String> {
     let example = || EXAMPLE.to_owned();
     if let Some(bracketed) = place.strip_prefix('[') {
@@ -87,7 +87,7 @@ fn port_number(text: &str) -> Option<u16> {
     text.parse().ok().filter(|port| digits && *port > 0)
 }
 
-/// Whether `text` can be a name or an IPv4 address.
+/// True if `text` could be a host name or an IPv4 address.
 fn is_host(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     !text.is_empty() && text.chars().all(plain)

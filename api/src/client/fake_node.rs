@@ -1,9 +1,10 @@
-//! A node for tests of what clients conclude. The tests of the command line include this file too.
+//! A fake HTTP node for client tests. The tests of the command line include this file too.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-/// A node that answers every request with this status line and a text; or, without one, hangs up. Gives its address.
+/// Starts a server that responds to every request with this status line, or hangs up if it is `None`. Returns the
+/// server's address.
 pub fn fake_node(answer: Option<&'static str>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! A client without a certificate: asks nodes over HTTP, one after the other, with one deadline for all of them.
+//! The HTTP client. It needs no certificate, and tries nodes in turn under one overall deadline.
 
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::time::{Duration, Instant};
@@ -10,29 +10,29 @@ use super::{CallFailure, parse_addresses};
 use crate::answers::Envelope;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
 
-/// A person gets an answer within this time, whatever is broken.
+/// The overall deadline of a call, across all nodes.
 const DEADLINE: Duration = Duration::from_millis(1_900);
-/// A file may take longer.
+/// The deadline of an upload or download.
 const FILE_DEADLINE: Duration = Duration::from_secs(60);
-/// How long a new order waits for its mark.
+/// The deadline for fetching the [`OrderMark`] of a new order.
 const MARK_MAX: Duration = Duration::from_millis(200);
-/// A machine that does not take a connection in this time is not there.
+/// The connect timeout for each node.
 const CONNECT_MAX: Duration = Duration::from_millis(500);
 
-/// Why a node that was asked over HTTP brought no answer.
+/// The error of an HTTP call.
 pub type AskError = CallFailure<String>;
 
 type Heard = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
-/// What is known when nobody has given an answer so far.
+/// The failures collected while trying nodes in turn.
 #[derive(Default)]
 struct Failures {
     lines: String,
-    /// One of those that were asked may have done it.
+    /// True if some node may have applied the request.
     doubt: bool,
-    /// One of them answered, though not what was asked for.
+    /// True if some node responded, though not successfully.
     answered: bool,
-    /// One of them says that it cannot do it now.
+    /// True if some node responded with 503 Service Unavailable.
     helpless: bool,
 }
 
@@ -41,14 +41,14 @@ impl Failures {
         self.lines.push_str(&format!("  {address}: {what}\n"));
     }
 
-    /// A node answered, and it was no answer to what was asked.
+    /// Records a response with an error status.
     fn said(&mut self, address: &str, status: ureq::http::StatusCode, text: &str) {
         self.answered = true;
         self.helpless |= status == UNAVAILABLE;
         self.note(address, &format!("{status}: {text}"));
     }
 
-    /// A node began to answer, and the answer could not be read.
+    /// Records a response whose body could not be read.
     fn unreadable(&mut self, address: &str, error: &dyn std::fmt::Display) {
         self.answered = true;
         self.note(address, &format!("its answer cannot be read: {error}"));
@@ -70,7 +70,7 @@ impl Failures {
     }
 }
 
-/// Whether the request surely did not leave.
+/// True if the request was definitely not sent.
 fn never_left(error: &ureq::Error) -> bool {
     match error {
         ureq::Error::Io(io) => matches!(
@@ -88,22 +88,22 @@ fn never_left(error: &ureq::Error) -> bool {
     }
 }
 
-/// A client of the HTTP API that every node serves. An answer comes within two seconds, or the reason why there is none.
+/// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds.
 #[derive(Debug, Clone)]
 pub struct Asker {
-    /// `host:port` of each node, or what is wrong with what was given.
+    /// The `host:port` of each node, or the error from parsing the addresses.
     addresses: Result<Vec<String>, String>,
     agent: ureq::Agent,
 }
 
 impl Asker {
-    /// Asks the nodes at these addresses, in this order, until one has an answer. They are read by
-    /// [`parse_addresses`]; if one is wrong every call is refused, with the reason.
+    /// Creates a client that tries these addresses in order until one responds. They are parsed by [`parse_addresses`].
+    /// If one is invalid, every call is refused with the parse error.
     pub fn new(addresses: &[String]) -> Self {
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            // Nodes are on this machine or near it. A proxy that the environment names is there for the web: it does
-            // not know them, and it would read every order.
+            // Ignore proxies from the environment. Nodes are on the local network, which a web proxy may not reach, and
+            // the proxy could read every order.
             .proxy(None)
             .build();
         Self {
@@ -117,7 +117,7 @@ impl Asker {
         addresses.map_err(|wrong| CallFailure::Refused(wrong.clone()))
     }
 
-    /// The answer to `GET path`, such as `/v1/status`.
+    /// Sends `GET path`, such as `/v1/status`, and returns the response.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -130,8 +130,8 @@ impl Asker {
         )
     }
 
-    /// The answer to `POST path` with a value as JSON. If a node is silent the next one is sent the same, so it must be something
-    /// that may arrive twice; for orders there is [`Asker::order`].
+    /// Sends `POST path` with a JSON body. The request must be idempotent, because it is resent to the next node if one
+    /// does not respond. Use [`Asker::order`] for orders.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -148,10 +148,10 @@ impl Asker {
         )
     }
 
-    /// An id for a new order. It says since when there is that order, if a node tells soon: then it is not carried out again
-    /// either when it is repeated after the cluster has forgotten it.
+    /// Returns an id for a new order. If a node responds quickly, the id includes an [`OrderMark`], which prevents a
+    /// second execution even after the cluster has forgotten the order.
     pub fn new_id(&self, order: &Order) -> OrderId {
-        // However old the answer is, it was there before the order.
+        // A stale read is enough, because any index that it returns precedes the order.
         let told: Result<Envelope<OrderMark>, _> = self.first(
             |agent, url, left| within(agent.get(url), left).call(),
             "/v1/orders?read=stale",
@@ -162,8 +162,8 @@ impl Asker {
         OrderId::new(rand::random(), order).marked(mark)
     }
 
-    /// The answer to `POST path` with these bytes. If a node is silent the next one is sent the same, so it must be something that may
-    /// arrive twice.
+    /// Sends `POST path` with a binary body. The request must be idempotent, because it is resent to the next node if
+    /// one does not respond.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -183,7 +183,7 @@ impl Asker {
         )
     }
 
-    /// Has an order carried out, once however often it is given under this id.
+    /// Sends an order. Retries with the same id are deduplicated.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -192,7 +192,7 @@ impl Asker {
         self.post(&path, &OrderRequest::new(id, order.clone()))
     }
 
-    /// The bytes at `path`, at most `max`, from the first address that gives them.
+    /// Downloads `path`, at most `max` bytes, from the first node that serves it.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -223,7 +223,7 @@ impl Asker {
         Err(failures.error())
     }
 
-    /// The open end of what the first node that answers has to tell, for as long as it does.
+    /// Opens a streaming response from the first node that accepts the request. Reading has no deadline.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -251,7 +251,8 @@ impl Asker {
         Err(failures.error())
     }
 
-    /// The answer of the first node that gives one. What `changes` something may have been done by a node that did not say so.
+    /// Tries the nodes in turn and returns the first successful response. `changes` marks a write, which a node may
+    /// have applied even if its response was lost.
     fn first<T: DeserializeOwned>(
         &self,
         call: impl Fn(&ureq::Agent, &str, Duration) -> Heard,
@@ -266,7 +267,7 @@ impl Asker {
             let left = end.saturating_duration_since(Instant::now());
             let left = match addresses.len() {
                 1 => left,
-                // What one address may use at most.
+                // Leave some time for the other addresses.
                 _ => left.min(deadline * 5 / 6),
             };
             if left < Duration::from_millis(50) {
@@ -297,7 +298,8 @@ impl Asker {
             if status == GONE {
                 return Err(CallFailure::Forgotten(text));
             }
-            // A conflict is what the log says of it, whoever was asked before; another refusal is this node's alone.
+            // A conflict comes from the log, so it is final whatever earlier nodes did. Any other refusal only
+            // describes this node.
             if status == CONFLICT || (status.is_client_error() && !failures.doubt) {
                 return Err(CallFailure::Refused(match text.is_empty() {
                     true => {
@@ -313,12 +315,12 @@ impl Asker {
     }
 }
 
-/// Only this status says that nothing was done and that another node may do it.
+/// The only status that guarantees that nothing was done and that another node may succeed.
 const UNAVAILABLE: ureq::http::StatusCode = ureq::http::StatusCode::SERVICE_UNAVAILABLE;
 const CONFLICT: ureq::http::StatusCode = ureq::http::StatusCode::CONFLICT;
 const GONE: ureq::http::StatusCode = ureq::http::StatusCode::GONE;
 
-/// The value in a response, however long it is: the deadline of the request bounds it.
+/// Parses a JSON body. It has no size limit, because the request's deadline bounds it.
 fn read_answer<T: DeserializeOwned>(
     response: &mut ureq::http::Response<ureq::Body>,
 ) -> Result<T, ureq::Error> {

@@ -1,4 +1,4 @@
-//! What a client concludes from what nodes answer over HTTP, and from what they do not.
+//! Tests how the client classifies error responses and missing responses.
 
 use std::net::TcpListener;
 
@@ -10,7 +10,7 @@ use super::*;
 mod fake_node;
 use fake_node::fake_node as node;
 
-/// An address where nobody listens.
+/// Returns a local address whose port is closed.
 fn nobody() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
@@ -25,8 +25,8 @@ fn outcome(of: Result<Envelope<Value>, AskError>) -> &'static str {
     }
 }
 
-/// A refusal counts as one unless somebody who was asked before may have done it. The log's own refusal always counts: it is that
-/// of the order, whoever brought it there.
+/// A refusal is final unless an earlier node may have applied the order. A refusal from the log is always final,
+/// whichever node proposed the order.
 #[test]
 fn doubts_stay() {
     const INVALID: Option<&str> = Some("400 Bad Request");
@@ -49,13 +49,13 @@ fn doubts_stay() {
         let posted = Asker::new(&nodes).post("/v1/orders", &());
         assert_eq!(outcome(posted), expected, "{nodes:?}");
     }
-    // A question changes nothing, so there is nothing to be in doubt about.
+    // A query changes nothing, so its outcome is never unknown.
     let asked = |nodes: &[String]| outcome(Asker::new(nodes).get("/v1/status"));
     assert_eq!(asked(&[node(None)]), "unavailable");
     assert_eq!(asked(&[node(NOT_KNOWN), node(INVALID)]), "refused");
 }
 
-/// Nodes that say that they cannot do it are there: who is asked whether the cluster runs looks for dead processes, and there are none.
+/// A node that responds with 503 is running, so the error must not send the user looking for dead processes.
 #[test]
 fn nodes_without_a_leader_are_there() {
     let said = |nodes: &[String]| {
@@ -69,7 +69,7 @@ fn nodes_without_a_leader_are_there() {
     assert!(silent.contains("is the cluster running?"), "{silent}");
 }
 
-/// "No node answered" sends people to look for dead processes. It is said when there was no answer at all.
+/// "No node answered" suggests dead processes, so it is only used if there was no response at all.
 #[test]
 fn an_answer_that_cannot_be_used_is_an_answer() {
     let garbage = node(Some("200 OK"));
@@ -82,7 +82,7 @@ fn an_answer_that_cannot_be_used_is_an_answer() {
     );
 }
 
-/// A program with a wrong address learns it from its first call, before any node is asked.
+/// An invalid address fails the first call, before any node is contacted.
 #[test]
 fn a_wrong_address_is_refused() {
     let asker = Asker::new(&["::1:7900".to_owned()]);

@@ -1,22 +1,22 @@
-//! The cluster as its clients see it.
+//! The client of a cluster.
 //!
-//! [`Asker`] is for people and programs: it asks any node over HTTP, and that node finds the leader. The command line and
-//! the tests of the whole binary use it. Worker agents and the other parts of a node call the voters themselves, as a node
-//! may that has a certificate. What both promise is the same:
+//! [`Asker`] sends HTTP requests to any node, and that node finds the leader. The command line and the end-to-end tests
+//! use it. Nodes use another client, which has a certificate and calls the voters directly. Both clients give the same
+//! guarantees:
 //!
-//! - **Three outcomes.** A call that changes something is done, not done, or *not known*: see [`CallFailure`]. Sending it again finds out,
-//!   unless that is put off until the cluster has forgotten it.
-//! - **A deadline for the whole**, however many nodes are asked on the way.
-//! - **The leader is found**, from whatever node is asked first. Nobody waits long for one that is silent.
-//! - **An order is carried out once**, however often it is sent: see [`OrderId`](super::orders::OrderId).
+//! - **Three outcomes.** A write is done, not done, or *unknown*: see [`CallFailure`]. A retry resolves an unknown
+//!   outcome, unless the cluster has forgotten the request by then.
+//! - **One overall deadline**, however many nodes are tried.
+//! - **The leader is found** from any node. An unresponsive node causes only a short delay.
+//! - **An order is executed once**, however often it is sent: see [`OrderId`](super::orders::OrderId).
 //!
-//! Answers are values of [`answers`](super::answers) or of the state machine, each in an
-//! [`Envelope`](super::answers::Envelope) that says who gave it and how fresh it is.
+//! Responses are types of [`answers`](super::answers) or of the state machine. Each comes in an
+//! [`Envelope`](super::answers::Envelope) that names the responding node and the freshness of the data.
 //!
 //! ```no_run
-//! use riftmesh::answers::StatusAnswer;
-//! use riftmesh::client::{Asker, CallFailure};
-//! use riftmesh::orders::Order;
+//! use riftmesh_api::answers::StatusAnswer;
+//! use riftmesh_api::client::{Asker, CallFailure};
+//! use riftmesh_api::orders::Order;
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster = Asker::new(&["127.0.0.1:7700".to_owned(), "127.0.0.1:7701".to_owned()]);
@@ -28,11 +28,11 @@
 //! for _ in 0..10 {
 //!     match cluster.order(id, &order) {
 //!         Ok(done) => println!("done: {}", done.answer.said),
-//!         Err(CallFailure::Refused(why)) => println!("not done, and asking again will not help: {why}"),
+//!         Err(CallFailure::Refused(why)) => println!("not done, and a retry will not help: {why}"),
 //!         Err(CallFailure::Unavailable(why)) => println!("not done: {why}"),
-//!         // Perhaps it was done. Under the same id it is the same order, so it can be given again.
+//!         // The order may have been executed. Retrying with the same id is safe.
 //!         Err(CallFailure::Unknown(_)) => continue,
-//!         Err(CallFailure::Forgotten(why)) => println!("look whether it was done: {why}"),
+//!         Err(CallFailure::Forgotten(why)) => println!("check whether it was done: {why}"),
 //!     }
 //!     break;
 //! }
@@ -48,20 +48,21 @@ use riftmesh_statemachine::reply::Refusal;
 pub use address::parse_addresses;
 pub use http::{AskError, Asker};
 
-/// Why a call did not succeed, by what the caller may conclude. A refusal is a value between nodes, and a text over HTTP.
+/// A failed call, classified by its possible effect. The refusal `R` is a typed value between nodes and a string over
+/// HTTP.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallFailure<R = Refusal> {
-    /// The cluster answered, and the answer is no. Nothing was changed, also not by an earlier sending of the same.
+    /// The cluster refused the request. Neither this attempt nor an earlier one changed anything.
     #[error("{0}")]
     Refused(R),
-    /// Nobody could be reached who could do it, or answer. Surely not done.
+    /// No node that could handle the request was reachable. The request was definitely not applied.
     #[error("{0}")]
     Unavailable(String),
-    /// It may have been done, or be done yet.
+    /// The request may have been applied, or may still be.
     #[error("the outcome is not known: {0}")]
     Unknown(String),
-    /// It was sent before, so long ago that the cluster has forgotten what came of that, and was not done now. Sending it again tells
-    /// no more.
+    /// The request is so old that the cluster has forgotten its result. It was not applied this time, and a retry will
+    /// not reveal the original outcome.
     #[error("the outcome is not known any more: {0}")]
     Forgotten(String),
 }
