@@ -1,4 +1,4 @@
-//! A cluster under test: the real binary, its processes, and what they say.
+//! Test fixture: a cluster started with `riftmesh up`, with access to its processes, API and logs.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,9 +15,9 @@ use serde_json::Value;
 
 /// Nodes started by `up` here: three voters and a worker.
 const NODES: u16 = 4;
-/// Ports taken: one more for a node that a test adds.
+/// The number of ports to reserve, including one for a node that a test adds.
 const PORTS: u16 = NODES + 1;
-/// Time between two looks at a condition.
+/// The polling interval of [`Cluster::wait`].
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// One `riftmesh up` in a directory of its own.
@@ -25,7 +25,7 @@ pub struct Cluster {
     dir: tempfile::TempDir,
     port: u16,
     up: Option<Child>,
-    /// A node that `up` does not know.
+    /// A node that was started without `up`.
     added: Option<Child>,
 }
 
@@ -34,7 +34,7 @@ pub struct Cluster {
 pub struct Process(i32);
 
 impl Cluster {
-    /// An empty directory and free ports.
+    /// Creates an empty directory and picks free ports.
     pub fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
@@ -73,7 +73,7 @@ impl Cluster {
         self.up = Some(up);
     }
 
-    /// Starts a voter called `v4` by hand, which no one has asked for yet.
+    /// Starts a node `v4` with the voter role, without adding it to the Raft membership.
     pub fn add_voter(&mut self) {
         let own = self.added_address();
         let log = File::create(self.data().join("nodes/v4.log")).unwrap();
@@ -92,12 +92,12 @@ impl Cluster {
         self.added = Some(node);
     }
 
-    /// Where the voter of [`Cluster::add_voter`] answers.
+    /// Returns the address of the node that [`Cluster::add_voter`] starts.
     pub fn added_address(&self) -> String {
         format!("127.0.0.1:{}", self.port + NODES)
     }
 
-    /// Where `up` keeps everything.
+    /// Returns the data directory of `up`.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -109,32 +109,32 @@ impl Cluster {
             .collect()
     }
 
-    /// The answer of the first node that gives one, without its envelope.
+    /// Sends `GET path` to any node and returns the response without its envelope.
     pub fn ask(&self, path: &str) -> Option<Value> {
         let envelope = Asker::new(&self.addresses()).get(path).ok()?;
         Some(envelope.answer)
     }
 
-    /// What the voter called `name` answers, in its envelope.
+    /// Sends `GET path` to the voter `name`.
     pub fn ask_voter(&self, name: &str, path: &str) -> Option<Envelope<Value>> {
         let number: u16 = name.trim_start_matches('v').parse().unwrap();
         let address = format!("127.0.0.1:{}", self.port + number - 1);
         Asker::new(&[address]).get(path).ok()
     }
 
-    /// Whether the voter called `name` answers for itself, with a confirmed leader.
+    /// True if the voter `name` serves a linearizable read itself, without forwarding it.
     pub fn answers(&self, name: &str) -> bool {
         let answer = self.ask_voter(name, "/v1/leader");
         answer.is_some_and(|told| told.name == name && told.mode == ReadMode::Linearizable)
     }
 
-    /// The loop's progress.
+    /// Returns the progress of the learning loop.
     pub fn progress(&self) -> Option<Value> {
         let answer = self.ask("/v1/progress")?;
         answer.get(0).cloned()
     }
 
-    /// Accepted games.
+    /// Returns the number of accepted games.
     pub fn games(&self) -> u64 {
         self.progress()
             .and_then(|progress| progress["games"].as_u64())
@@ -149,7 +149,7 @@ impl Cluster {
         Some((name.to_owned(), answer["term"].as_u64()?))
     }
 
-    /// Jobs as the cluster lists them.
+    /// Lists jobs. `filter` is appended to the query string.
     pub fn jobs(&self, filter: &str) -> Vec<Value> {
         let answer = self.ask(&format!("/v1/jobs?limit=1000{filter}"));
         answer
@@ -167,7 +167,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Waits until `look` gives something.
+    /// Polls `look` until it returns a value. Panics with the nodes' logs on timeout.
     pub fn wait<T>(&self, within: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         let begin = Instant::now();
         loop {
@@ -194,7 +194,7 @@ impl Cluster {
             .map(|(process, _)| process)
     }
 
-    /// The job children of the node called `name`.
+    /// Returns the job processes of the node `name`.
     pub fn children(&self, name: &str) -> Vec<Process> {
         self.node(name).map_or_else(Vec::new, Process::jobs)
     }
@@ -227,7 +227,7 @@ impl Cluster {
         }
     }
 
-    /// Asks `up` to leave and waits for it; true if it said that all went well.
+    /// Sends SIGTERM to `up` and waits for it. Returns true if it exited successfully.
     pub fn stop(&mut self) -> bool {
         let Some(mut up) = self.up.take() else {
             return false;
@@ -277,7 +277,6 @@ impl Drop for Cluster {
 }
 
 impl Process {
-    /// The process of a child.
     pub fn of(child: &Child) -> Self {
         Self(Pid::from_child(child).as_raw_nonzero().get())
     }
@@ -291,21 +290,21 @@ impl Process {
         found.map(|(process, _)| process).collect()
     }
 
-    /// Stops it without ending it, as a debugger would.
+    /// Sends SIGSTOP.
     pub fn freeze(self) {
         kill_process(Pid::from_raw(self.0).unwrap(), Signal::STOP).unwrap();
     }
 
-    /// Signal 9.
+    /// Sends SIGKILL.
     pub fn kill(self) {
-        // Gone already is as good.
+        // The process may have exited already.
         if let Some(pid) = Pid::from_raw(self.0) {
             kill_process(pid, Signal::KILL).ok();
         }
     }
 }
 
-/// All processes with their arguments, from `/proc`.
+/// Lists all `riftmesh` processes with their arguments, from `/proc`.
 fn processes() -> Vec<(Process, Vec<String>)> {
     let entries = fs::read_dir("/proc").unwrap().flatten();
     entries
@@ -328,8 +327,8 @@ fn parent_of(process: Process) -> Option<Process> {
     line.trim().parse().ok().map(Process)
 }
 
-/// The first of `count` ports that are free for both protocols now, and that no other caller in this process was given.
-/// They lie below those that a system hands out by itself: a node that is killed and started again finds its own free.
+/// Returns the first of `count` consecutive ports that are free for TCP and UDP and that no other caller in this
+/// process has got. They are below the ephemeral range, so a restarted node finds its port still free.
 pub fn free_ports(count: u16) -> u16 {
     static NEXT: Mutex<Option<u16>> = Mutex::new(None);
     let mut next = NEXT.lock().unwrap();

@@ -1,5 +1,7 @@
-//! A job's process as its node sees it: told to save and stop, it leaves a file from which another process goes on, and
-//! the two together make what one would have made. What is told to stop has so much to do that it cannot be through before.
+//! Tests of a job process (`job exec`), driven as a node drives it.
+//!
+//! A process that is asked to stop writes a checkpoint. Resuming from it must give the same result as an uninterrupted
+//! run.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -10,7 +12,7 @@ use riftmesh_base::BlobHash;
 use riftmesh_learning::segment::Segment;
 use serde_json::{Value, json};
 
-/// A job's process with its assignment, and its stdin: when that is dropped the process takes its node for gone.
+/// Starts a job process. Keep the returned stdin open, or the process assumes that its node has died.
 fn start(assignment: &Value) -> (Child, ChildStdin) {
     fs::create_dir_all(assignment["out"].as_str().unwrap()).unwrap();
     let mut child = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
@@ -24,7 +26,8 @@ fn start(assignment: &Value) -> (Child, ChildStdin) {
     (child, stdin)
 }
 
-/// Runs a job's process to its end; `save` asks it to stop after its first report of progress. Gives its last line.
+/// Runs a job process until it exits and returns its last line. With `save`, asks it to checkpoint and stop after its
+/// first progress report.
 fn exec(assignment: &Value, save: bool) -> Value {
     let (mut child, mut stdin) = start(assignment);
     let mut last = Value::Null;
@@ -42,7 +45,7 @@ fn exec(assignment: &Value, save: bool) -> Value {
     last
 }
 
-/// Runs a job's process until it says that it can go on from somewhere, and kills it.
+/// Runs a job process until it reports a checkpoint, kills it, and returns the checkpoint.
 fn first_saved(assignment: &Value) -> Value {
     let (mut child, _stdin) = start(assignment);
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -69,7 +72,7 @@ fn assignment(folder: &Path, out: &str, payload: &Value, resume: Option<&Value>)
     })
 }
 
-/// The games of a segment by their number.
+/// Returns the games of a segment, sorted by number.
 fn games(file: &Value) -> Vec<riftmesh_learning::record::GameRecord> {
     let mut games = Segment::read(Path::new(file.as_str().unwrap()))
         .unwrap()
@@ -78,7 +81,7 @@ fn games(file: &Value) -> Vec<riftmesh_learning::record::GameRecord> {
     games
 }
 
-/// So much that no machine is through before it hears that it is to stop.
+/// Enough work that no machine finishes before the stop request arrives.
 const ENDLESS: u32 = 1_000_000;
 
 fn self_play(games: u32) -> Value {
@@ -99,7 +102,7 @@ fn self_play_saves_and_another_process_goes_on() {
     let first = games(&saved["file"]);
     assert_eq!(saved["done"], first.len());
 
-    // What is left is to play the games that others overtook, and some that nobody had begun.
+    // Games finish out of order, so the resumed job has to fill the gaps as well as play some new games.
     let last = first.last().unwrap().number;
     let all = self_play(u32::try_from(last).unwrap() + 9);
     let rest = exec(
@@ -128,7 +131,7 @@ fn training_saves_and_another_process_goes_on() {
         assignment
     };
 
-    // Told to save and stop, twice: the second process is further than the first.
+    // Stop twice. The second process must get further than the first.
     let endless = (ENDLESS, 256);
     let part = exec(&order("part", endless, None), true);
     assert_eq!(part["say"], "stopped", "{part}");
@@ -139,8 +142,8 @@ fn training_saves_and_another_process_goes_on() {
         "{part} {more}"
     );
 
-    // Unasked it writes down how far it is, so that a process that is killed is not all lost; what comes of going on from
-    // there, and of having been written down often, is the same network.
+    // Training also checkpoints periodically, in case it is killed. Neither resuming from such a checkpoint nor writing
+    // many of them may change the resulting network.
     let short = (60, 16);
     let weights = |line: &Value| fs::read(line["made"]["weights"].as_str().unwrap()).unwrap();
     let whole = weights(&exec(&order("whole", short, None), false));
@@ -154,12 +157,12 @@ fn training_saves_and_another_process_goes_on() {
     assert!(whole == weights(&rest), "{first} {rest}");
     assert!(whole == weights(&exec(&often("often"), false)));
 
-    // A file that is no pause is no reason to fail.
+    // An invalid checkpoint makes training start over instead of failing.
     let anew = exec(&order("anew", short, Some(segment)), false);
     assert!(whole == weights(&anew));
 }
 
-/// A device that cannot be had is this machine's fault: it was the job's, which was dead after one attempt.
+/// A missing device is the machine's fault, so the job must remain retryable.
 #[cfg(not(feature = "cuda"))]
 #[test]
 fn a_missing_device_is_not_the_jobs_fault() {
@@ -192,7 +195,7 @@ fn a_match_begins_anew() {
     assert_eq!(part, json!({"say": "stopped", "saved": null}));
 }
 
-/// When memory runs out the kernel is to end a job, which is repeated, and not the node, which may be a voter.
+/// The OOM killer should pick a job, which can be retried, rather than the node, which may be a voter.
 #[test]
 fn a_job_is_the_first_to_go_when_memory_runs_out() {
     let desk = tempfile::tempdir().unwrap();

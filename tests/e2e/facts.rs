@@ -1,4 +1,4 @@
-//! What any node knows of every other one, and the commands that go on telling.
+//! Tests of gossiped node metadata, and of the commands that stream membership changes.
 
 use std::process::Child;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::join::Mesh;
 use crate::machine::Machine;
 
-/// What `machine` knows of the node `name`, once that has told of its machine.
+/// Returns the entry for `name` in the member list of `machine`, once it includes a hardware report.
 fn told(machine: &Machine, name: &str) -> Option<Value> {
     let members = machine.ask("/v1/members")?;
     let mut members = members.as_array()?.iter();
@@ -24,8 +24,8 @@ fn lines(child: Child) -> Vec<Value> {
     lines.collect::<Result<_, _>>().unwrap()
 }
 
-/// Every node tells of every other one's zone, build and machine, a worker too, and also when the voters have no quorum;
-/// commands that follow the mesh tell of its end; and a voter that the others need leaves only by force.
+/// Every node, even a worker, reports each member's zone, version and hardware, with or without a quorum. Streaming
+/// commands report a member's death. A voter that the quorum needs leaves only with `--force`.
 #[test]
 fn every_node_tells_of_every_other_one() {
     let mut mesh = Mesh::start();
@@ -53,7 +53,7 @@ fn every_node_tells_of_every_other_one() {
         );
         assert!(member["told_ms"].is_u64(), "{member}");
     };
-    // Every voter: one that joined later asks any of them.
+    // Check every voter, because a worker may forward the query to any of them.
     for machine in mesh.voters.iter().chain([&mesh.late]) {
         expected(&mesh.wait("all are known", || everything(machine)));
     }
@@ -93,7 +93,7 @@ fn every_node_tells_of_every_other_one() {
         (&seen[0]["change"], &seen[0]["now"]["zone"]),
         (&"appeared".into(), &"rack-7".into())
     );
-    // It looks different, or is not listed any more if that is known before the watch looks again.
+    // The worker has changed state, or has already left the list by the next poll.
     assert_ne!(seen[1]["change"], "appeared", "{seen:?}");
     assert_ne!(seen[1]["now"]["state"], "up", "{seen:?}");
     let seen = lines(following);
@@ -118,7 +118,7 @@ fn every_node_tells_of_every_other_one() {
     assert!(left.status.success(), "{left:?}");
     assert_eq!(mesh.voters[0].wait_for_end().code(), Some(0));
 
-    // The killed worker held no jobs, so nobody lists it any more.
+    // The killed worker held no jobs, so it is no longer listed.
     let rest = ["v0", "v1", "v2", "late"];
     for machine in [&mesh.late, &mesh.voters[1]] {
         let known = mesh.wait("all are known without a quorum", || {

@@ -1,4 +1,4 @@
-//! The HTTP edge of a voter under clients that ask for much, and under clients that ask for nothing.
+//! Tests of a voter's HTTP server with very large requests and with idle connections.
 
 use std::net::TcpStream;
 
@@ -13,7 +13,7 @@ use crate::cluster::free_ports;
 use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
-/// As much as one order can have: line ends take two bytes each on their way.
+/// Returns the largest valid order. The padding is newlines, because JSON escapes each into two bytes.
 fn longest_submission() -> Order {
     let payload = r#"{"do":"selfplay","seed":7,"games":1,"simulations":1,"shape":"tiny"}"#;
     let rest = "\n".repeat(JOB_PAYLOAD_BYTES_MAX - payload.len());
@@ -26,8 +26,8 @@ fn longest_submission() -> Order {
     }
 }
 
-/// Some hundred silent connections left a voter no file for its snapshot, and it ended. A full submission was too long
-/// for the API, and a list of such jobs too long for the client, which said that no node had answered.
+/// Hundreds of idle connections must not use up the file descriptors that a snapshot needs. The server must accept the
+/// largest submission, and the client must be able to read a list of such jobs.
 #[test]
 fn a_voter_outlives_its_clients_and_answers_at_length() {
     let folder = tempfile::tempdir().unwrap();

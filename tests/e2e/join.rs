@@ -1,5 +1,4 @@
-//! Machines that come with a join token: the real binary, as a new user would run it, and as somebody would who should
-//! not get in.
+//! Tests of joining a cluster with valid and invalid join tokens.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -14,17 +13,17 @@ use crate::machine::{Machine, wait};
 
 const VOTERS: u16 = 3;
 
-/// Three voters, and machines that run nothing yet.
+/// Test fixture: three running voters, and three machines whose nodes are not started yet.
 pub struct Mesh {
     pub voters: Vec<Machine>,
     pub seeds: String,
-    /// The voters' credential.
+    /// The path of the voters' credential.
     pub credential: String,
     /// A machine that joins.
     pub worker: Machine,
-    /// A machine that tries.
+    /// A machine for join attempts that should fail.
     pub intruder: Machine,
-    /// One more.
+    /// A spare machine that joins later.
     pub late: Machine,
     _folder: tempfile::TempDir,
 }
@@ -78,7 +77,7 @@ impl Mesh {
         self.voters[0].ask(path)
     }
 
-    /// A token as `token create` prints it.
+    /// Runs `token create` and returns the token.
     pub fn token(&self, options: &[&str]) -> String {
         let output = self.voters[0].riftmesh(&[&["token", "create"], options].concat());
         assert!(output.status.success(), "{output:?}");
@@ -86,7 +85,7 @@ impl Mesh {
         text.trim().to_owned()
     }
 
-    /// How often any voter has sent somebody away for this reason.
+    /// Returns the number of rejections for `reason`, summed over all voters.
     fn refused(&self, reason: &str) -> u64 {
         let counts = self.voters.iter().map(|voter| {
             let answer = voter.ask("/v1/certificate").unwrap();
@@ -95,12 +94,13 @@ impl Mesh {
         counts.sum()
     }
 
-    /// A stranger comes with `token` and is told `reason`; a voter counts `word`, if one was reached.
+    /// Asserts that joining with `token` fails with the message `reason`. If `word` is given, also asserts that a voter
+    /// logged the rejection and counted it under that label.
     fn sent_away(&self, token: &str, word: Option<&str>, reason: &str) {
         self.turned_away(&self.intruder, token, word, reason);
     }
 
-    /// The same of any machine.
+    /// Like [`Self::sent_away`], for any machine.
     fn turned_away(&self, machine: &Machine, token: &str, word: Option<&str>, reason: &str) {
         let before = word.map(|word| self.refused(word));
         let said = machine.refused(&self.seeds, &["--join", token]);
@@ -130,14 +130,14 @@ pub fn make_credential(path: &std::path::Path) {
     assert!(made.unwrap().success());
 }
 
-/// One line lets a machine in, it works, it comes back without the token, it is certified anew, and it is out for good
-/// when an operator says so.
+/// A worker joins with a token, runs a job, restarts without the token, renews its certificate, and is shut out
+/// permanently once it is revoked.
 #[test]
 fn a_machine_joins_with_a_token() {
     let mut mesh = Mesh::start();
     let token = mesh.token(&["--uses", "1", "--expires", "1h"]);
     let seeds = mesh.seeds.clone();
-    // By the environment, which jobs do not inherit, or by a file; neither shows in a list of processes.
+    // Pass the token in a file, so that it does not show in the process list.
     let file = mesh.worker.dir.join("token");
     fs::write(&file, &token).unwrap();
     mesh.worker
@@ -213,7 +213,7 @@ fn a_machine_joins_with_a_token() {
     let counts = |voter: &Machine| voter.text("/metrics").unwrap().contains(counted);
     assert!(mesh.voters.iter().any(counts));
 
-    // Nor does another token help it.
+    // A new token does not readmit a revoked node.
     mesh.worker.kill();
     fs::remove_file(&secret).unwrap();
     let token = mesh.token(&["--expires", "1h"]);
@@ -221,7 +221,7 @@ fn a_machine_joins_with_a_token() {
     mesh.turned_away(&mesh.worker, &token, Some("node-revoked"), reason);
 }
 
-/// Whoever comes with something else than a good token is told what is wrong with it, and so is the operator.
+/// Each kind of invalid token is rejected, and both the joining node and the operator see the reason.
 #[test]
 fn strangers_are_sent_away() {
     let mut mesh = Mesh::start();
@@ -243,7 +243,7 @@ fn strangers_are_sent_away() {
         Some("wrong-secret"),
         "the secret of the join token is wrong",
     );
-    // Nothing was shown to voters that cannot show what these pin.
+    // The token is never sent to voters that do not match its pinned cluster and CA.
     let elsewhere = like(|token| token.cluster = ClusterId([9; 16]));
     mesh.sent_away(
         &elsewhere,
@@ -263,7 +263,7 @@ fn strangers_are_sent_away() {
             .contains("expired")
             .then_some(())
     });
-    // Its own text would give it away to the machine itself.
+    // Change the expiry in the token's text, or the joining node would reject it before a voter does.
     let mut short: JoinToken = short.parse().unwrap();
     short.expires = Millis(u64::MAX >> 1);
     mesh.sent_away(
@@ -287,7 +287,7 @@ fn strangers_are_sent_away() {
     let came = mesh.worker.dir.join("data/node.credential");
     mesh.wait("somebody joins", || came.exists().then_some(()));
     mesh.sent_away(&good, Some("token-used-up"), "the join token is used up");
-    // Its id without its key: a directory of which the secret part is missing.
+    // A known node id with a new key: the data directory has lost its credential.
     mesh.worker.kill();
     let kept = mesh.worker.dir.join("kept");
     fs::rename(&came, &kept).unwrap();
@@ -295,7 +295,7 @@ fn strangers_are_sent_away() {
     let reason = "another key is known under this node id";
     mesh.turned_away(&mesh.worker, &another, Some("node-taken"), reason);
     fs::rename(&kept, &came).unwrap();
-    // What is no request at all.
+    // A malformed request.
     let before = mesh.refused("malformed");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let voter = mesh.voters[0].address().parse().unwrap();
@@ -313,7 +313,7 @@ fn strangers_are_sent_away() {
         "{answer:?}"
     );
     assert_eq!(mesh.refused("malformed"), before + 1);
-    // A directory that was copied is not another node, and a voter needs more than a token.
+    // A voter needs the cluster's credential, and a node's credential cannot be copied to another node.
     let said = mesh.intruder.refused(&seeds, &["--role", "voter"]);
     assert!(
         said.contains("a voter needs the cluster's credential"),
@@ -326,8 +326,8 @@ fn strangers_are_sent_away() {
     assert!(said.contains("cannot be copied"), "{said}");
 }
 
-/// Voters certify anew what the cluster let in, and nothing else: not a machine that once certified itself with the
-/// cluster's credential and has it no more.
+/// Voters renew only certificates that the cluster issued. They refuse a node that issued its own with the cluster's
+/// credential and no longer has that credential.
 #[test]
 fn what_the_cluster_did_not_issue_is_not_renewed() {
     let mut mesh = Mesh::start();

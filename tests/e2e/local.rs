@@ -1,4 +1,5 @@
-//! Learning without a cluster, through the command line: play, look, export, train, match, transfer, report, Ctrl-C.
+//! Tests of the learning commands that run without a cluster: self-play, inspect, export, train, match, transfer and
+//! report, and their handling of Ctrl-C.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -35,7 +36,7 @@ impl Desk {
         self.command(line).output().unwrap()
     }
 
-    /// The JSON that a command prints, which must succeed.
+    /// Runs a command with `--json`, asserts success and returns its output.
     fn json(&self, line: &str) -> Value {
         let output = self.output(&format!("{line} --json"));
         assert!(
@@ -46,7 +47,7 @@ impl Desk {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// What a command that must fail says.
+    /// Runs a command, asserts failure and returns its stderr.
     fn refusal(&self, line: &str) -> String {
         let output = self.output(line);
         assert!(!output.status.success(), "{line} succeeded");
@@ -54,7 +55,7 @@ impl Desk {
     }
 }
 
-/// The way of a researcher at one desk, from nothing to drawings.
+/// The whole local workflow, from an empty directory to plots.
 #[test]
 fn a_desk_is_enough() {
     let desk = Desk::new();
@@ -121,7 +122,7 @@ fn a_desk_is_enough() {
     look_at_report(&desk);
 }
 
-/// Six games, two trainings, and four matches of which one was played twice.
+/// Expects six games, two training runs, and four matches, one of which was played twice.
 fn look_at_report(desk: &Desk) {
     let report = desk.json("report runs");
     let two = &report["configurations"][0];
@@ -142,7 +143,7 @@ fn look_at_report(desk: &Desk) {
     }
 }
 
-/// The same seed plays the same games, another seed others; games of two runs never pass for repetitions.
+/// The same seed plays the same games. Games from different seeds are never treated as duplicates.
 #[test]
 fn a_run_is_its_seed() {
     let desk = Desk::new();
@@ -173,8 +174,8 @@ fn a_run_is_its_seed() {
     );
 }
 
-/// The network in `--out` may be the work of hours. The command that made it finds that it is through; others have to say that
-/// they mean to replace it.
+/// The network in `--out` may have taken hours to train. Repeating the same command does nothing, and any other command
+/// needs `--replace`.
 #[test]
 fn a_network_is_not_replaced_by_accident() {
     let desk = Desk::new();
@@ -221,13 +222,13 @@ fn a_network_is_not_replaced_by_accident() {
     assert_eq!(looked_at["manifest"]["parent"], on["model"]);
 }
 
-/// Ctrl-C ends a run with what is whole: the segment is finished, and the result says that it is not all.
+/// Ctrl-C keeps the completed games: the segment is closed properly, and the result is marked as stopped.
 #[test]
 fn an_interrupted_run_keeps_its_games() {
     is_kept_after(&[Signal::INT]);
 }
 
-/// So does a terminal that closes, as when the connection to a machine is lost. It may say so more than once.
+/// SIGHUP, as from a lost SSH connection, acts like one Ctrl-C even if it arrives twice.
 #[test]
 fn a_run_whose_terminal_closes_keeps_its_games() {
     is_kept_after(&[Signal::HUP, Signal::HUP]);
@@ -264,7 +265,7 @@ fn is_kept_after(signals: &[Signal]) {
     assert!(!segment.games.is_empty());
 }
 
-/// A second Ctrl-C does not wait for work that takes no notice of the first one: here a file is read that is much too long.
+/// A second Ctrl-C aborts work that does not react to the first one. Here that work is reading a huge file.
 #[test]
 fn a_second_interrupt_ends_a_command_at_once() {
     let desk = Desk::new();
@@ -288,7 +289,7 @@ fn a_second_interrupt_ends_a_command_at_once() {
     assert_eq!(child.wait().unwrap().code(), Some(130));
 }
 
-/// Whether the process has a handler for Ctrl-C; before that it would end by the first one.
+/// True once the process has installed its SIGINT handler. Until then, the first Ctrl-C would kill it.
 fn catches_interrupts(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
@@ -297,7 +298,7 @@ fn catches_interrupts(pid: u32) -> bool {
 }
 
 impl Desk {
-    /// Whether a segment that is being written has a game in it.
+    /// True if a segment that is being written contains a game.
     fn has_game(&self) -> bool {
         let folders = fs::read_dir(self.path("runs"))
             .into_iter()
@@ -312,7 +313,7 @@ impl Desk {
     }
 }
 
-/// Whoever can be named in a match can be played against.
+/// `play --against` accepts the same players as `match`.
 #[test]
 fn a_person_plays_against_the_players_of_matches() {
     let desk = Desk::new();
@@ -325,7 +326,7 @@ fn a_person_plays_against_the_players_of_matches() {
     }
 }
 
-/// What was asked for and cannot be is said before anything is made.
+/// Invalid arguments are reported before any output is created.
 #[test]
 fn wrong_wishes_are_refused_by_name() {
     let desk = Desk::new();

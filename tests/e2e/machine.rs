@@ -1,4 +1,4 @@
-//! One machine under test: a directory, a port, and the real binary run in it as a person would.
+//! Test fixture: one machine, made of a directory, a port and a `riftmesh node run` process.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use serde_json::Value;
 
 use crate::cluster::Process;
 
-/// Time between two looks at a condition.
+/// The polling interval while waiting for a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A node that is refused says so and ends within this time.
+/// The timeout for a node that is expected to exit.
 const REFUSED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Longest plain text that is read.
+/// The maximum size of a plain text response.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
 /// A machine with at most one node.
@@ -24,7 +24,7 @@ pub struct Machine {
     pub name: String,
     pub dir: PathBuf,
     pub port: u16,
-    /// What its node is started from.
+    /// The executable that the node is started from.
     pub program: PathBuf,
     node: Option<Child>,
 }
@@ -55,7 +55,7 @@ impl Machine {
             .args(["--listen", &self.address(), "--http", &self.address()])
             .args(["--name", &self.name, "--preset", "smoke"])
             .args(options)
-            // As a settings file leaves it in which the token was blanked out.
+            // An empty value, as left by a blanked-out line in an environment file, must count as unset.
             .env("RIFTMESH_JOIN", "")
             .stdin(Stdio::null());
         command
@@ -67,7 +67,7 @@ impl Machine {
         self.spawn(command);
     }
 
-    /// Starts the node as a process that may have so many files open and no more.
+    /// Starts the node with a limit of `files` open file descriptors.
     pub fn start_with_files(&mut self, files: u32, seeds: &str, options: &[&str]) {
         let node = self.command(seeds, options);
         let mut shell = Command::new("sh");
@@ -88,7 +88,7 @@ impl Machine {
         self.node = Some(node.unwrap());
     }
 
-    /// Runs a node that is to be refused; gives what it said.
+    /// Runs a node that is expected to exit with code 1, and returns its stderr.
     pub fn refused(&self, seeds: &str, options: &[&str]) -> String {
         let mut node = self
             .command(seeds, options)
@@ -116,7 +116,7 @@ impl Machine {
         node.map_or_else(Vec::new, Process::jobs)
     }
 
-    /// Ends the node without warning.
+    /// Sends SIGKILL to the node and waits for it.
     pub fn kill(&mut self) {
         if let Some(mut node) = self.node.take() {
             node.kill().ok();
@@ -124,13 +124,13 @@ impl Machine {
         }
     }
 
-    /// Asks the node to end, as `kill` and `docker stop` do.
+    /// Sends SIGTERM to the node, as `kill` and `docker stop` do.
     pub fn terminate(&self) {
         let pid = self.node.as_ref().map(Pid::from_child).unwrap();
         kill_process(pid, Signal::TERM).unwrap();
     }
 
-    /// Waits until the node has ended by itself.
+    /// Waits for the node to exit.
     pub fn wait_for_end(&mut self) -> ExitStatus {
         let mut node = self.node.take().unwrap();
         let begin = Instant::now();
@@ -155,7 +155,7 @@ impl Machine {
             .unwrap()
     }
 
-    /// Begins a command of the binary against this machine's node that goes on for a while.
+    /// Spawns a long-running command against this machine's node.
     pub fn begin(&self, args: &[&str]) -> Child {
         Command::new(env!("CARGO_BIN_EXE_riftmesh"))
             .args(args)
@@ -165,7 +165,7 @@ impl Machine {
             .unwrap()
     }
 
-    /// What this machine's node answers where it answers in plain text.
+    /// Sends `GET path` and returns the plain text response.
     pub fn text(&self, path: &str) -> Option<String> {
         let text = self.client().download(path, TEXT_BYTES_MAX).ok()?;
         String::from_utf8(text).ok()
@@ -176,7 +176,7 @@ impl Machine {
         Asker::new(&[self.address()])
     }
 
-    /// The status and the text of an answer or a refusal.
+    /// Sends `GET path` and returns the status and the body, even for an error status.
     pub fn reply(&self, path: &str) -> Option<(u16, String)> {
         let config = ureq::Agent::config_builder()
             .timeout_global(Some(Duration::from_secs(2)))
@@ -189,7 +189,7 @@ impl Machine {
         Some((response.status().as_u16(), text))
     }
 
-    /// What this machine's node answers, without the envelope.
+    /// Sends `GET path` and returns the response without its envelope.
     pub fn ask(&self, path: &str) -> Option<Value> {
         let envelope = self.client().get(path).ok()?;
         Some(envelope.answer)
@@ -206,7 +206,7 @@ impl Drop for Machine {
     }
 }
 
-/// Waits until `look` gives something; what it gave.
+/// Polls `look` until it returns a value. After two minutes, prints the machines' logs and panics.
 pub fn wait<T>(what: &str, machines: &[&Machine], mut look: impl FnMut() -> Option<T>) -> T {
     let begin = Instant::now();
     loop {

@@ -1,5 +1,4 @@
-//! The real binary, its processes and ports: a cluster learns, is hurt in every way a process can be hurt, and loses
-//! nothing.
+//! End-to-end tests that run the real binary, with real processes and ports.
 
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "tests")]
 
@@ -29,9 +28,8 @@ use serde_json::Value;
 const MINUTE: Duration = Duration::from_secs(60);
 const MOMENT: Duration = Duration::from_secs(10);
 
-/// The whole life of a cluster on one machine. One test, because each part needs what the one before made: self-play,
-/// a verdict, the leader killed, a worker killed, a job's process killed, no game counted twice, everything killed at
-/// once, resumed, and an orderly end.
+/// A cluster keeps learning while its leader, a job process, a worker and finally all processes are killed. No game is
+/// counted twice, and shutdown is clean. This is one test because each step builds on the previous one.
 #[test]
 fn a_cluster_learns_and_survives() {
     let mut cluster = Cluster::new();
@@ -71,8 +69,8 @@ fn a_cluster_learns_and_survives() {
     assert!(cluster.everything().is_empty(), "nothing is left running");
 }
 
-/// A leader of a new term is named soon after the old one's process was killed (it may be the same node, started
-/// again), and the dead voter comes back under its old id.
+/// Kills the leader. A new term must have a leader soon (possibly the restarted node), and the killed voter must return
+/// with its old id.
 fn loses_its_leader(cluster: &Cluster) {
     let (old, term) = cluster.leader().expect("a leader");
     let ids = ids(cluster);
@@ -97,7 +95,7 @@ fn loses_its_leader(cluster: &Cluster) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// The job whose process was killed is run again; that is a loss, not a failed attempt.
+/// Kills a job process. The job must run again, and count a loss rather than a failed attempt.
 fn loses_a_job_process(cluster: &Cluster) {
     let losses = || {
         cluster
@@ -130,8 +128,8 @@ fn loses_a_job_process(cluster: &Cluster) {
     });
 }
 
-/// A killed worker is started again, gets a new session, and the games go on. Its former life has ended before that
-/// in the eyes of others, who could not have found out so soon: `up` saw it die and said so.
+/// Kills the worker. It must restart, open a new session and resume self-play. The other nodes see it die before it
+/// returns, sooner than SWIM could detect, because `up` reports the exit.
 fn loses_its_worker(cluster: &Cluster) {
     let session = |cluster: &Cluster| {
         let members = cluster.ask("/v1/members")?;
@@ -164,7 +162,7 @@ fn loses_its_worker(cluster: &Cluster) {
     });
 }
 
-/// The ledger's sum is the number of different games in the accepted segments.
+/// Asserts that the cluster's game count equals the number of distinct games in the accepted segments.
 fn counts_every_game_once(cluster: &Cluster) {
     let (games, jobs) = cluster.wait(MINUTE, "a ledger that stands still", || {
         let before = cluster.games();
@@ -216,7 +214,7 @@ fn all_up(cluster: &Cluster) -> bool {
     members.len() == 4 && members.iter().all(|member| member["state"] == "up")
 }
 
-/// What must outlive any crash.
+/// The state that must survive any crash.
 struct Remembered {
     games: u64,
     champion: Value,

@@ -1,4 +1,5 @@
-//! What an operator does to nodes and to the authority of a running cluster, with the commands they would use.
+//! Tests of operator commands on a running cluster: draining and retiring nodes, and rotating the certificate authority
+//! (CA).
 
 use std::process::Output;
 
@@ -11,12 +12,12 @@ fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// Runs a command on the first voter's machine that has to succeed. On a starved machine two seconds may pass without an
-/// answer; then it is given again, as a person would.
+/// Runs a command against the first voter and asserts success. Retries on a timeout, because an overloaded machine can
+/// miss the two-second deadline.
 fn order(mesh: &Mesh, args: &[&str]) -> String {
     let output = mesh.wait("an answer", || {
         let output = mesh.voters[0].riftmesh(args);
-        // Nobody answered, or nobody said what came of it.
+        // Exit codes for "unavailable" and "outcome unknown".
         let unheard = matches!(output.status.code(), Some(3 | 4));
         (!unheard).then_some(output)
     });
@@ -28,8 +29,8 @@ fn holds_jobs(mesh: &Mesh) -> Option<()> {
     (mesh.member()?["jobs"].as_u64()? > 0).then_some(())
 }
 
-/// A worker is drained, remembered as drained by every node over restarts, given work again, asked to leave, and taken
-/// out for good; and the mesh is seen as it is meanwhile.
+/// A worker is drained, stays drained across restarts, is undrained, leaves and is retired. The mesh commands report
+/// each step.
 #[test]
 fn a_worker_is_drained_leaves_and_is_retired() {
     let mut mesh = Mesh::start();
@@ -139,8 +140,8 @@ fn rotation(mesh: &Mesh) -> Option<Value> {
         .map(|answer| answer["rotation"].clone())
 }
 
-/// The authority is replaced under a running cluster, although the command is interrupted, a voter is killed and a
-/// worker is away; tokens made before are good until the end and no longer.
+/// A CA rotation completes despite an interrupted command, killed voters and an offline worker. Older join tokens are
+/// valid until the rotation ends.
 #[test]
 fn the_authority_is_replaced() {
     let mut mesh = Mesh::start();
@@ -169,7 +170,7 @@ fn the_authority_is_replaced() {
     mesh.wait("all trust both", || {
         (rotation(&mesh)?["phase"] == "renewing").then_some(())
     });
-    // It asks every 15 s, so it has not heard of this yet.
+    // The worker polls every 15 s, so it has not seen this phase yet.
     mesh.worker.kill();
     mesh.wait("the voters show the next", || {
         let shown: Option<Vec<_>> = mesh.voters.iter().map(authority).collect();
@@ -180,7 +181,7 @@ fn the_authority_is_replaced() {
     let shown = order(&mesh, &["cert", "show"]);
     assert!(shown.contains("is being replaced"), "{shown}");
 
-    // A stranger whose token pins the old one finds its way in, and is of the next one at once.
+    // A token that pins the old CA still works, and yields a certificate from the new CA.
     mesh.intruder
         .start(&seeds, &["--join", &token, "--slots", "0"]);
     mesh.wait("a stranger is in", || {
@@ -201,7 +202,7 @@ fn the_authority_is_replaced() {
         assert_eq!(authority(machine).as_ref(), Some(&next), "{}", machine.name);
     }
     mesh.wait("work goes on", || holds_jobs(&mesh));
-    // Each voter hears of the end within a second or so.
+    // Each voter notices the end of the rotation within about a second.
     mesh.wait("no voter trusts the old one", || {
         mesh.voters.iter().all(trusts_one).then_some(())
     });
@@ -211,7 +212,7 @@ fn the_authority_is_replaced() {
     mesh.late.start(&seeds, &["--join", &token, "--slots", "0"]);
     mesh.wait("a new token is good", || authority(&mesh.late));
 
-    // The file that the voters were given is out of date, and they know.
+    // A restarted voter uses the new CA, although its credential file has the old one.
     mesh.voters[1].kill();
     mesh.voters[1].start(&seeds, &expected);
     mesh.wait("a voter is back", || {

@@ -1,4 +1,4 @@
-//! Jobs that people enter: with terms of their own, giving way to each other, and found again when they are over.
+//! Tests of user-submitted jobs: scheduling terms, preemption and history.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,14 +20,14 @@ fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// Runs a command on the first voter's machine that has to succeed; gives what it printed.
+/// Runs a command against the first voter, asserts success and returns its stdout.
 fn order(mesh: &Mesh, args: &[&str]) -> String {
     let output = mesh.voters[0].riftmesh(args);
     assert!(output.status.success(), "{args:?}: {output:?}");
     stdout(&output).trim().to_owned()
 }
 
-/// Runs a command that has to fail with exit code 1; gives what it said.
+/// Runs a command, asserts exit code 1 and returns its stderr.
 fn refused(mesh: &Mesh, args: &[&str]) -> String {
     let output = mesh.voters[0].riftmesh(args);
     assert_eq!(output.status.code(), Some(1), "{args:?}: {output:?}");
@@ -38,7 +38,7 @@ fn job(mesh: &Mesh, id: &str) -> Value {
     mesh.ask(&format!("/v1/jobs/{id}")).unwrap_or_default()
 }
 
-/// The state of a job; of one that somebody holds `leased`, whoever that is.
+/// Returns the name of a job's state, without the details of a lease.
 fn state(mesh: &Mesh, id: &str) -> String {
     let job = job(mesh, id);
     let held = job["state"].get("leased").map(|_| "leased");
@@ -71,7 +71,7 @@ fn blobs(mesh: &Mesh) -> BTreeSet<PathBuf> {
     shards.flat_map(files).collect()
 }
 
-/// Puts a blob beside the worker's, long ago.
+/// Writes an unreferenced blob with an old modification time into the worker's store.
 fn plant(mesh: &Mesh, bytes: &[u8]) -> PathBuf {
     let name = BlobHash::of(bytes).to_string();
     let shard = mesh.worker.dir.join("data/blobs").join(&name[..2]);
@@ -82,7 +82,7 @@ fn plant(mesh: &Mesh, bytes: &[u8]) -> PathBuf {
     path
 }
 
-/// An order that was given by one way and typed again under its id, at another node, is the same order.
+/// An order sent through the client and repeated with its id on the command line, at another node, is deduplicated.
 fn gives_an_order_again(mesh: &Mesh) {
     let acquire = Order::Lock(LockVerb::Acquire {
         name: "gate".to_owned(),
@@ -109,7 +109,7 @@ fn gives_an_order_again(mesh: &Mesh) {
     assert!(moved.contains("name it by its hash"), "{moved}");
 }
 
-/// The network `model` comes home from whatever voter is asked, as the very files that were in `net`, and not over others.
+/// Exporting `model` from any voter yields exactly the files in `net`, and never overwrites existing files.
 fn gives_it_back(mesh: &Mesh, model: &str, net: &str) {
     let home = tempfile::tempdir().unwrap();
     let read = |folder: &Path| {
@@ -140,7 +140,8 @@ fn gives_it_back(mesh: &Mesh, model: &str, net: &str) {
     assert!(!out.exists());
 }
 
-/// A network that was made at a desk becomes a candidate, once however often it comes, and the other voters fetch copies. Here nobody plays yet.
+/// Importing a local network creates one candidate however often it is repeated, and the other voters fetch copies. No
+/// worker is running yet.
 fn takes_a_network_from_a_desk(mesh: &Mesh) {
     let desk = tempfile::tempdir().unwrap();
     let network = |configuration: &str| {
@@ -177,8 +178,8 @@ fn takes_a_network_from_a_desk(mesh: &Mesh) {
     assert!(damaged.contains("is damaged or incomplete"), "{damaged}");
 }
 
-/// The only slot is taken by a long job when an urgent one comes. The long one saves what it has and gives way, the urgent
-/// one is done, and the long one goes on from where it was. Ended, both are in the history, and what was saved leaves the disk.
+/// An urgent job preempts the long job in the only slot, which later resumes from its checkpoint. Finished jobs appear
+/// in the history, and the checkpoint is garbage collected.
 #[test]
 fn a_running_job_gives_way_and_goes_on() {
     let mut mesh = Mesh::start();
@@ -192,7 +193,7 @@ fn a_running_job_gives_way_and_goes_on() {
     mesh.worker
         .start(&seeds, &["--join", token.as_str(), "--slots", "1"]);
     let long = submit(&["--payload", SELFPLAY, "--priority", "200", "--gives-way"]);
-    // A new cluster is soon at the level of its voters, without anybody's doing.
+    // A new cluster raises its feature level automatically.
     mesh.wait("a level at which jobs give way", || {
         mesh.voters[0]
             .riftmesh(&long)
@@ -222,7 +223,7 @@ fn a_running_job_gives_way_and_goes_on() {
     let long = longs.as_array().unwrap().iter().find(is_long).unwrap();
     let long = long["id"].as_str().unwrap().to_owned();
     mesh.wait("the long job has made games", || progress(&mesh, &long));
-    // Games that the cluster learns from stay; the long job may have had to wait for some.
+    // Self-play jobs of the learning loop may have run first. Their segments are never collected.
     let kept = blobs(&mesh);
 
     let urgent = order(&mesh, &submit(&["--payload", MATCH, "--priority", "255"]));
@@ -250,7 +251,7 @@ fn a_running_job_gives_way_and_goes_on() {
         "a save stays while its job may need it"
     );
 
-    // What is refused for one job holds up no other.
+    // An error for one job does not stop the other from being cancelled.
     let unknown = refused(&mesh, &["job", "cancel", "j999999", &long]);
     assert!(unknown.contains("j999999"), "{unknown}");
     mesh.wait("it is over", || {

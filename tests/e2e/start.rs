@@ -1,4 +1,4 @@
-//! How nodes start: told by name where the others are, and ended before they have begun.
+//! Tests of node startup: seeds given as host names, and termination while joining.
 
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::cluster::free_ports;
 use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
-/// A voter and a worker that know the voter by a host name, in a list with a blank and a comma too many.
+/// The seed list has a host name, a trailing comma and a trailing space.
 #[test]
 fn nodes_find_each_other_by_name() {
     let folder = tempfile::tempdir().unwrap();
@@ -37,12 +37,12 @@ fn nodes_find_each_other_by_name() {
     });
 }
 
-/// `docker stop` waits for ten seconds, and a node may look for its cluster for a minute.
+/// Joining can take a minute, but `docker stop` waits only ten seconds after SIGTERM.
 #[test]
 fn a_node_that_joins_can_be_ended() {
     let folder = tempfile::tempdir().unwrap();
     let port = free_ports(2);
-    // Takes every message and says nothing.
+    // A seed that never responds.
     let silent = UdpSocket::bind(("127.0.0.1", port)).unwrap();
     let token = JoinToken {
         cluster: ClusterId([1; 16]),

@@ -1,5 +1,4 @@
-//! The command line among other programs: proxies of the environment, addresses as people type them, readers that go
-//! away, disks that are full.
+//! Tests of the command line in its environment: proxy variables, address formats, closed pipes and full disks.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -37,11 +36,10 @@ fn healthy() -> Option<i32> {
     )
 }
 
-/// Behind a company's proxy every command said "no node answered": the proxy does not know this machine's own
-/// addresses.
+/// Proxy variables are ignored, because a corporate proxy cannot reach this machine's local addresses.
 #[test]
 fn a_node_is_asked_without_a_proxy() {
-    // It takes connections and never answers.
+    // A proxy that accepts connections and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = format!("http://{}", silent.local_addr().unwrap());
     let mut status = command(&format!("status --addr {}", node()));
@@ -52,7 +50,7 @@ fn a_node_is_asked_without_a_proxy() {
     assert_eq!(code(&output), healthy(), "{output:?}");
 }
 
-/// A wrong address is a mistake on the command line, not a cluster that does not answer.
+/// An invalid address is reported as a usage error, not as an unavailable cluster.
 #[test]
 fn an_address_works_or_is_refused_at_once() {
     let (address, healthy) = (node(), healthy());
@@ -81,7 +79,7 @@ fn an_address_works_or_is_refused_at_once() {
     );
 }
 
-/// `token create > /dev/full` was a success, and the token was lost.
+/// Otherwise `token create > /dev/full` would succeed and lose the token.
 #[test]
 fn what_cannot_be_written_is_an_error() {
     let address = node();
@@ -104,7 +102,7 @@ fn what_cannot_be_written_is_an_error() {
     }
 }
 
-/// A node that has one thing to tell and is silent then; questions are answered with an empty list.
+/// Starts a fake node whose event streams send one line and then stall. Queries return an empty list.
 fn quiet_node() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -119,7 +117,7 @@ fn quiet_node() -> String {
         let head = "HTTP/1.1 200 OK\r\nconnection: close\r\n";
         if path.contains("events") {
             write!(stream, "{head}\r\n\"gap\"\n")?;
-            // Until the client goes.
+            // Block until the client disconnects.
             request.read_to_end(&mut Vec::new())?;
             return Ok(());
         }
@@ -147,7 +145,7 @@ fn ends(mut child: Child, line: &str) -> Option<i32> {
     panic!("{line} runs on");
 }
 
-/// `events tail | head -1` never ended: the command did not notice that its reader had gone.
+/// A pipeline such as `events tail | head -1` must end even if no further event arrives.
 #[test]
 fn a_command_that_goes_on_ends_with_its_reader() {
     let address = quiet_node();

@@ -1,4 +1,4 @@
-//! Voters that come, go and are given up, by the commands an operator types.
+//! Tests of adding, removing, replacing and recovering voters from the command line.
 
 use std::process::Output;
 
@@ -9,7 +9,8 @@ use crate::MINUTE;
 use crate::cluster::Cluster;
 use crate::join::Mesh;
 
-/// Moves leadership to the voter called `name`. On a starved machine it may move on by itself, so the order is repeated.
+/// Returns `Some` if `name` is the leader, and otherwise requests a transfer to it. Callers poll this, because
+/// leadership can move again on an overloaded machine.
 fn leads(cluster: &Cluster, name: &str) -> Option<()> {
     let (leader, _) = cluster.leader()?;
     if leader != name {
@@ -18,16 +19,16 @@ fn leads(cluster: &Cluster, name: &str) -> Option<()> {
     (leader == name).then_some(())
 }
 
-/// A fourth voter joins a live cluster, the leader leaves it, the state is saved, and what is left on a stopped node's
-/// disk can be read, given up, and begun anew from.
+/// Adds a fourth voter, removes the leader and saves a snapshot. Then inspects and force-recovers a stopped node's
+/// directory, and restores the snapshot into a new one.
 #[test]
 fn voters_come_and_go() {
     let mut cluster = Cluster::new();
     cluster.start();
-    // The node that is asked first is the one to leave.
+    // Remove the node that the client tries first.
     let leader = "v1".to_owned();
     cluster.wait(MINUTE, "it leads", || leads(&cluster, &leader));
-    // A follower does not know it itself.
+    // Only the leader knows the lag, so a follower has to ask it.
     cluster.wait(MINUTE, "a follower tells how far each voter is", || {
         let quorum = cluster.ask_voter("v2", "/v1/quorum")?.answer;
         let mut voters = quorum["voters"].as_array()?.iter();
@@ -51,7 +52,7 @@ fn voters_come_and_go() {
         leads(&cluster, &leader)
     });
     works(&cluster.riftmesh(&["raft", "remove-voter", &leader]));
-    // It knows by now that it has no part in the log any more, and asks those that have.
+    // The removed voter now forwards queries to the remaining voters.
     let told = cluster.wait(MINUTE, "who has left answers by the others", || {
         let told = cluster.ask_voter(&leader, "/v1/leader")?;
         (told.mode == ReadMode::Linearizable).then_some(told)
@@ -73,7 +74,7 @@ fn voters_come_and_go() {
     assert_eq!(again.status.code(), Some(1), "a backup is not overwritten");
     works(&cluster.riftmesh(&["snapshot", "inspect", file]));
 
-    // Each voter has snapshots of its own; the directory that is looked at below shall hold one.
+    // Snapshots are per voter, and the directory that is inspected below needs one.
     let own = cluster.added_address();
     works(&cluster.riftmesh(&["raft", "snapshot", "--addr", &own]));
     let directory = cluster.data().join("nodes/v4");
@@ -116,7 +117,7 @@ fn voters_come_and_go() {
     assert!(said(&twice).contains("not empty"), "{twice:?}");
 }
 
-/// A voter's disk is lost. Started as it was the first time it begins nothing and says what to type; what it says works.
+/// A voter that lost its disk refuses to bootstrap again. The commands that its error suggests must work.
 #[test]
 fn a_voter_that_lost_its_disk_is_replaced() {
     let mut mesh = Mesh::start();
@@ -151,7 +152,7 @@ fn a_voter_that_lost_its_disk_is_replaced() {
     });
 }
 
-/// One of three voters is gone for good while a fourth stands by: without anybody's order three healthy ones vote again.
+/// The autopilot replaces a dead voter with a standby node.
 #[test]
 fn a_dead_voter_is_replaced_without_an_operator() {
     let mut mesh = Mesh::start();
@@ -191,7 +192,7 @@ fn a_dead_voter_is_replaced_without_an_operator() {
     reads_are_as_old_as_they_may_be(&mut mesh);
 }
 
-/// A voter answers from what it has where that may be so old, also when it is left alone; then it refuses to where that may not.
+/// Without a quorum, a voter serves stale reads and reads within their bound, and refuses stricter reads.
 fn reads_are_as_old_as_they_may_be(mesh: &mut Mesh) {
     let read = |mesh: &Mesh, how: &str| {
         let path = format!("/v1/jobs?limit=1&read={how}");
@@ -216,7 +217,7 @@ fn reads_are_as_old_as_they_may_be(mesh: &mut Mesh) {
     }
 }
 
-/// What the command printed, if it ended well.
+/// Asserts success and returns stdout.
 fn works(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()

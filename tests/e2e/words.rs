@@ -1,5 +1,6 @@
-//! What a person reads, word for word: answers of a real cluster, recorded once, as the command line prints them. The answers stand
-//! for the HTTP API, too: a build that does not read them any more has changed it.
+//! Snapshot tests of the command line's output, using responses recorded from a real cluster.
+//!
+//! The recording also pins the HTTP API: a build that cannot parse it has changed the API.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -8,7 +9,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Recorded from `riftmesh up --preset smoke` on 2026-12-18, by path. What some commands ask besides was put together of the same.
+/// Responses by path, recorded from `riftmesh up --preset smoke`. Some were assembled from other recorded responses.
 const ANSWERS: &str = include_str!("data/answers.json");
 
 const COMMANDS: [&str; 23] = [
@@ -57,21 +58,20 @@ fn answer(answers: &BTreeMap<String, Value>, mut stream: TcpStream) -> std::io::
     )
 }
 
-/// A node that gives the recorded answers; where it is.
+/// Starts a fake node that serves the recorded responses, and returns its address.
 pub fn node() -> String {
     let answers: BTreeMap<String, Value> = serde_json::from_str(ANSWERS).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            // The one who asked may have gone.
+            // The client may have disconnected.
             answer(&answers, stream).ok();
         }
     });
     address
 }
 
-/// Every question about a cluster is answered in the words that were reviewed.
 #[test]
 fn answers_read_as_they_did() {
     let address = node();
@@ -91,7 +91,7 @@ fn answers_read_as_they_did() {
     insta::assert_snapshot!(told.replace(&address, "ADDRESS"));
 }
 
-/// A script that wants the value of a setting reads no word of anything else, and with `--json` what all commands print.
+/// `config get` prints only the value, and with `--json` the usual envelope.
 #[test]
 fn a_setting_is_read_by_scripts() {
     let address = node();

@@ -1,4 +1,4 @@
-//! Workers whose machines are in trouble, beside one that is well: jobs go on and lose nothing.
+//! Tests with one faulty and one healthy worker. Jobs must complete without failed attempts.
 
 use std::fs;
 use std::path::Path;
@@ -86,8 +86,8 @@ impl Group {
     }
 }
 
-/// A program that was upgraded, moved or cleaned away under a running node still runs its jobs. Every attempt of every job was used
-/// up there within seconds, the healthy worker's too.
+/// A node still runs jobs after its executable was upgraded, moved or deleted. Otherwise it would use up every job's
+/// attempts within seconds.
 #[test]
 fn a_deleted_program_costs_no_attempt() {
     let mut group = Group::start();
@@ -111,7 +111,7 @@ fn a_deleted_program_costs_no_attempt() {
     }
 }
 
-/// A job whose process hangs is ended there, although it heeds nothing, and another worker does it.
+/// A hung job process is killed even though it does not respond, and another worker completes the job.
 #[test]
 fn a_hung_job_is_done_by_another_worker() {
     let mut group = Group::start();

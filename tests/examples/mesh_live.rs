@@ -1,9 +1,10 @@
-//! The mesh on real sockets: members in this process, each with an endpoint and a runtime of its own, over QUIC on loopback.
-//! One JSON object a line on standard output; run by `cargo xtask bench mesh`.
+//! Benchmarks the mesh over QUIC on loopback. All members run in this process, each with its own endpoint and runtime.
+//! Prints one JSON object per line. Run by `cargo xtask bench mesh`.
 //!
-//! `cargo run --release -p riftmesh-tests --example mesh_live [handshakes|blob|MEMBERS]...`; all but large meshes if none is
-//! named. Every member dials every other in time, so that a mesh of 1,000 is a million connections in one process: that wants
-//! tens of gigabytes.
+//! `cargo run --release -p riftmesh-tests --example mesh_live [handshakes|blob|MEMBERS]...`
+//!
+//! The default is `handshakes blob 36`. Every member eventually dials every other, so 1,000 members need a million
+//! connections and tens of gigabytes.
 
 use std::error::Error;
 use std::io::{Read as _, Write as _, stdout};
@@ -24,18 +25,18 @@ use rustls::{RootCertStore, StreamOwned};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// Nodes that greet one, so many at a time.
+/// The number of nodes that dial the server in the handshake benchmark.
 const DIALS: u64 = 400;
 const DIALS_AT_ONCE: usize = 16;
-/// A segment or a checkpoint.
+/// The size of the transferred blob, which stands for a segment or a checkpoint.
 const BLOB_BYTES: usize = 64 << 20;
 const BLOB_RUNS: usize = 5;
-/// How long a mesh at rest is looked at.
+/// The duration of the idle measurement.
 const REST: Duration = Duration::from_secs(20);
-/// Members that join, and then end, one after the other.
+/// The number of members that join and are then killed, one at a time.
 const TRIALS: u64 = 10;
 const DEADLINE: Duration = Duration::from_secs(60);
-/// As the kernel counts processor time for `/proc`, on every platform it runs on.
+/// The unit of CPU times in `/proc` (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
 fn main() -> Outcome {
@@ -62,7 +63,7 @@ fn main() -> Outcome {
     Ok(())
 }
 
-/// A node that answers nothing but for one blob.
+/// A handler that serves one blob and refuses all calls.
 struct Holder(PathBuf);
 
 impl Handler for Holder {
@@ -82,7 +83,7 @@ fn bind(credential: &NodeCredential, file: PathBuf) -> Outcome<Arc<QuicLink>> {
     Ok(link)
 }
 
-/// Full handshakes with both certificates checked and the greeting answered, by nodes that never met.
+/// Measures the rate of first-time handshakes, including mutual certificate checks and the greeting.
 async fn handshakes() -> Outcome {
     let authority = LiveMembers::start(0)?;
     let server = bind(&authority.credential(NodeId(1))?, PathBuf::new())?;
@@ -109,7 +110,7 @@ async fn handshakes() -> Outcome {
     ))
 }
 
-/// One blob over one connection, verified and synced, in turns with the same over TCP and TLS 1.3.
+/// Measures the throughput of one verified and fsynced blob transfer, alternating between QUIC and TCP with TLS 1.3.
 async fn blob() -> Outcome {
     let folder = std::env::temp_dir().join(format!("riftmesh-mesh-live-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
@@ -121,7 +122,7 @@ async fn blob() -> Outcome {
 async fn compare(folder: &std::path::Path) -> Outcome {
     let authority = LiveMembers::start(0)?;
     let source = folder.join("source");
-    // Not all alike, though nothing on the way compresses.
+    // Use varied bytes, although no layer compresses.
     let bytes: Vec<u8> = (0..BLOB_BYTES as u32)
         .map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8)
         .collect();
@@ -138,7 +139,7 @@ async fn compare(folder: &std::path::Path) -> Outcome {
         address: holder.local_address(),
     };
     let name = format!("node.{}.riftmesh", authority.cluster());
-    // The connection stands before it is measured, on both sides.
+    // Establish the connection before measuring.
     fetcher
         .fetch(target, hash, &folder.join("warm"), DEADLINE)
         .await?;
@@ -174,7 +175,7 @@ fn megabytes_per_second(begin: Instant) -> f64 {
     BLOB_BYTES as f64 / 1e6 / begin.elapsed().as_secs_f64()
 }
 
-/// The same bytes with the same checks: read from disk, encrypted, hashed, written, synced.
+/// Transfers the blob over TCP with the same work as over QUIC: read, encrypt, hash, write and fsync. Returns MB/s.
 fn over_tcp(
     server: Arc<rustls::ServerConfig>,
     client: Arc<rustls::ClientConfig>,
@@ -189,7 +190,7 @@ fn over_tcp(
         let (socket, _) = listener.accept()?;
         let session = rustls::ServerConnection::new(server).map_err(std::io::Error::other)?;
         let mut stream = StreamOwned::new(session, socket);
-        // The handshake is over when the client has said something.
+        // The client's first byte marks the end of the handshake.
         stream.read_exact(&mut [0])?;
         let mut file = std::fs::File::open(source)?;
         let mut piece = vec![0; 256 << 10];
@@ -227,7 +228,7 @@ fn over_tcp(
     Ok(rate)
 }
 
-/// Key, certificate and authority of a credential.
+/// Splits a credential into its key, its certificate and its CA.
 fn parts(
     credential: &NodeCredential,
 ) -> Outcome<(
@@ -273,7 +274,7 @@ fn tls_client(credential: &NodeCredential) -> Outcome<Arc<rustls::ClientConfig>>
     Ok(Arc::new(config))
 }
 
-/// What a mesh costs at rest, and how soon those who come are seen and those who end are missed.
+/// Measures the cost of an idle mesh, and the time until all members see a join or a kill.
 async fn mesh(count: u64) -> Outcome {
     let begin = Instant::now();
     let mut members = LiveMembers::start(count)?;
@@ -281,7 +282,7 @@ async fn mesh(count: u64) -> Outcome {
     let formed = begin.elapsed();
     members.rest().await?;
     let rested = begin.elapsed();
-    // In two rounds of probes a connection to everybody comes to stand, and the news of forming runs dry.
+    // After two probe rounds, all connections are open and the gossip about the joins has ended.
     let rounds = 2 * count * MembershipSettings::default().probe_every.0;
     tokio::time::sleep(REST.max(Duration::from_millis(rounds))).await;
     let (bytes, processor, begin) = (members.bytes_sent(), processor_seconds()?, Instant::now());
@@ -301,7 +302,7 @@ async fn mesh(count: u64) -> Outcome {
         members.join(node)?;
         members.settle().await?;
         joins.push(begin.elapsed());
-        // What is new is passed on for a while.
+        // Let the gossip about the join end.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let begin = Instant::now();
         members.kill(node);
@@ -327,7 +328,7 @@ async fn mesh(count: u64) -> Outcome {
 /// Processor time that this process has used.
 fn processor_seconds() -> Outcome<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // The name before it is in brackets and may hold anything.
+    // Skip the process name, which is in parentheses and may contain any character.
     let (_, rest) = stat.rsplit_once(") ").ok_or("an unknown /proc/self/stat")?;
     let fields: Vec<_> = rest.split(' ').collect();
     let ticks =

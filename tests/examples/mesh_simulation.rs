@@ -1,9 +1,12 @@
-//! The mesh in numbers: ends noticed, pauses forgiven, bytes sent, by simulation under a virtual clock. One JSON object a
-//! line on standard output.
+//! Measures failure detection, pause tolerance and traffic of the mesh in a simulation with a virtual clock. Prints one
+//! JSON object per line.
 //!
-//! `cargo run --release -p riftmesh-tests --example mesh_simulation [ends|pauses|idle|storm|lifeguard|large|day|HOURSh|MEMBERS]...`; the
-//! first four if none is named. `lifeguard`, `large` and `day` take minutes; `2h` is the first two hours of the day. A number is a mesh of so many members that know one another
-//! from the start: what it costs at rest, and how soon a silent end is known everywhere.
+//! `cargo run --release -p riftmesh-tests --example mesh_simulation [EXPERIMENT]...`
+//!
+//! - `ends`, `pauses`, `idle` and `storm` are the default.
+//! - `lifeguard`, `large` and `day` take minutes.
+//! - `1h` to `24h` run the first hours of `day`.
+//! - A number measures idle traffic and the detection of a silent failure in an already formed mesh of that size.
 
 use std::error::Error;
 use std::io::{Write as _, stdout};
@@ -19,7 +22,7 @@ use riftmesh_tests::mesh::trials::{self, Detection, End, Pauses};
 const MEMBERS: u64 = 36;
 const SEEDS: u64 = 5;
 const TRIALS_PER_SEED: usize = 10;
-/// The bar for a silent host is 20 s; beyond this a trial is a failure of the experiment itself.
+/// The timeout of a trial, well above the 20 s target for detecting a silent host.
 const LIMIT: Millis = Millis::from_secs(60);
 
 type Outcome = Result<(), Box<dyn Error>>;
@@ -58,13 +61,13 @@ fn main() -> Outcome {
     Ok(())
 }
 
-/// Members of a small mesh end, fifty times each way, under 2 % loss.
+/// Measures the detection of 50 killed processes and 50 silent hosts in a small mesh with 2 % packet loss.
 fn ends() -> Outcome {
     for (end, name) in [(End::Killed, "killed"), (End::Silent, "silent")] {
         let mut seen = Vec::new();
         for seed in 0..SEEDS {
             let mut world = trials::formed(seed, MEMBERS, 0.02);
-            // Not a seed, and each member once.
+            // Skip the seed nodes, and fail each member only once.
             let members = (4..).take(TRIALS_PER_SEED);
             seen.extend(members.map(|node| trials::detection(&mut world, node, 1, end, LIMIT)));
         }
@@ -85,7 +88,7 @@ fn report_ends(name: &str, nodes: u64, seen: &[Detection]) -> Outcome {
     Ok(())
 }
 
-/// The median, the 95th percentile and the greatest.
+/// Returns the median, the 95th percentile and the maximum.
 fn quantiles(mut values: Vec<u64>) -> [u64; 3] {
     values.sort_unstable();
     let at = |share: usize| values.get((values.len() * share).div_ceil(100).max(1) - 1);
@@ -112,8 +115,8 @@ fn hours(text: &str) -> Option<u64> {
     text.strip_suffix('h')?.parse().ok()
 }
 
-/// So many hours of a day at a hundred members with 5 % loss, some member frozen for 4 to 16 s every minute and a half, and a worker killed every
-/// half an hour, by turns on a living host and with its host. All but three have a session and a job.
+/// Simulates 100 members with 5 % packet loss. Every 90 s a member freezes for 4 to 16 s. Every 30 minutes a worker
+/// dies, alternating between a killed process and a silent host. All but three members have a session and a job.
 fn day(hours: u64) -> Outcome {
     const NODES: u64 = 100;
     let plan = Pauses {
@@ -164,8 +167,8 @@ fn frozen(name: &str, nodes: u64, loss: f64, plan: Pauses, count: u64) -> Outcom
     Ok(())
 }
 
-/// The Lifeguard paper's question to 128 members, some of them slow: with our agents, with theirs less local health, and with
-/// plain foca.
+/// Runs the Lifeguard paper's experiment on 128 members, some of them slow. Compares our agent, our agent without local
+/// health, and plain foca.
 fn lifeguard() -> Outcome {
     const NODES: u32 = 128;
     for (members, pause) in [
@@ -217,7 +220,7 @@ fn report_slow(name: &str, nodes: u32, slow: Slowness, found: Accuracy) -> Outco
     Ok(())
 }
 
-/// All members start at once, under 2 % loss: how long until everybody knows everybody, and what that costs.
+/// Starts all members at once with 2 % packet loss, and measures the time and traffic until all know each other.
 fn storm(sizes: &[u64]) -> Outcome {
     for &nodes in sizes {
         let mut world = World::new(1);
@@ -234,7 +237,7 @@ fn storm(sizes: &[u64]) -> Outcome {
     Ok(())
 }
 
-/// What a mesh costs at rest, and how soon it notices a silent end.
+/// Measures idle traffic and the time to detect a silent failure.
 fn idle(sizes: &[u64]) -> Outcome {
     for &nodes in sizes {
         let mut world = trials::formed(1, nodes, 0.0);
@@ -244,7 +247,7 @@ fn idle(sizes: &[u64]) -> Outcome {
     Ok(())
 }
 
-/// The same in a mesh that is too large to form it here.
+/// Like [`idle`], but starts from a formed mesh, because simulating this many joins is too expensive.
 fn huge(nodes: u64) -> Outcome {
     rest_and_end(&mut trials::acquainted(1, nodes), nodes)
 }

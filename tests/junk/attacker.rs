@@ -1,5 +1,4 @@
-//! Who sends the junk: a socket that belongs to nobody, and a peer with a certificate of the cluster that builds its packets
-//! and frames itself.
+//! Sends junk from an unauthenticated UDP socket, and from a peer with a valid certificate that builds its own frames.
 
 use std::error::Error;
 use std::fmt;
@@ -17,25 +16,25 @@ use tokio::net::UdpSocket;
 
 use riftmesh_tests::mesh::live::LiveMembers;
 
-/// What the peer with the certificate is called.
+/// The node id of the authenticated peer.
 const NODE: NodeId = NodeId(99);
 /// Longest packet sent.
 const PACKET_BYTES_MAX: usize = 1_400;
-/// The kinds of streams that there are, and some that there are not.
+/// The number of stream kinds to draw from: all valid ones and some invalid ones.
 const STREAM_KINDS: u8 = 9;
-/// The kind that makes a line of a connection.
+/// The stream kind that turns a connection into a relay connection.
 const RELAY: u8 = 6;
-/// Packets recorded of an honest handshake, to be sent again with changes.
+/// The maximum number of packets recorded from a valid handshake, for replay with mutations.
 const RECORDED_MAX: usize = 64;
 
-/// What is sent.
+/// A kind of junk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Anything, from nobody.
+    /// Random bytes, from the unauthenticated socket.
     Random,
-    /// A packet of an honest handshake, changed, from nobody.
+    /// A mutated handshake packet, from the unauthenticated socket.
     Mutated,
-    /// A gossip datagram or a piece of one, from the peer.
+    /// A gossip datagram or fragment, from the peer.
     Gossip,
     /// The beginning of a request, from the peer.
     Request,
@@ -106,7 +105,7 @@ impl Attacker {
         self.counts[kind as usize]
     }
 
-    /// Sends one piece to one of the members.
+    /// Sends one junk message to a random member.
     pub async fn send(&mut self) -> Result<(), Box<dyn Error>> {
         let kind = Kind::ALL[self.rng.random_range(0..Kind::ALL.len())];
         let to = self.rng.random_range(0..self.connections.len());
@@ -128,7 +127,7 @@ impl Attacker {
             Kind::OneWay => self.one_way(&connection).await.is_some(),
         };
         if !sent {
-            // The member may close a connection on which it heard nonsense; the peer comes again.
+            // A member may close a connection that carries junk, so reconnect.
             let connection = self.dial(address).await?;
             self.connections[to].1 = connection;
         }
@@ -140,14 +139,14 @@ impl Attacker {
         Ok(self.endpoint.connect(address, &self.name)?.await?)
     }
 
-    /// A full socket loses it, which is as good.
+    /// Sends from the unauthenticated socket. Errors are ignored, because they amount to packet loss.
     async fn strange(&self, packet: &[u8], to: SocketAddr) -> bool {
         self.stranger.send_to(packet, to).await.ok();
         true
     }
 
-    /// A frame with a kind, a length that may be wrong and a body that may be cut, on a stream that is ended or dropped.
-    /// Every other connection never becomes a line to a relay, on which gossip is no gossip any more.
+    /// Sends a frame that may have a wrong length or be truncated, then finishes or resets the stream. With `is_plain`,
+    /// never sends the relay kind, so that the connection's datagrams keep reaching the gossip code.
     async fn request(&mut self, connection: &Connection, is_plain: bool) -> Option<()> {
         let (mut send, mut recv) = connection.open_bi().await.ok()?;
         let body = self.bytes(200);
@@ -162,7 +161,7 @@ impl Attacker {
         frame.extend(length.to_be_bytes());
         frame.extend(&body);
         let cut = self.rng.random_range(0..=frame.len());
-        // Most of them whole, so that what is behind the frames hears nonsense too.
+        // Keep most frames whole, so that junk also reaches the code behind the framing.
         let whole = self.rng.random_bool(0.7);
         let frame = if whole { &frame[..] } else { &frame[..cut] };
         send.write_all(frame).await.ok()?;
@@ -188,7 +187,7 @@ impl Attacker {
     fn bytes(&mut self, max: usize) -> Vec<u8> {
         let mut bytes = vec![0; self.rng.random_range(1..=max)];
         self.rng.fill(&mut bytes[..]);
-        // Small numbers name kinds and variants more often than others.
+        // A small first byte is more likely to be a valid tag.
         if self.rng.random_bool(0.5) {
             bytes[0] %= 8;
         }
@@ -210,7 +209,7 @@ impl Attacker {
     }
 }
 
-/// The packets that a client sends in an honest handshake with a member and just after it.
+/// Records the packets that a client sends during and just after a valid handshake with a member.
 async fn record(members: &LiveMembers, name: &str) -> Result<Vec<Bytes>, Box<dyn Error>> {
     let member = *members.addresses().first().ok_or("no members")?;
     let (front, back) = (
@@ -255,7 +254,7 @@ async fn record(members: &LiveMembers, name: &str) -> Result<Vec<Bytes>, Box<dyn
     Ok(recorded)
 }
 
-/// A client of the cluster, made from what a node has on its disk.
+/// Builds a QUIC client configuration from a node credential.
 fn client(members: &LiveMembers) -> Result<quinn::ClientConfig, Box<dyn Error>> {
     let pem = members.credential(NODE)?.to_pem();
     let sections = pem::parse_many(&pem)?;

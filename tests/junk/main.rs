@@ -1,8 +1,9 @@
-//! Junk sent to running members over QUIC: random and mutated datagrams from nobody, and datagrams and the beginnings of
-//! streams from a peer that has a certificate and has gone wrong. Nothing may panic, memory stays bounded, and the members
-//! go on seeing each other.
+//! Sends junk to running members over QUIC: random and mutated packets from an unauthenticated socket, and invalid
+//! datagrams and streams from an authenticated peer. Nothing may panic, memory must stay bounded, and the members must
+//! keep seeing each other.
 //!
-//! Without arguments a test of some seconds; `cargo test --release -p riftmesh-tests --test junk -- 1000000` sends as many.
+//! The default run takes a few seconds. An argument sets the number of messages:
+//! `cargo test --release -p riftmesh-tests --test junk -- 1000000`.
 #![expect(
     clippy::print_stdout,
     reason = "a test program reports to its runner on standard output"
@@ -21,15 +22,15 @@ use riftmesh_tests::mesh::live::LiveMembers;
 
 use crate::attacker::{Attacker, Kind};
 
-/// Pieces of junk of the everyday run.
+/// The default number of junk messages.
 const COUNT: u64 = 20_000;
-/// Of the choices; a run repeats as far as the network does.
+/// Seeds the junk. Network timing still varies between runs.
 const SEED: u64 = 1;
-/// Sent between two looks at the members.
+/// The number of messages between two health checks.
 const ROUND: u64 = 2_000;
-/// Longer than the news of a false verdict takes to spread.
+/// Longer than gossip needs to spread a false down verdict.
 const REST: Duration = Duration::from_secs(4);
-/// What the process may grow by, attacker included.
+/// The maximum memory growth of the process, including the sender.
 const GROWTH_KIB_MAX: u64 = 256 << 10;
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
@@ -40,7 +41,7 @@ fn main() -> ExitCode {
         PANICS.fetch_add(1, Ordering::SeqCst);
         print(panic);
     }));
-    // A filter meant for other test programs is no number.
+    // Ignore non-numeric arguments, which are filters for other test programs.
     let given = std::env::args().skip(1).find_map(|word| word.parse().ok());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -79,7 +80,7 @@ async fn run(count: u64) -> Result<(), Box<dyn Error>> {
             return Err(format!("memory grew by {grown} KiB").into());
         }
     }
-    // Whoever was harmed is missed within a few seconds.
+    // Give the mesh time to detect a member that the junk has broken.
     tokio::time::sleep(REST).await;
     check(&members)?;
     members.settle().await?;
@@ -97,7 +98,7 @@ async fn run(count: u64) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// All members are well, in their own eyes and in those of the others.
+/// Checks that nothing has panicked, and that no view has lost a member or gained invented ones.
 fn check(members: &LiveMembers) -> Result<(), Box<dyn Error>> {
     let panics = PANICS.load(Ordering::SeqCst);
     if panics > 0 {
@@ -106,7 +107,7 @@ fn check(members: &LiveMembers) -> Result<(), Box<dyn Error>> {
     for (observer, view) in members.views() {
         for node in members.nodes() {
             let seen = view.get(node).map(|seen| (seen.state, seen.generation));
-            // Every member was started in its first generation, and one that was given up would return in another.
+            // Members start at generation 1. One that was declared down would return with a higher generation.
             let is_well = matches!(seen, Some((NodeState::Alive | NodeState::Suspect, 1)));
             if !is_well {
                 return Err(format!("{observer} sees {node} as {seen:?}").into());
@@ -121,7 +122,7 @@ fn check(members: &LiveMembers) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What this process has in memory.
+/// Returns the resident set size of this process.
 fn resident_kib() -> Result<u64, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,19 +1,18 @@
-//! The process's entropy, made from a seed: this program defines the function that the standard library and every
-//! generator ask for it.
+//! Makes the process's entropy deterministic by replacing `getrandom`.
 //!
-//! Hashers' keys order wake-ups inside tokio, and openraft draws its election timeouts from a generator that is seeded
-//! here, so two processes with one seed run alike.
+//! Hasher keys affect the order of wake-ups inside tokio, and openraft draws its election timeouts from an OS-seeded
+//! generator. With both derived from the seed, two processes with the same seed behave identically.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 static STATE: AtomicU64 = AtomicU64::new(0);
 
-/// Starts the stream of `seed`.
+/// Seeds the entropy stream.
 pub fn plant(seed: u64) {
     STATE.store(seed, Ordering::SeqCst);
 }
 
-/// SplitMix64.
+/// Returns the next SplitMix64 output.
 fn next() -> u64 {
     const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut z = STATE.fetch_add(STEP, Ordering::SeqCst).wrapping_add(STEP);

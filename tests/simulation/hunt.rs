@@ -1,4 +1,4 @@
-//! Mutants: each rule broken in turn, and the check that notices.
+//! Mutation testing: enables each deliberate Raft bug in turn and checks that the simulation detects it.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use riftmesh_raft::mutants::Mutant;
 
 use crate::many::{Job, Soak, soak};
 
-/// Seeds within which a mutant has to be noticed.
+/// Returns the scenario that should detect `mutant`, and the number of seeds that it may use.
 fn budget(mutant: Mutant) -> (Job, u64) {
     match mutant {
         Mutant::NoProbe => (Job::Bridge, 10),
@@ -20,7 +20,7 @@ fn budget(mutant: Mutant) -> (Job, u64) {
     }
 }
 
-/// Plants each mutant and prints what noticed it, and when; whether all were noticed.
+/// Runs every mutant and prints the check that detected it. Returns true if all were detected.
 pub fn all() -> bool {
     if cfg!(not(feature = "mutants")) {
         println!("this program was built without the feature `mutants`: add `--features mutants`");

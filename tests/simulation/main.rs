@@ -1,9 +1,8 @@
-//! The simulation of voters, one process per seed.
+//! Deterministic simulation of voters, with one process per seed.
 //!
-//! Without arguments it is a test program: so many seeds, each run twice with equal traces, the bridge partition, a
-//! deaf leader, a follower that comes back, and a voter whose directory is copied. `run` replays one seed, `soak`
-//! runs as many as fit the time. Everything random comes from the seed, the process's own entropy included, so a seed
-//! that failed fails again.
+//! Without arguments, this is a test program: it runs the random-fault simulation and each fixed scenario on a few
+//! seeds, twice each, and compares the traces. `run` replays one seed, and `soak` runs seeds until a time limit. All
+//! randomness comes from the seed, including the process's entropy, so failures are reproducible.
 #![expect(
     clippy::print_stdout,
     reason = "a test program reports to its runner on standard output"
@@ -24,17 +23,17 @@ use riftmesh_tests::scenarios::Scenario;
 
 use crate::many::{Job, Soak, Summary};
 
-/// Seeds of the everyday run.
+/// The default number of seeds for the random-fault simulation.
 const SEEDS: u64 = 20;
-/// Seeds of the bridge partition.
+/// The number of seeds for [`Scenario::Bridge`].
 const BRIDGES: u64 = 40;
-/// Seeds of the leader that hears nobody.
+/// The number of seeds for [`Scenario::Deaf`].
 const DEAF: u64 = 20;
-/// Seeds of the follower that comes back.
+/// The number of seeds for [`Scenario::Comeback`].
 const COMEBACKS: u64 = 20;
-/// Seeds of the voter whose directory is copied.
+/// The number of seeds for [`Scenario::Copied`].
 const COPIES: u64 = 20;
-/// How to run one seed again.
+/// The start of the command that replays a seed.
 const REPLAY: &str = "cargo test -p riftmesh-tests --test simulation --";
 
 /// Voters under simulated faults.
@@ -47,44 +46,44 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs one seed and prints what came of it.
+    /// Runs one seed and prints the result.
     Run(Run),
     /// Runs the bridge partition of one seed.
     Bridge(Run),
-    /// Lets the leader hear nobody, with one seed.
+    /// Drops all messages to the leader, with one seed.
     Deaf(Run),
     /// Cuts a follower off and lets it come back, with one seed.
     Comeback(Run),
-    /// Copies a voter's directory, starts both and parts them, with one seed.
+    /// Runs a voter and a copy of its directory on two sides of a partition, with one seed.
     Copied(Run),
     /// Runs many seeds, each in a process of its own.
     Soak(SoakArguments),
-    /// Breaks each rule in turn and wants to see it noticed; needs the feature `mutants`.
+    /// Checks that each deliberate bug is detected; needs the feature `mutants`.
     Mutants,
 }
 
 #[derive(Args)]
 struct Run {
-    /// Which.
+    /// The seed to run.
     #[arg(long)]
     seed: u64,
     /// Also prints everything that happened.
     #[arg(long)]
     trace: bool,
-    /// Breaks a rule; needs the feature `mutants`.
+    /// Enables a deliberate bug; needs the feature `mutants`.
     #[arg(long, value_parser = mutant)]
     mutant: Option<Mutant>,
 }
 
 #[derive(Args)]
 struct SoakArguments {
-    /// Which, as `A..B`, B excluded.
+    /// The seeds to run, as `A..B` with B excluded.
     #[arg(long, value_parser = seeds)]
     seeds: (u64, u64),
-    /// How long at most: `90s`, `30m`, `1h`.
+    /// The time limit: `90s`, `30m`, `1h`.
     #[arg(long = "for", default_value = "1h", value_parser = length)]
     time: Duration,
-    /// Processes at once; all cores unless told.
+    /// The number of parallel processes; one per core by default.
     #[arg(long)]
     jobs: Option<usize>,
     /// Runs each seed twice and compares the traces.
@@ -112,13 +111,13 @@ fn mutant(text: &str) -> Result<Mutant, String> {
     })
 }
 
-/// Breaks a rule in this process.
+/// Enables the mutant in this process.
 #[cfg(feature = "mutants")]
 fn plant(mutant: Option<Mutant>) {
     mutant.into_iter().for_each(riftmesh_raft::mutants::plant);
 }
 
-/// The parser lets no mutant through.
+/// Does nothing, because the argument parser rejects mutants without the feature.
 #[cfg(not(feature = "mutants"))]
 fn plant(_: Option<Mutant>) {}
 
@@ -183,8 +182,8 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!outcome))
 }
 
-/// What `cargo test` runs. Arguments are those of the standard test runner; a filter that names nothing of this
-/// program skips it.
+/// The entry point for `cargo test`. Takes the standard test runner's arguments, and runs nothing if no filter matches
+/// `simulation`.
 fn test(given: &[String]) -> ExitCode {
     let filters: Vec<&String> = given.iter().filter(|text| !text.starts_with('-')).collect();
     let wanted = filters.is_empty()
@@ -223,7 +222,7 @@ fn test(given: &[String]) -> ExitCode {
 }
 
 impl Summary {
-    /// Prints it; whether all is well.
+    /// Prints the summary. Returns true if the run passed.
     fn print(&self) -> bool {
         println!("{self}");
         self.is_good()

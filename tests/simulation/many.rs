@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own: this program, started again.
+//! Runs many seeds in parallel by re-executing this program once per seed.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,23 +11,23 @@ use riftmesh_raft::mutants::Mutant;
 
 use crate::REPLAY;
 
-/// Failures shown at most.
+/// The maximum number of failures to print.
 const SHOWN: usize = 10;
-/// How often progress is told where nobody watches.
+/// The interval between progress lines when stderr is not a terminal.
 const TELL_EVERY: Duration = Duration::from_secs(15);
 
-/// What is run with each seed.
+/// The scenario to run with each seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
-    /// The whole simulation.
+    /// The random-fault simulation.
     Run,
     /// The bridge partition.
     Bridge,
-    /// A leader that hears nobody.
+    /// A leader that receives no messages.
     Deaf,
     /// A follower that is cut off and comes back.
     Comeback,
-    /// A voter's copy that runs beside it.
+    /// A voter and a copy of it, running at the same time.
     Copied,
 }
 
@@ -43,42 +43,40 @@ impl Job {
     }
 }
 
-/// What to run.
+/// The parameters of a run over many seeds.
 #[derive(Debug, Clone)]
 pub struct Soak {
-    /// With each seed.
     pub job: Job,
-    /// Which seeds, the second excluded.
+    /// The half-open range of seeds.
     pub seeds: (u64, u64),
-    /// How long at most; seeds that were begun are finished.
+    /// The time limit. Seeds that have started still finish.
     pub time: Duration,
-    /// Processes at once.
+    /// The number of parallel processes.
     pub jobs: Option<usize>,
     /// Runs each seed twice and compares the traces.
     pub twice: bool,
-    /// The rule that is broken.
+    /// The deliberate bug to enable.
     pub mutant: Option<Mutant>,
-    /// Ends with the first failure.
+    /// Stops at the first failure.
     pub first: bool,
 }
 
-/// What came of it.
+/// The results of a run over many seeds.
 #[derive(Debug, Clone)]
 pub struct Summary {
     job: Job,
-    /// How many ran.
+    /// The number of seeds that ran.
     pub seeds: u64,
     asked: u64,
-    /// How long that took.
     pub took: Duration,
-    /// Simulated milliseconds until all was well again, for each situation.
+    /// The recovery time of each scenario run, in simulated milliseconds.
     after: Vec<u64>,
     /// Seeds that failed, and why.
     pub failures: Vec<(u64, String)>,
 }
 
 impl Summary {
-    /// Whether at least one seed ran and none failed.
+    /// True if at least one seed ran and none failed.
     pub fn is_good(&self) -> bool {
         self.failures.is_empty() && self.seeds > 0
     }
@@ -120,7 +118,7 @@ struct Board {
     told: Instant,
 }
 
-/// Runs all seeds that fit the time.
+/// Runs seeds until the range or the time is used up.
 pub fn soak(soak: &Soak) -> Summary {
     let began = Instant::now();
     let board = Mutex::new(Board {
@@ -189,7 +187,7 @@ fn tell(board: &mut Board, began: Instant) {
     }
 }
 
-/// Runs a seed once or twice; gives the time it reports, or why it failed.
+/// Runs a seed once or twice. Returns the recovery time that it reports, or the reason that it failed.
 fn run_seed(soak: &Soak, seed: u64) -> Result<Option<u64>, String> {
     let first = run_process(soak, seed)?;
     if soak.twice && run_process(soak, seed)?.trace != first.trace {

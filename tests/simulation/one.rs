@@ -1,4 +1,4 @@
-//! One seed in this process.
+//! Runs a single seed in this process.
 
 use std::future::Future;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -9,13 +9,13 @@ use riftmesh_tests::simulation::{self, Plan};
 
 use crate::entropy;
 
-/// A run that takes longer, in real time, hangs.
+/// The real time after which a run counts as hung.
 const HANG: Duration = Duration::from_secs(180);
 
 /// Runs `work` on paused time with the entropy of `seed`, and aborts the process when it hangs.
 fn alone<T>(seed: u64, work: impl Future<Output = T>) -> T {
     entropy::plant(seed);
-    // A node ends when one of its tasks panics; here the others would go on without it.
+    // A real node exits when a task panics. Without this hook, the other tasks would keep running.
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);
@@ -41,7 +41,7 @@ fn alone<T>(seed: u64, work: impl Future<Output = T>) -> T {
     outcome
 }
 
-/// Runs a seed and prints what came of it; whether all is well.
+/// Runs the random-fault simulation and prints its report. Returns true if it passed.
 pub fn run(seed: u64, trace: bool) -> bool {
     let plan = Plan::of(seed);
     let report = alone(seed, simulation::run(plan));
@@ -67,7 +67,7 @@ pub fn run(seed: u64, trace: bool) -> bool {
     report.breaches.is_empty() && has_served
 }
 
-/// Plays a situation with a seed and prints what came of it; whether all is well.
+/// Runs a fixed scenario and prints its result. Returns true if it passed.
 pub fn play(scenario: Scenario, seed: u64, trace: bool) -> bool {
     let outcome = alone(seed, scenarios::play(scenario, seed));
     if trace {

@@ -1,4 +1,4 @@
-//! Autopilot among voters that crash, come back and are lost for good.
+//! Runs the autopilot in the simulation, while voters crash, restart and fail permanently.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep};
 use crate::faults::Faults;
 use crate::voters::{Voters, address};
 
-/// How long one step may take.
+/// The timeout of one step of a membership change.
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
-/// Between two looks at the voters.
+/// The interval between autopilot rounds.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Much shorter than anybody would set it, so that machines that come back find their place taken.
+/// Unrealistically short delays, so that voters are often replaced before they restart.
 const POLICY: AutopilotPolicy = AutopilotPolicy {
     voters: None,
     replace_after: Millis(500),
@@ -27,7 +27,7 @@ const POLICY: AutopilotPolicy = AutopilotPolicy {
 };
 
 impl Faults {
-    /// Runs on whoever leads, until it is aborted.
+    /// Runs the autopilot on the current leader until the task is aborted.
     pub async fn autopilot(self: Arc<Self>) {
         let mut silences = Silences::default();
         loop {
@@ -47,7 +47,7 @@ impl Faults {
         }
     }
 
-    /// Some voter never comes back, once another machine stands by.
+    /// Adds a standby node, then permanently stops a random voter.
     pub async fn loss(self: Arc<Self>, mut rng: StdRng) {
         if let Err(error) = self.voters().add_machine().await {
             return self.broke(error);
@@ -67,7 +67,7 @@ impl Faults {
     }
 }
 
-/// A mesh that knows at once who is up.
+/// Returns each node's liveness, as a perfect failure detector would report it.
 fn facts(voters: &Voters, status: &RaftStatus) -> Vec<VoterFact> {
     let mut numbers = voters.numbers();
     numbers.extend(status.members.iter().map(|member| member.node.0));

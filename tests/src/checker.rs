@@ -1,10 +1,10 @@
-//! What must hold in any group of voters at any moment, whatever happens to them.
+//! Checks Raft's safety invariants.
 //!
-//! The checker is shown every voter's log and status, tick by tick, and remembers what it has seen. It knows logs,
-//! votes and quorums; what commands mean is the oracle's business.
+//! The checker sees every voter's log and status at each tick, and compares them with all earlier observations. It
+//! covers logs, votes and quorums. The oracle covers the meaning of commands.
 //!
-//! openraft tells leaders apart by term *and* node, so one term may see several leaders, of which the one with the
-//! higher node id takes over from the lower. Where a paper says "term", this says [`Reign`].
+//! openraft identifies a leader by term *and* node id, so a term can have several leaders, with a higher node id
+//! superseding a lower one. [`Reign`] therefore takes the place of the Raft paper's term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,44 +14,44 @@ use riftmesh_raft::{RaftRole, RaftStatus};
 
 use crate::disk::LogPicture;
 
-/// One leader's time: its term and who it is.
+/// Identifies a leader by its term and its node id.
 pub type Reign = (Term, NodeId);
 
-/// A rule of consensus that was broken.
+/// A violation of a Raft invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SafetyBreach {
-    /// Election safety: a node leads a reign for the second time, after a crash, or one that is not its own.
+    /// Election safety: a node leads with the same leader id again after a restart, or with another node's leader id.
     #[error(
         "election safety: {node} leads {reign:?} in its life {life}, life {earlier} did before"
     )]
     LedAgain {
-        /// Who.
+        /// The leading node.
         node: NodeId,
-        /// What.
+        /// The leader id that it uses.
         reign: Reign,
-        /// Counts its starts.
+        /// The node's restart counter.
         life: u64,
-        /// The life that led it before.
+        /// The restart counter when this leader id was first seen.
         earlier: u64,
     },
-    /// Log matching: two logs hold different entries of one reign at one index, or the same behind different ones.
+    /// Log matching: two entries with the same index and leader id differ, or their predecessors do.
     #[error("log matching: {node} holds another entry {index} of {reign:?} than was seen before")]
     Mismatch {
-        /// Where.
+        /// The node with the conflicting entry.
         node: NodeId,
-        /// The entry.
+        /// The entry's index.
         index: LogIndex,
-        /// Who wrote it.
+        /// The leader that wrote the entry.
         reign: Reign,
     },
     /// Leader completeness: a new leader lacks an entry that was committed before.
     #[error("leader completeness: {node} leads {reign:?} without the committed entry {index}")]
     Incomplete {
-        /// Who.
+        /// The new leader.
         node: NodeId,
-        /// What.
+        /// Its leader id.
         reign: Reign,
-        /// The entry.
+        /// The index of the missing entry.
         index: LogIndex,
     },
     /// A committed entry was replaced by another.
@@ -59,74 +59,74 @@ pub enum SafetyBreach {
         "state machine safety: entry {index} is committed on {node} and was committed otherwise before"
     )]
     Changed {
-        /// Where.
+        /// The node that committed a different entry.
         node: NodeId,
-        /// The entry.
+        /// The entry's index.
         index: LogIndex,
     },
-    /// The newest committed entry is durable on no quorum.
+    /// The newest committed entry is not durable on a quorum.
     #[error("entry {index} is committed and durable only on {holders:?}")]
     NoQuorum {
-        /// The entry.
+        /// The entry's index.
         index: LogIndex,
-        /// Who has it.
+        /// The nodes on which the entry is durable.
         holders: Vec<NodeId>,
     },
-    /// Something that only grows has shrunk.
+    /// A monotonic value decreased.
     #[error("{what} of {node} fell from {before} to {after}")]
     Fell {
         /// Term, vote, commit, applied or snapshot index.
         what: &'static str,
-        /// Where.
+        /// The affected node.
         node: NodeId,
-        /// What it was.
+        /// The old value.
         before: String,
-        /// What it is.
+        /// The new value.
         after: String,
     },
     /// A node acts in a term that it would not remember after a crash.
     #[error("{node} acts in term {term}, its durable vote is {durable:?}")]
     VoteNotDurable {
-        /// Where.
+        /// The affected node.
         node: NodeId,
-        /// The term.
+        /// The term that the node reports.
         term: Term,
-        /// What would survive.
+        /// The vote that would survive a crash.
         durable: Option<VoteLine>,
     },
-    /// A node's numbers contradict each other.
+    /// A node violates `purged <= snapshot <= applied <= committed`.
     #[error("{node} has {what}")]
     Disorder {
-        /// Where.
+        /// The affected node.
         node: NodeId,
-        /// What is larger than what.
+        /// The four indexes, as text.
         what: String,
     },
-    /// Consensus died on a node that was not harmed.
+    /// Raft stopped with a fatal error that no injected fault explains.
     #[error("consensus died on {node}: {reason}")]
     Died {
-        /// Where.
+        /// The affected node.
         node: NodeId,
-        /// Why.
+        /// The fatal error.
         reason: String,
     },
 }
 
-/// One voter at one moment. A voter that is down has no status; its disk is still there.
+/// The state of one voter at one tick.
 pub struct Sight<'a> {
-    /// Who.
+    /// The voter's id.
     pub node: NodeId,
-    /// Counts its starts.
+    /// The voter's restart counter.
     pub life: u64,
-    /// What it says of itself.
+    /// The status that the voter reports. `None` while it is down.
     pub status: Option<RaftStatus>,
-    /// The log it may read.
+    /// The log as the voter sees it, including unsynced writes.
     pub accepted: &'a LogPicture,
     /// The log that would survive a crash.
     pub durable: &'a LogPicture,
 }
 
-/// What is remembered of a voter.
+/// The values last observed on a voter.
 #[derive(Debug, Default)]
 struct Memory {
     life: u64,
@@ -135,26 +135,26 @@ struct Memory {
     applied: u64,
     snapshot: u64,
     vote: Option<VoteLine>,
-    /// The last entry that was compared; all before it are unchanged as long as it is.
+    /// The last entry that was compared. While it is unchanged, so are all earlier entries.
     compared: Option<(u64, BlobHash)>,
 }
 
 /// A committed entry.
 #[derive(Debug)]
 struct Committed {
-    /// Who wrote it.
+    /// The leader that wrote the entry.
     author: Reign,
     hash: BlobHash,
-    /// The earliest reign in which somebody was seen to know that it is committed. An author's successors may commit it, and those
-    /// who were elected before that need not have it.
+    /// The earliest leader under which the entry was observed as committed. A later leader than the author may commit
+    /// it, and leaders elected before that need not have it.
     seen_in: Reign,
 }
 
-/// Everything seen so far.
+/// Accumulates observations of the voters, and the violations found in them.
 #[derive(Debug, Default)]
 pub struct Checker {
     reigns: BTreeMap<Reign, u64>,
-    /// By index and reign: the entry, and the reign of the entry before it.
+    /// Maps an index and a leader id to the entry's hash and the previous entry's leader id.
     entries: BTreeMap<(u64, Reign), (BlobHash, Option<Reign>)>,
     committed: BTreeMap<u64, Committed>,
     /// Committed sets of voters, by the index that set them.
@@ -168,7 +168,7 @@ fn reign(line: &LogLine) -> Reign {
 }
 
 impl Checker {
-    /// Looks at all voters, those that are down among them, at one moment.
+    /// Checks one tick. `sights` must cover all voters, including those that are down.
     pub fn look(&mut self, sights: &[Sight<'_>]) {
         for sight in sights {
             self.compare_log(sight);
@@ -186,12 +186,12 @@ impl Checker {
         self.check_quorum(sights);
     }
 
-    /// Consensus has died on a node.
+    /// Records that Raft stopped on `node` with a fatal error.
     pub fn died(&mut self, node: NodeId, reason: String) {
         self.breaches.push(SafetyBreach::Died { node, reason });
     }
 
-    /// What was broken so far.
+    /// Returns the violations found so far.
     pub fn breaches(&self) -> &[SafetyBreach] {
         &self.breaches
     }
@@ -203,7 +203,7 @@ impl Checker {
             .map_or(0, |(index, _)| *index)
     }
 
-    /// How many reigns were seen.
+    /// Returns the number of distinct leader ids seen.
     pub fn reigns(&self) -> usize {
         self.reigns.len()
     }
@@ -212,7 +212,7 @@ impl Checker {
         self.memories.entry(sight.node).or_default()
     }
 
-    /// Log matching, for the entries that are new since the last look.
+    /// Checks log matching for the entries that are new since the last tick.
     fn compare_log(&mut self, sight: &Sight<'_>) {
         let lines = &sight.accepted.lines;
         let unchanged = self
@@ -272,7 +272,7 @@ impl Checker {
         });
     }
 
-    /// Within one life, terms and indexes only grow, and each is bounded by the one it follows.
+    /// Checks that the term and the indexes never decrease between restarts, and that the indexes are consistent.
     fn check_growth(&mut self, sight: &Sight<'_>, status: &RaftStatus) {
         let value = |index: Option<LogIndex>| index.map_or(0, |index| index.0);
         let now = Memory {
@@ -319,14 +319,15 @@ impl Checker {
         }
     }
 
-    /// What this voter holds to be committed is what everybody else did.
+    /// Checks that this voter's committed entries match those seen on other voters.
     fn check_commits(&mut self, sight: &Sight<'_>, status: &RaftStatus) {
         let Some(committed) = status.committed else {
             return;
         };
-        // Who knows of no leader now has heard of the commit from an earlier one: later than it was, and never too early.
+        // Without a known leader, assume the highest leader id of the term. That may date the commit too late, but
+        // never too early.
         let seen_in = (status.term, status.leader.unwrap_or(NodeId(u64::MAX)));
-        // What everybody agreed on was compared when it was new to this voter, and log matching covers what lies below.
+        // Earlier entries were compared when they were new, and log matching covers the rest.
         let from = self.committed().min(committed.0);
         for (&index, line) in sight.accepted.lines.range(from..=committed.0) {
             let known = self.committed.entry(index).or_insert_with(|| Committed {
@@ -347,7 +348,7 @@ impl Checker {
         }
     }
 
-    /// Election safety and leader completeness, for a leader that was not seen before.
+    /// Checks election safety and leader completeness.
     fn check_leader(&mut self, sight: &Sight<'_>, status: &RaftStatus) {
         if status.role != RaftRole::Leader {
             return;
@@ -376,8 +377,8 @@ impl Checker {
         }
     }
 
-    /// The newest committed entry is durable on a majority of each set of voters that it needed. While voters change,
-    /// the entry may have been committed by the sets before the change or by those after it.
+    /// Checks that the newest committed entry is durable on a majority of each required voter set. During a membership
+    /// change, either the old or the new membership may have committed it.
     fn check_quorum(&mut self, sights: &[Sight<'_>]) {
         let Some((&index, &Committed { hash, .. })) = self.committed.last_key_value() else {
             return;
@@ -413,7 +414,7 @@ impl Checker {
     }
 }
 
-/// Whether a log has the entry, or had it and covers it with a snapshot.
+/// True if the log has the entry, or has purged it after a snapshot.
 fn has(log: &LogPicture, index: u64, hash: BlobHash) -> bool {
     index <= log.purged || log.lines.get(&index).is_some_and(|line| line.hash == hash)
 }

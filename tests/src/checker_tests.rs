@@ -1,4 +1,4 @@
-//! The checker is the judge of every simulation, so what it calls a breach is checked by hand here.
+//! Unit tests of the checker, on which every simulation depends.
 
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_raft::lines::{LogLine, VoteLine};
@@ -7,7 +7,7 @@ use riftmesh_raft::{RaftRole, RaftStatus};
 use crate::checker::{Checker, Reign, SafetyBreach, Sight};
 use crate::disk::LogPicture;
 
-/// A log whose entries were written in these reigns.
+/// Returns a log with one entry from each of these leaders.
 fn log(reigns: &[Reign]) -> LogPicture {
     let lines = (1..).zip(reigns).map(|(index, &(term, leader))| {
         let hash = BlobHash::of(format!("{index} {term} {leader}").as_bytes());
@@ -32,7 +32,7 @@ fn log(reigns: &[Reign]) -> LogPicture {
     }
 }
 
-/// What a voter says of itself that lives in `reign` and knows the first `committed` entries to be committed.
+/// Returns the status of a voter whose leader is `reign` and whose commit index is `committed`.
 fn status(node: u64, reign: Reign, committed: u64) -> RaftStatus {
     let index = Some(LogIndex(committed));
     RaftStatus {
@@ -61,7 +61,7 @@ fn status(node: u64, reign: Reign, committed: u64) -> RaftStatus {
     }
 }
 
-/// What the checker says of leaders without a committed entry when it sees these voters one after the other.
+/// Shows these voters to a checker one at a time, and returns the leader completeness violations.
 fn incomplete(voters: &[(u64, Reign, u64, &LogPicture)]) -> Vec<SafetyBreach> {
     let mut checker = Checker::default();
     for &(node, reign, committed, log) in voters {
@@ -82,8 +82,8 @@ const FIRST: Reign = (Term(2), NodeId(1));
 const LOWER: Reign = (Term(3), NodeId(2));
 const HIGHER: Reign = (Term(3), NodeId(5));
 
-/// Two followers bid in one term, the lower one is elected, and the higher one after it, which commits what the old leader left
-/// behind. The lower one had to know nothing of that.
+/// Two nodes are elected in one term, the lower id first. The higher id then commits an entry of the previous leader,
+/// which the lower id was not required to have.
 #[test]
 fn who_was_elected_before_need_not_know() {
     let (long, short) = (log(&[FIRST, FIRST]), log(&[FIRST]));
@@ -91,7 +91,6 @@ fn who_was_elected_before_need_not_know() {
     assert_eq!(incomplete(&seen), []);
 }
 
-/// Who is elected after an entry was committed has it.
 #[test]
 fn who_is_elected_later_has_to_know() {
     let (long, short) = (log(&[FIRST, FIRST]), log(&[FIRST]));

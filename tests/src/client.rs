@@ -1,7 +1,7 @@
-//! A client of the simulated log as a state machine: a worker that claims, runs and reports, a submitter, or the operator.
+//! A simulated client, written as a state machine: a worker, a submitter or the operator.
 //!
-//! It has at most one command under way. Without an answer it repeats the same command; sometimes it gives up, takes a
-//! new client number and never learns what came of it.
+//! A client has at most one command in flight and resends it after a timeout. Sometimes it gives up instead, takes a
+//! new client id, and never learns the outcome.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -15,17 +15,17 @@ use crate::operator::Operator;
 use crate::oracle::Oracle;
 use crate::worker::Worker;
 
-/// An answer that takes longer is given up on for now.
+/// The time after which a command is resent or abandoned.
 const ANSWER_WITHIN: Millis = Millis(800);
 
-/// What a client does in a tick.
+/// A client's action in one tick.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientStep {
-    /// Nothing.
+    /// Do nothing in this tick.
     Idle,
-    /// It sends a command.
+    /// Send a command.
     Send(Command),
-    /// It tells the leader that it lives.
+    /// Send a keepalive to the leader.
     KeepAlive(SessionId),
 }
 
@@ -43,7 +43,7 @@ struct Pending {
     sent: Millis,
 }
 
-/// One client.
+/// A simulated worker, submitter or operator.
 #[derive(Debug)]
 pub struct SimulatedClient {
     rng: StdRng,
@@ -56,7 +56,7 @@ pub struct SimulatedClient {
 }
 
 impl SimulatedClient {
-    /// A worker that lives on `node`.
+    /// Creates a worker on `node`.
     pub fn worker(node: NodeId, seed: Seed) -> Self {
         let duty = Duty::Work {
             worker: Worker::on(node),
@@ -65,7 +65,7 @@ impl SimulatedClient {
         Self::new(seed.derive("worker", node.0), duty)
     }
 
-    /// The operator, who looks after `workers`.
+    /// Creates the operator, which drains and undrains `workers`.
     pub fn operator(workers: Vec<NodeId>, seed: Seed) -> Self {
         let duty = Duty::Operate(Operator::of(workers));
         Self::new(seed.derive("operator", 0), duty)
@@ -96,7 +96,7 @@ impl SimulatedClient {
         }
     }
 
-    /// A submitter sends nothing new from now on, and the operator ends what it has begun.
+    /// Stops new work: a submitter submits no more jobs, and the operator only undoes its current drain.
     pub fn stop_submitting(&mut self) {
         match &mut self.duty {
             Duty::Submit { left, .. } => *left = false,
@@ -105,7 +105,7 @@ impl SimulatedClient {
         }
     }
 
-    /// The process is paused: it does nothing and hears nothing until then, and does not notice.
+    /// Pauses the process until `until`. It sends and receives nothing, and does not notice the pause.
     pub fn sleep_until(&mut self, until: Millis) {
         self.asleep_until = until;
     }
@@ -118,18 +118,18 @@ impl SimulatedClient {
         }
     }
 
-    /// Whether it works, rather than submits.
+    /// True if this client is a worker.
     pub fn is_worker(&self) -> bool {
         matches!(self.duty, Duty::Work { .. })
     }
 
-    /// Whether this is a worker that thinks `session` is its own.
+    /// True if this client is a worker that believes that it owns `session`.
     pub fn believes_in(&self, session: SessionId) -> bool {
         matches!(&self.duty, Duty::Work { worker, .. } if worker.session() == Some(session))
     }
 
-    /// Never learns what came of its command. A worker that does not know what it was granted gives up its session with
-    /// the claim: a grant that nobody knows of would stay leased for as long as the session lives. What it runs goes on.
+    /// Abandons the pending command. A worker that abandons a claim also abandons its session, because an unknown grant
+    /// would stay leased for as long as the session lives. Its running jobs continue.
     fn give_up(&mut self) {
         let claimed = self
             .pending
@@ -147,7 +147,7 @@ impl SimulatedClient {
         self.pending = None;
     }
 
-    /// What it does now.
+    /// Returns the client's action for this tick.
     pub fn step(&mut self, now: Millis, chaos: bool, oracle: &mut Oracle) -> ClientStep {
         if now < self.asleep_until {
             return ClientStep::Idle;
@@ -219,7 +219,7 @@ impl SimulatedClient {
         }
     }
 
-    /// Hears the answer to command `seq`, given by the entry at `index`. A late answer to an old command is ignored.
+    /// Handles the reply to command `seq`, which was applied at `index`. A late reply to an old command is ignored.
     pub fn take(
         &mut self,
         now: Millis,

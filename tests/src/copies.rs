@@ -1,5 +1,5 @@
-//! A voter's directory is copied and both are started, as happens with cloned disks, machine snapshots and careless
-//! backups. Then the network parts the two, each with another voter.
+//! Scenario: a voter's directory is copied and both copies are started, as happens with cloned disks, VM snapshots and
+//! restored backups. A partition then puts each copy with one other voter.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use crate::scenarios::watch;
 use crate::simulation::TICK;
 use crate::voters::Voters;
 
-/// One of two processes with one id has to end within this time.
+/// One of the two processes with the same node id must stop within this time.
 const NOTICED_MAX: Duration = Duration::from_secs(3);
-/// How long the network is parted: long enough for a leader on either side.
+/// The duration of the partition: long enough for each side to elect a leader.
 const PARTED: Duration = Duration::from_secs(5);
-/// A write that is not acknowledged in this time is not waited for.
+/// The timeout of a write.
 const WRITE_MAX: Duration = Duration::from_millis(300);
-/// After this long there is one leader again, which has everything that was acknowledged.
+/// The time after healing by which there must be one leader with all acknowledged writes.
 const HEALED: Duration = Duration::from_secs(5);
 
-/// Copies one of three voters. Gives the time until one of the two processes has ended; it is an error if none or
-/// both did, if a write that was acknowledged is lost, or if nobody was served.
+/// Runs the scenario with three voters, and returns the time until one copy stopped. Fails if neither or both stopped,
+/// if an acknowledged write was lost, or if no write was acknowledged.
 pub(crate) async fn part(voters: &Voters, seed: Seed) -> Result<Duration, String> {
     let mut rng = StdRng::seed_from_u64(seed.derive("copy", 0).0);
     watch(voters, Duration::from_secs(3)).await;
@@ -68,14 +68,14 @@ async fn started(voters: &Voters, machine: u64) -> Result<(), String> {
     started.map_err(|error| format!("{machine} did not start: {error}"))
 }
 
-/// How many of these have ended because of a copy.
+/// Returns how many of these nodes have stopped because they detected a copy.
 fn ended(voters: &Voters, machines: [u64; 2]) -> usize {
     let reasons = machines.map(|machine| voters.node(machine)?.status().dead);
     let copied = |reason: &&String| reason.contains("a data directory was copied");
     reasons.iter().flatten().filter(copied).count()
 }
 
-/// Parts the two, each with another voter, and writes wherever somebody leads. Gives the keys of what was acknowledged.
+/// Partitions the network and writes to every leader. Returns the keys of the acknowledged writes.
 async fn write_while_parted(voters: &Voters, original: u64, copy: u64) -> Vec<String> {
     let others: Vec<u64> = (1..=3).filter(|voter| *voter != original).collect();
     let (here, there) = ([original, others[0]], [copy, others[1]]);
@@ -102,7 +102,7 @@ async fn write_while_parted(voters: &Voters, original: u64, copy: u64) -> Vec<St
     acknowledged
 }
 
-/// Whether a write was acknowledged.
+/// Writes a setting. Returns true if the write was acknowledged.
 async fn write(node: &RaftNode, key: &str) -> bool {
     let body = Body::WriteSetting(SettingWrite {
         key: key.to_owned(),

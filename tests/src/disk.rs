@@ -1,7 +1,7 @@
-//! A voter's disk in simulated time: changes wait, are written together, and are lost when the power goes before that.
+//! A voter's simulated disk. Writes are queued and synced in batches, and a crash can lose the unsynced ones.
 //!
-//! The disk outlives the voter. Each start of the voter is a life of its own, with a queue of its own; a crash ends the
-//! life, keeps what was durable and, of what was waiting, a beginning of random length.
+//! The disk outlives the voter's process. A crash keeps all durable writes and a random prefix of the queued ones, and
+//! starts a new generation with an empty queue.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,22 +23,21 @@ use riftmesh_storage::{
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// How long a write with its sync takes on a healthy disk.
+/// The latency of a write and its fsync on a healthy disk.
 const HEALTHY: RangeInclusive<Duration> = Duration::from_micros(300)..=Duration::from_millis(6);
 
-/// A log as an observer sees it.
+/// The decoded contents of a log, for the checker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogPicture {
-    /// The entries held.
+    /// The entries by index.
     pub lines: BTreeMap<u64, LogLine>,
     /// The last index that was purged, zero for none.
     pub purged: u64,
-    /// The vote.
+    /// The stored vote.
     pub vote: Option<VoteLine>,
 }
 
 impl LogPicture {
-    /// Changes the picture as the log changes.
     fn apply(&mut self, op: &LogOp) -> Result<(), StorageError> {
         let unreadable = |e: riftmesh_base::DecodeError| StorageError::Misuse(e.to_string());
         match op {
@@ -71,13 +70,13 @@ struct Waiting {
 }
 
 struct Content {
-    /// Counts the starts of the voter.
+    /// The voter's restart counter.
     life: u64,
     rng: StdRng,
     speed: RangeInclusive<Duration>,
-    /// Handed over and not durable, in order.
+    /// Writes that were submitted but are not durable yet, in order.
     waiting: Vec<Waiting>,
-    /// What the voter may read: durable, with what is waiting on top.
+    /// The log as the voter sees it: the durable part plus the queued writes.
     accepted: Arc<LogPicture>,
     durable: Arc<LogPicture>,
 }
@@ -113,7 +112,7 @@ impl SimulatedDisk {
         }))
     }
 
-    /// A disk with what is durable on this one.
+    /// Returns a new disk with a copy of this disk's durable contents.
     #[expect(clippy::expect_used, reason = "memory does not fail")]
     pub fn copy(&self, seed: Seed) -> Self {
         let snapshots = MemorySnapshots::default();
@@ -138,7 +137,7 @@ impl SimulatedDisk {
         }))
     }
 
-    /// Begins a life: what a voter that starts now is given.
+    /// Starts the writer task and returns the storage for a starting voter.
     pub fn mount(&self) -> RaftStore {
         let life = self.content().life;
         tokio::spawn(self.clone().work(life));
@@ -155,8 +154,7 @@ impl SimulatedDisk {
         }
     }
 
-    /// The power goes: what waits is lost but for a beginning that may have reached the platter, and nothing more is
-    /// acknowledged in this life.
+    /// Simulates a power cut. A random prefix of the queued writes survives, and none of them is acknowledged.
     pub fn crash(&self) {
         let mut content = self.content();
         content.life += 1;
@@ -174,20 +172,20 @@ impl SimulatedDisk {
         self.content().speed = *HEALTHY.start() * factor..=*HEALTHY.end() * factor;
     }
 
-    /// Pictures of the log: what the voter may read, and what would survive a crash.
+    /// Returns the log as the voter sees it, and the log that would survive a crash.
     pub fn pictures(&self) -> (Arc<LogPicture>, Arc<LogPicture>) {
         let content = self.content();
         (content.accepted.clone(), content.durable.clone())
     }
 
-    /// Writes what waits, all at once, until this life ends.
+    /// Syncs queued writes in batches until the next crash.
     async fn work(self, life: u64) {
         loop {
             let woken = self.0.wake.notified();
             let (delay, requests) = {
                 let mut content = self.content();
                 if content.life != life {
-                    // The next life's writer may have missed this call.
+                    // The wake-up may have been meant for the next generation's writer, so pass it on.
                     self.0.wake.notify_one();
                     return;
                 }
@@ -241,7 +239,7 @@ impl SimulatedDisk {
     }
 }
 
-/// The disk in one life of its voter.
+/// A handle to the disk that is valid until the next crash.
 struct Mounted {
     disk: SimulatedDisk,
     life: u64,

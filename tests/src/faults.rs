@@ -1,5 +1,5 @@
-//! What befalls the voters: cuts of every shape, weather, power failures, pauses, slow disks, changes of the leader and
-//! of the group. Each kind goes on for a random while and is then undone.
+//! Fault injection for the simulation: partitions, packet loss and delay, power cuts, pauses, slow disks, leader
+//! transfers and membership changes. Each fault lasts for a random time and is then undone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,10 +16,10 @@ use tokio::time::sleep;
 use crate::users::Users;
 use crate::voters::{FormError, Voters, address, lock};
 
-/// How long one step of a change of members may take.
+/// The timeout of one step of a membership change.
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
 
-/// The shapes of cuts.
+/// The kinds of network partition.
 const CUTS: [&str; 10] = [
     "isolate-leader",
     "isolate-one",
@@ -32,9 +32,9 @@ const CUTS: [&str; 10] = [
     "ring",
     "flap",
 ];
-/// What the network does without cutting.
+/// Network faults other than partitions.
 const WEATHER: [&str; 2] = ["loss", "delay"];
-/// What happens to machines.
+/// Faults of individual nodes.
 const MISHAPS: [&str; 8] = [
     "crash-leader",
     "crash-one",
@@ -45,12 +45,10 @@ const MISHAPS: [&str; 8] = [
     "slow-disk",
     "transfer",
 ];
-/// Voters at most.
 const VOTERS_MAX: usize = 7;
-/// Voters at least.
 const VOTERS_MIN: usize = 3;
 
-/// Breaks things, and counts what it broke.
+/// Injects faults and counts them.
 pub struct Faults {
     users: Arc<Users>,
     fired: Mutex<BTreeMap<&'static str, usize>>,
@@ -62,7 +60,7 @@ fn millis(rng: &mut StdRng, range: std::ops::Range<u64>) -> Duration {
 }
 
 impl Faults {
-    /// Faults for the voters that `users` use. Nothing happens until its tasks run.
+    /// Creates an injector for the voters of `users`. It does nothing until its tasks are spawned.
     pub fn new(users: Arc<Users>) -> Arc<Self> {
         Arc::new(Self {
             users,
@@ -71,17 +69,17 @@ impl Faults {
         })
     }
 
-    /// How often each kind fired.
+    /// Returns the number of injected faults of each kind.
     pub fn fired(&self) -> BTreeMap<&'static str, usize> {
         lock(&self.fired).clone()
     }
 
-    /// Why a machine did not start, if one did not.
+    /// Returns the first error from starting a node, if any.
     pub fn failure(&self) -> Option<FormError> {
         lock(&self.failure).clone()
     }
 
-    /// Notes that a machine did not start.
+    /// Records that a node failed to start.
     pub(crate) fn broke(&self, error: FormError) {
         lock(&self.failure).get_or_insert(error);
     }
@@ -95,7 +93,7 @@ impl Faults {
         self.voters().note(&format!("fault {kind} {detail}"));
     }
 
-    /// The leader where there is one and the coin says so, else anybody.
+    /// Returns the leader if `leader` is set and there is one, and otherwise a random node.
     fn victim(&self, leader: bool, rng: &mut StdRng) -> u64 {
         let leads = self
             .voters()
@@ -106,7 +104,7 @@ impl Faults {
         leads.unwrap_or_else(|| numbers.choose(rng).copied().unwrap_or(1))
     }
 
-    /// Cuts and bad weather, one at a time.
+    /// Injects partitions, packet loss and delay, one at a time.
     pub async fn network(self: Arc<Self>, mut rng: StdRng) {
         while self.users.is_chaos() {
             sleep(millis(&mut rng, 100..1_500)).await;
@@ -149,7 +147,7 @@ impl Faults {
         network.set_latency(Duration::from_micros(200)..=Duration::from_millis(2));
     }
 
-    /// The directed links that a shape cuts.
+    /// Returns the directed links that a partition of this kind cuts.
     fn shape(&self, kind: &str, rng: &mut StdRng) -> Vec<(u64, u64)> {
         let mut all = self.voters().numbers();
         all.shuffle(rng);
@@ -171,13 +169,13 @@ impl Faults {
             "mute" => from == victim,
             "one-way" => (from, to) == (victim, friend),
             "halves" => (place(from) < half) != (place(to) < half),
-            // The first is in contact with both sides, which do not see each other.
+            // The first node reaches both sides, which cannot reach each other.
             "bridge" => {
                 from != first && to != first && (place(from) <= half) != (place(to) <= half)
             }
-            // The victim keeps a link to its friend alone.
+            // The victim keeps only its link to `friend`.
             "single-link" => (from == victim && to != friend) || (to == victim && from != friend),
-            // Everybody sees a majority, and no two see the same one.
+            // Every node reaches a majority, and no two nodes reach the same one.
             "ring" => {
                 let apart = place(from).abs_diff(place(to));
                 apart.min(count - apart) > reach || (count == 3 && place(from) + place(to) == 1)
@@ -194,7 +192,7 @@ impl Faults {
         cuts
     }
 
-    /// Power failures, pauses, slow disks, and orders to hand over, one at a time.
+    /// Injects power cuts, pauses, slow disks and leader transfers, one at a time.
     pub async fn machines(self: Arc<Self>, mut rng: StdRng) {
         while self.users.is_chaos() {
             sleep(millis(&mut rng, 200..2_500)).await;
@@ -238,7 +236,7 @@ impl Faults {
         }
     }
 
-    /// Starts a machine that is down and was not retired meanwhile.
+    /// Restarts a node that is down, unless it was retired in the meantime.
     async fn bring_up(&self, number: u64) {
         let voters = self.voters();
         if voters.node(number).is_some() || !voters.numbers().contains(&number) {
@@ -285,7 +283,7 @@ impl Faults {
         }
     }
 
-    /// Lets a machine that does not vote yet learn, then vote; a new one if all vote.
+    /// Adds a non-voting node as a learner and then promotes it. Starts a new node if all running nodes vote.
     async fn grow(&self, voting: &[u64], rng: &mut StdRng) {
         let voters = self.voters();
         let idle = voters
@@ -313,7 +311,7 @@ impl Faults {
         }
     }
 
-    /// Repeats an order, as whoever gives it has to, until it is carried out, refused, or the chaos is over.
+    /// Repeats a membership change until it completes, is refused, or the fault phase ends.
     async fn order(&self, order: MemberOrder) -> Result<(), String> {
         while self.users.is_chaos() {
             if let Some(leader) = self.voters().leader() {
@@ -331,7 +329,7 @@ impl Faults {
         Err("not before the end".to_owned())
     }
 
-    /// Undoes everything: all links, all machines, all disks.
+    /// Heals all links, and restores all nodes and disks.
     pub async fn end(&self) {
         let voters = self.voters();
         voters.network.heal_all();

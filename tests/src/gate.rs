@@ -1,5 +1,5 @@
-//! A voter's link with a gate in it. While the gate is shut nothing leaves and nothing enters, but nothing is lost
-//! either: what was held goes on, late, when the gate opens, as after a pause of the machine.
+//! Simulates a paused machine by holding a voter's calls at a gate. While the gate is closed, requests and responses
+//! wait in both directions. They are delayed, not lost.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,24 +14,24 @@ use riftmesh_transport::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The gate; clones are the same gate.
+/// Holds calls while it is closed. Clones share the same state.
 #[derive(Clone)]
 pub struct Gate(Arc<watch::Sender<bool>>);
 
 impl Default for Gate {
-    /// Open.
+    /// Returns an open gate.
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(true)))
     }
 }
 
 impl Gate {
-    /// Opens or shuts it.
+    /// Opens or closes the gate.
     pub fn set_open(&self, open: bool) {
         self.0.send_replace(open);
     }
 
-    /// Waits until it is open.
+    /// Waits until the gate is open.
     pub async fn pass(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         self.0.subscribe().wait_for(|open| *open).await.ok();
@@ -40,13 +40,13 @@ impl Gate {
 
 /// A link behind a gate.
 pub struct GatedLink {
-    /// The link.
+    /// The underlying link.
     pub link: Arc<MemoryLink>,
-    /// Its gate.
+    /// The gate that calls must pass.
     pub gate: Gate,
 }
 
-/// What answers on a link behind a gate.
+/// Holds incoming calls and their responses at the gate.
 struct GatedHandler {
     handler: Arc<dyn Handler>,
     gate: Gate,
@@ -130,7 +130,7 @@ impl Link for GatedLink {
 
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            // A machine that is paused asks nobody.
+            // A paused machine cannot probe ports.
             let open = timeout(within, self.gate.pass()).await;
             open.is_ok() && self.link.port_refused(of, within).await
         })

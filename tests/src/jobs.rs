@@ -1,4 +1,4 @@
-//! What the worlds' clients submit, run and report.
+//! Builds the commands and records that simulated clients send.
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -9,7 +9,7 @@ use riftmesh_statemachine::job::{JobKind, JobRecord, JobSpec, Output, RetryPolic
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
-/// Games that every job of the worlds makes.
+/// The number of games that each simulated job produces.
 pub const GAMES_PER_JOB: u32 = 3;
 /// Slots of a worker; every job takes one.
 pub const WORKER_SLOTS: u16 = 2;
@@ -23,8 +23,8 @@ pub fn configuration() -> ConfigurationName {
     "hex8_2p".parse().expect("a well-formed name")
 }
 
-/// A submission of one job that carries `marker`, a number no other submission carries. How urgent it is, on which terms,
-/// and whether it gives way, is left to the dice. Until the cluster's level allows it, one that gives way is refused.
+/// Returns a submission of one job whose payload is the unique number `marker`. Priority, tenant and preemptibility are
+/// random. A preemptible job is refused until the cluster's level supports it.
 pub fn submission(marker: u64, dice: &mut StdRng) -> Body {
     let spec = JobSpec {
         priority: [50, 100, 200][dice.random_range(0..3)],
@@ -50,7 +50,7 @@ pub fn submission(marker: u64, dice: &mut StdRng) -> Body {
     }
 }
 
-/// A place to go on from with `job`, which is `done` far.
+/// Returns a checkpoint of `job` with progress `done`.
 pub fn checkpoint(job: JobId, done: u64, holder: NodeId) -> JobCheckpoint {
     JobCheckpoint {
         blob: BlobHash::of(format!("{job} at {done}").as_bytes()),
@@ -65,7 +65,7 @@ pub fn marker_of(record: &JobRecord) -> Option<u64> {
     record.spec.payload.parse().ok()
 }
 
-/// The end of a job by the holder of `token`. What it made is told apart from what any other grant would have made.
+/// Returns the command that completes `job`. Its output is unique to the fencing token.
 pub fn completion(job: JobId, token: Token, holder: NodeId) -> Body {
     let outputs = vec![Output::Segment(segment(job, token, holder))];
     Body::Complete {
@@ -75,7 +75,7 @@ pub fn completion(job: JobId, token: Token, holder: NodeId) -> Body {
     }
 }
 
-/// What the holder of `token` makes of `job`.
+/// Returns the segment that `job` produces under `token`.
 pub fn segment(job: JobId, token: Token, holder: NodeId) -> SegmentRecord {
     SegmentRecord {
         hash: BlobHash::of(format!("{job} under {token}").as_bytes()),
@@ -87,12 +87,12 @@ pub fn segment(job: JobId, token: Token, holder: NodeId) -> SegmentRecord {
     }
 }
 
-/// A worker enters the roster.
+/// Returns the command that adds a worker to the roster.
 pub fn admission(node: NodeId) -> Body {
     enter(node, Role::Worker)
 }
 
-/// A voter enters the roster.
+/// Returns the command that adds a voter to the roster.
 pub fn voter(node: NodeId) -> Body {
     enter(node, Role::Voter)
 }
@@ -106,7 +106,7 @@ fn enter(node: NodeId, role: Role) -> Body {
     })
 }
 
-/// A worker begins a life.
+/// Returns the command that opens a worker's session.
 pub fn opening(node: NodeId, generation: u64) -> Body {
     Body::OpenSession {
         node,
@@ -116,7 +116,7 @@ pub fn opening(node: NodeId, generation: u64) -> Body {
     }
 }
 
-/// A worker asks for all it can run.
+/// Returns the command that claims jobs for all of a worker's slots.
 pub fn claim(session: SessionId) -> Body {
     Body::Claim {
         session,

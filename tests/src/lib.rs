@@ -1,10 +1,12 @@
-//! Whole clusters in one process under seeded faults, and an oracle of what their clients were promised.
+//! Simulates whole clusters in one process under seeded faults, and checks the guarantees given to clients.
 //!
-//! Three worlds, all single threaded; each runs the same twice for one seed. The [`log_world`] has replicas of the state
-//! machine behind a simulated log and carries planted bugs that the oracle must find. The [`simulation`] runs the
-//! product's voters, openraft included, on simulated disks, links and time, under the same oracle, and checks the rules
-//! of consensus at every tick besides; `tests/simulation` gives each seed a process of its own. The [`mesh`] world has
-//! membership agents by the thousand under a virtual clock.
+//! There are three simulators. Each is single-threaded and deterministic for a given seed.
+//!
+//! - [`log_world`] runs replicas of the state machine behind a simulated log. It can enable deliberate bugs that the
+//!   [`oracle`] must detect.
+//! - [`simulation`] runs real voters, including openraft, on simulated disks, links and time. It uses the same oracle
+//!   and also checks Raft's invariants at every tick. `tests/simulation` runs each seed in its own process.
+//! - [`mesh`] runs up to thousands of membership agents on a virtual clock.
 
 mod autopilot;
 pub mod checker;

@@ -1,8 +1,8 @@
-//! A cluster without Raft: replicas of the state machine behind one simulated log, with clients that lose messages,
-//! repeat themselves, fall asleep and die. Single threaded; everything that happens follows from the seed.
+//! A cluster without Raft: replicas of the state machine behind one simulated log. Messages are lost and duplicated,
+//! and clients pause and crash. A run is single-threaded and determined by its seed.
 //!
-//! Time moves in ticks. In each, mail that is due is delivered, the leader packs what it received into an entry, the
-//! followers apply what they lag behind, and every client takes a step.
+//! In each tick, due messages are delivered, the leader appends the received commands as one entry, the followers apply
+//! some entries, and every client takes a step.
 
 use std::collections::{BTreeMap, HashSet};
 use std::mem::{Discriminant, discriminant};
@@ -21,24 +21,24 @@ const TICK: Millis = Millis(20);
 const REPLICAS: u64 = 3;
 const WORKERS: u64 = 4;
 const SUBMITTERS: u64 = 2;
-/// Clients have an index each; workers first, the operator last.
+/// The number of clients. They are indexed in this order: workers, submitters, operator.
 const CLIENTS: usize = (WORKERS + SUBMITTERS + 1) as usize;
 
-/// What a run does.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct LogPlan {
-    /// Everything random follows from it.
+    /// The source of all randomness.
     pub seed: Seed,
-    /// The planted bug.
+    /// The deliberate bug to enable.
     pub flaw: Flaw,
-    /// How long faults go on.
+    /// The duration of the fault phase.
     pub chaos: Millis,
-    /// How long the cluster then has to finish everything.
+    /// The time that the cluster has to finish all jobs after the faults end.
     pub heal_max: Millis,
 }
 
 impl LogPlan {
-    /// Four minutes of faults and at most three of healing, in the world's time.
+    /// Returns a plan with four simulated minutes of faults and at most three of recovery.
     pub fn new(seed: u64, flaw: Flaw) -> Self {
         Self {
             seed: Seed(seed),
@@ -49,16 +49,16 @@ impl LogPlan {
     }
 }
 
-/// What came of a run.
+/// The results of a run.
 #[derive(Debug, Clone)]
 pub struct WorldReport {
-    /// Broken promises.
+    /// The violations that the oracle found.
     pub breaches: Vec<Breach>,
     /// Submissions, grants and completions acknowledged.
     pub counts: (usize, usize, usize),
-    /// Sessions that were expired while their worker lived: each leaves a zombie.
+    /// The number of sessions that expired while their worker was alive.
     pub zombies: usize,
-    /// Grants of jobs that went on from a checkpoint.
+    /// The number of grants that resumed from a checkpoint.
     pub resumed: usize,
     /// Hash of everything that happened, in order.
     pub trace: BlobHash,
@@ -100,9 +100,9 @@ struct LogWorld {
     chaos: bool,
     mail: BTreeMap<(Millis, u64), Mail>,
     mail_sent: u64,
-    /// What the leader has received and not packed yet.
+    /// Commands that the leader has received but not yet appended.
     inbox: Vec<(usize, Command)>,
-    /// When the leader last heard each session. Memory of the leader, lost with it.
+    /// The time of each session's last keepalive. It is lost when the leader changes.
     heard: BTreeMap<SessionId, Millis>,
     leader: usize,
     log: Vec<Batch>,
@@ -169,7 +169,7 @@ impl LogWorld {
         }
     }
 
-    /// Puts mail on its way: late, and in the chaos phase sometimes lost or delivered twice.
+    /// Sends a message with a random delay. During the fault phase, it may be lost or duplicated.
     fn post(&mut self, mail: Mail) {
         if self.chaos && self.rng.random_bool(0.08) {
             return;
@@ -230,8 +230,8 @@ impl LogWorld {
         }
     }
 
-    /// Another replica leads: what the old leader had received and not appended is gone, and so is its memory of who
-    /// was heard; the new one gives every session its full time.
+    /// Makes a random replica the leader. Unappended commands and keepalive times are lost, so every session gets a
+    /// full timeout.
     fn change_leader(&mut self) {
         self.leader = self.rng.random_range(0..REPLICAS) as usize;
         self.catch_up(self.leader);
@@ -240,7 +240,7 @@ impl LogWorld {
         self.note(&format!("leader {}", self.leader));
     }
 
-    /// A replica comes back from its snapshot, which has to be the very state it had.
+    /// Restores a random replica from its snapshot, which must reproduce its state exactly.
     fn restart_replica(&mut self) {
         let number = self.rng.random_range(0..REPLICAS) as usize;
         let had = self.replicas[number].state();
@@ -248,13 +248,13 @@ impl LogWorld {
             Ok(state) if state == *had => {
                 self.replicas[number] = self.replicas[number].with_state(state);
             }
-            // No state has this hash, so the replica differs from itself.
+            // No state has this hash, so the oracle reports a divergence.
             _ => self.oracle.replica_at(had.applied(), BlobHash([0; 32])),
         }
         self.see(number);
     }
 
-    /// The leader's chore: a session that was silent for too long is over.
+    /// Proposes the expiry of sessions that have timed out, as the real leader does.
     fn expire_sessions(&mut self) {
         let patience = SESSION_TTL + SESSION_GRACE;
         let live: Vec<_> = self.replicas[self.leader]
@@ -338,8 +338,8 @@ impl LogWorld {
         let commands = self.log[next].commands.iter();
         let mut kinds = commands.map(|command| discriminant(&command.body));
         let news = kinds.any(|kind| self.kinds.insert(kind));
-        // Hashing is dear, and so is looking at every rule; replicas meet often enough, and what has not happened yet may break
-        // what nothing else does.
+        // Hashing and checking invariants are expensive. Do both only for every 16th entry, and after the first command
+        // of each kind.
         if news || next.is_multiple_of(16) {
             self.see(number);
         }

@@ -1,10 +1,10 @@
-//! The state machine behind a simulated log.
+//! Tests the state machine behind a simulated log.
 
 use crate::log_world::{LogPlan, WorldReport, run};
 use crate::oracle::Breach;
 use crate::subject::Flaw;
 
-/// Seeds of the everyday run. `RIFTMESH_SEED=N` runs that one alone.
+/// The default number of seeds. `RIFTMESH_SEED=N` runs only seed N.
 const SEEDS: u64 = 100;
 
 fn seeds() -> Vec<u64> {
@@ -19,8 +19,8 @@ fn replay(test: &str, seed: u64) -> String {
     format!("replay with RIFTMESH_SEED={seed} cargo test -p riftmesh-tests {test}")
 }
 
-/// Under lost, late and repeated messages, changes of leader, restarts, sleeping and dying workers, every promise is
-/// kept, and once the faults end everything submitted is done.
+/// All guarantees hold under lost, late and duplicated messages, leader changes, restarts, and paused and killed
+/// workers. Every submitted job completes once the faults end.
 #[test]
 fn promises_are_kept_behind_a_log() {
     let (mut zombies, mut resumed) = (0, 0);
@@ -43,7 +43,7 @@ fn promises_are_kept_behind_a_log() {
     );
 }
 
-/// One seed, one history: a failure can be replayed.
+/// Runs are deterministic, so that a failure can be replayed.
 #[test]
 fn a_seed_runs_the_same_twice() {
     for seed in [3, 4] {
@@ -58,7 +58,7 @@ fn a_seed_runs_the_same_twice() {
     );
 }
 
-/// The oracle finds each planted bug, by the promise it breaks, within a few seeds.
+/// The oracle detects each deliberate bug as the expected kind of violation.
 #[test]
 fn planted_bugs_are_found() {
     find(Flaw::NoTokenCheck, |breach| {

@@ -1,4 +1,4 @@
-//! One who looks after the simulated cluster: raises its level, and sends workers home for a while.
+//! A simulated operator, which raises the cluster's level and temporarily drains workers.
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -9,10 +9,10 @@ use riftmesh_statemachine::{Body, Reply};
 use crate::jobs;
 use crate::oracle::Oracle;
 
-/// The worlds' own voters are in no roster; this one stands for them, for a level needs somebody to agree.
+/// A placeholder voter. Raising the level needs a voter in the roster, and the simulated voters are not in it.
 const VOTER: NodeId = NodeId(9_000);
 
-/// The operator's memory. It never gives a command up, so it always knows what it has done.
+/// The operator's state. It never abandons a command, so it knows the outcome of each.
 #[derive(Debug, Clone)]
 pub struct Operator {
     workers: Vec<NodeId>,
@@ -23,7 +23,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Looks after these workers.
+    /// Creates an operator for these workers.
     pub fn of(workers: Vec<NodeId>) -> Self {
         Self {
             workers,
@@ -34,12 +34,12 @@ impl Operator {
         }
     }
 
-    /// From now on it only undoes what it has done.
+    /// From now on, the operator only undoes its current drain.
     pub fn calm(&mut self) {
         self.leaves_alone = true;
     }
 
-    /// What it orders next.
+    /// Returns the next command to send, if any.
     pub fn next_command(&self, rng: &mut StdRng, oracle: &mut Oracle) -> Option<Body> {
         if let Some(node) = self.drained {
             oracle.undraining(node);
@@ -62,7 +62,7 @@ impl Operator {
         Some(Body::DrainWithin { node, grace })
     }
 
-    /// Hears that `asked` was answered by the entry at `index`.
+    /// Handles the reply to `asked`, which was applied at `index`.
     pub fn take(&mut self, asked: &Body, index: LogIndex, reply: &Reply, oracle: &mut Oracle) {
         match (asked, reply) {
             (Body::AdmitNode(_), Reply::Done) => self.admitted = true,
@@ -71,7 +71,7 @@ impl Operator {
                 oracle.drained(*node, index);
                 self.drained = Some(*node);
             }
-            // A node that is not in the roster needs no undoing either.
+            // A refusal is fine too, because a node that is not in the roster needs no undraining.
             (Body::DrainNode { .. }, _) => self.drained = None,
             _ => {}
         }

@@ -1,7 +1,7 @@
-//! What clients were promised, written down as they were told, and compared with what the replicas hold in the end.
+//! Records the replies that clients receive, and checks them against the replicas' final state.
 //!
-//! The oracle sees replies and final states, never the inside of a run, and keeps a second, much simpler account of the
-//! queue. It knows nothing of leases, heaps or indexes.
+//! The oracle sees only replies and states. It keeps its own, much simpler model of the queue, without leases, heaps or
+//! indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,75 +12,75 @@ use riftmesh_statemachine::{State, Violation};
 
 use crate::jobs::{GAMES_PER_JOB, configuration, marker_of, segment};
 
-/// A broken promise.
+/// A violation of a guarantee given to clients.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Breach {
-    /// A submission was acknowledged with this job, and the job does not exist or is another one.
+    /// An acknowledged job is missing, or belongs to a different submission.
     #[error("lost: {job} was acknowledged for submission {marker}")]
     LostJob {
-        /// The job.
+        /// The acknowledged job.
         job: JobId,
-        /// The submission.
+        /// The submission's marker.
         marker: u64,
     },
-    /// A submission made two jobs, or a job that nobody submitted.
+    /// A job was never submitted, or its submission created two jobs.
     #[error(
         "invented: {job} carries submission {marker}, which nobody sent or which made another job"
     )]
     InventedJob {
-        /// The job.
+        /// The unexpected job.
         job: JobId,
-        /// The submission it carries.
+        /// The marker in the job's payload.
         marker: u64,
     },
     /// After the faults ended, a job was not done in time.
     #[error("stuck: {job} is {phase} after the heal phase")]
     Stuck {
-        /// The job.
+        /// The unfinished job.
         job: JobId,
-        /// Where it stands.
+        /// The job's phase at the end of the run.
         phase: JobPhase,
     },
     /// Completions of one job were acknowledged under different tokens.
     #[error("completed twice: {job} under {tokens:?}")]
     CompletedTwice {
-        /// The job.
+        /// The completed job.
         job: JobId,
-        /// The tokens.
+        /// The fencing tokens of the completions.
         tokens: Vec<Token>,
     },
-    /// A completion was acknowledged, and the job is not what that completion made of it.
+    /// A completion was acknowledged, but the job's recorded result does not come from it.
     #[error("a stale completion was acknowledged: {job} under {token}")]
     StaleCompletion {
-        /// The job.
+        /// The completed job.
         job: JobId,
-        /// The token it was sent under.
+        /// The completion's fencing token.
         token: Token,
     },
-    /// A token was given twice.
+    /// A fencing token was used for two grants.
     #[error("{token} was granted for {first} and for {second}")]
     TokenReused {
-        /// The token.
+        /// The reused token.
         token: Token,
-        /// The one.
+        /// The job of the first grant.
         first: JobId,
-        /// The other.
+        /// The job of the second grant.
         second: JobId,
     },
-    /// A token claims to be of a later entry than the one that gave it.
+    /// A fencing token encodes a later log index than that of the entry that granted it.
     #[error("{token} of {job} was granted by entry {index}")]
     TokenFromFuture {
-        /// The job.
+        /// The granted job.
         job: JobId,
-        /// The token.
+        /// The grant's fencing token.
         token: Token,
-        /// The entry.
+        /// The granting entry.
         index: LogIndex,
     },
     /// A job was granted under an older token than one that was granted before.
     #[error("{job} was granted under {later} after {earlier}")]
     TokenFell {
-        /// The job.
+        /// The granted job.
         job: JobId,
         /// Granted by an earlier entry.
         earlier: Token,
@@ -90,68 +90,68 @@ pub enum Breach {
     /// A checkpoint was acknowledged, and a later grant of its job does not carry it or a later one.
     #[error("{job} was saved at {saved} and granted from {from:?}")]
     CheckpointLost {
-        /// The job.
+        /// The affected job.
         job: JobId,
-        /// How far it was saved.
+        /// The progress of the acknowledged checkpoint.
         saved: u64,
-        /// From where it was granted, if from anywhere.
+        /// The progress of the grant's checkpoint, if it had one.
         from: Option<u64>,
     },
-    /// A node was granted work after it was acknowledged to be drained and before anybody said otherwise.
+    /// A node was granted a job between an acknowledged drain and the next undrain.
     #[error(
         "{job} was granted to {node} by entry {index}, and the node was drained by entry {drained}"
     )]
     GrantedWhileDrained {
-        /// The job.
+        /// The granted job.
         job: JobId,
-        /// The node.
+        /// The drained node.
         node: NodeId,
         /// The granting entry.
         index: LogIndex,
         /// The draining entry.
         drained: LogIndex,
     },
-    /// The games counted are not those of the jobs done.
+    /// The state's game count does not match the completed jobs.
     #[error("{counted} games are counted, the jobs done made {made}")]
     GamesMiscounted {
-        /// In the ledger.
+        /// The count in the state.
         counted: u64,
-        /// By the jobs done.
+        /// The count that the completed jobs imply.
         made: u64,
     },
     /// Two replicas differ at the same index.
     #[error("replicas differ at entry {index}")]
     Diverged {
-        /// The entry.
+        /// The applied index at which they differ.
         index: LogIndex,
     },
     /// A linearizable read was answered from a state older than something acknowledged before the read began.
     #[error("a linearizable read saw entry {seen}; entry {acknowledged} had been acknowledged")]
     StaleRead {
-        /// Acknowledged before.
+        /// The highest index acknowledged before the read began.
         acknowledged: LogIndex,
-        /// What the state stood at.
+        /// The applied index that the read saw.
         seen: LogIndex,
     },
-    /// The state breaks a rule of its own.
+    /// The state violates one of its own invariants.
     #[error("after entry {index}: {violation}")]
     Invariant {
-        /// The entry.
+        /// The last applied entry.
         index: LogIndex,
-        /// The rule.
+        /// The violated invariant.
         violation: Violation,
     },
-    /// The log was told to a state of its own, and not to the end: its rules were looked at for a part only.
+    /// The log replay stopped early, so the invariants were checked for only part of the log.
     #[error("the log was retold up to entry {told}, the replicas stand at {stand}")]
     NotRetold {
-        /// So far.
+        /// The last replayed entry.
         told: LogIndex,
-        /// Where the replicas are.
+        /// The replicas' applied index.
         stand: LogIndex,
     },
 }
 
-/// The account of one run.
+/// The client-visible history of one run.
 #[derive(Debug, Clone, Default)]
 pub struct Oracle {
     sent: BTreeSet<u64>,
@@ -160,28 +160,28 @@ pub struct Oracle {
     /// By job, the index of the granting entry and the token.
     granted: BTreeMap<JobId, BTreeSet<(LogIndex, Token)>>,
     completed: BTreeMap<JobId, BTreeSet<Token>>,
-    /// The last acknowledged checkpoint of each job: under which token, and how far it was.
+    /// The fencing token and the progress of each job's last acknowledged checkpoint.
     saved: BTreeMap<JobId, (Token, u64)>,
-    /// Nodes that are drained for sure, and by which entry.
+    /// The nodes that are known to be drained, each with the entry that drained it.
     drained: BTreeMap<NodeId, LogIndex>,
     /// Grants that carried a checkpoint.
     resumed: usize,
     hashes: BTreeMap<LogIndex, BlobHash>,
-    /// The last entry behind which the rules of the state were looked at.
+    /// The highest index at which the state's invariants were checked.
     ruled: LogIndex,
-    /// The highest entry that some client was told of.
+    /// The highest index acknowledged to any client.
     acknowledged: LogIndex,
     reads: usize,
     breaches: Vec<Breach>,
 }
 
 impl Oracle {
-    /// A client sends a submission.
+    /// Records that a client is sending a submission.
     pub fn sending(&mut self, marker: u64) {
         self.sent.insert(marker);
     }
 
-    /// A client is told the job of its submission.
+    /// Records that a submission was acknowledged as `job`.
     pub fn submitted(&mut self, marker: u64, job: JobId) {
         if let Some(other) = self.submitted.insert(job, marker)
             && other != marker
@@ -190,8 +190,8 @@ impl Oracle {
         }
     }
 
-    /// A worker is given a grant, by the entry at `index` or, when the reply is a repeat, an earlier one.
-    /// `from` is how far the job was when it was saved last, if the grant says so.
+    /// Records and checks a grant. It was made by the entry at `index`, or by an earlier one if the reply was
+    /// deduplicated. `from` is the progress of the grant's checkpoint, if any.
     pub fn granted(
         &mut self,
         index: LogIndex,
@@ -233,42 +233,42 @@ impl Oracle {
         self.granted.entry(job).or_default().insert((index, token));
     }
 
-    /// A worker is told that its completion counts.
+    /// Records an acknowledged completion.
     pub fn completed(&mut self, job: JobId, token: Token) {
         self.completed.entry(job).or_default().insert(token);
     }
 
-    /// A worker is told that its checkpoint is noted.
+    /// Records an acknowledged checkpoint.
     pub fn saved(&mut self, job: JobId, token: Token, done: u64) {
         self.saved.insert(job, (token, done));
     }
 
-    /// How many grants carried a checkpoint.
+    /// Returns the number of grants that carried a checkpoint.
     pub fn resumed(&self) -> usize {
         self.resumed
     }
 
-    /// The operator is told that a node is drained, by the entry at `index`.
+    /// Records that the entry at `index` acknowledged a drain of `node`.
     pub fn drained(&mut self, node: NodeId, index: LogIndex) {
         self.drained.insert(node, index);
     }
 
-    /// The operator is about to let a node work again.
+    /// Records that the operator is about to undrain `node`.
     pub fn undraining(&mut self, node: NodeId) {
         self.drained.remove(&node);
     }
 
-    /// A client is told of the entry at `index`.
+    /// Records that the entry at `index` was acknowledged to a client.
     pub fn acknowledged(&mut self, index: LogIndex) {
         self.acknowledged = self.acknowledged.max(index);
     }
 
-    /// The highest entry that some client was told of: a linearizable read that begins now must see it.
+    /// Returns the highest acknowledged index, which a linearizable read that starts now must see.
     pub fn must_be_seen(&self) -> LogIndex {
         self.acknowledged
     }
 
-    /// A linearizable read that began when `acknowledged` had to be seen was answered at `seen`.
+    /// Checks a linearizable read that had to see index `acknowledged` and saw index `seen`.
     pub fn read(&mut self, acknowledged: LogIndex, seen: LogIndex) {
         self.reads += 1;
         if seen < acknowledged {
@@ -276,19 +276,19 @@ impl Oracle {
         }
     }
 
-    /// How many linearizable reads were answered.
+    /// Returns the number of successful linearizable reads.
     pub fn reads(&self) -> usize {
         self.reads
     }
 
-    /// A replica has applied everything up to `index`, and this is the hash of its state.
+    /// Checks a replica's state hash at `index` against those of the other replicas.
     pub fn replica_at(&mut self, index: LogIndex, hash: BlobHash) {
         if *self.hashes.entry(index).or_insert(hash) != hash {
             self.breaches.push(Breach::Diverged { index });
         }
     }
 
-    /// Some replica stands here: if it is the first, every rule of the state is looked at.
+    /// Checks the state's invariants, unless this index or a later one was already checked.
     pub fn stands(&mut self, state: &State) {
         let index = state.applied();
         if index <= self.ruled {
@@ -302,7 +302,7 @@ impl Oracle {
         }
     }
 
-    /// The log was told to a state of its own, which has to be the one that the replicas agree on.
+    /// Checks that replaying the log produced the replicas' final state.
     pub fn retold(&mut self, told: &State, replicas: &State) {
         let (told_to, stand) = (told.applied(), replicas.applied());
         if told_to < stand {
@@ -313,7 +313,7 @@ impl Oracle {
         }
     }
 
-    /// How many submissions, grants and completions were acknowledged, so that a run can be seen to have done something.
+    /// Returns the numbers of acknowledged submissions, grants and completions, to show that a run made progress.
     pub fn counts(&self) -> (usize, usize, usize) {
         (
             self.submitted.len(),
@@ -322,12 +322,12 @@ impl Oracle {
         )
     }
 
-    /// What was broken so far, whatever the state will be in the end.
+    /// Returns the violations found so far, without the checks that need the final state.
     pub fn breaches(&self) -> &[Breach] {
         &self.breaches
     }
 
-    /// Whether every acknowledged submission is finished in `state`, and so is whatever else is in its queue.
+    /// True if every acknowledged job is finished in `state`, and its queue is empty.
     pub fn is_settled(&self, state: &State) -> bool {
         let finished = |job: &JobId| {
             state
@@ -338,7 +338,7 @@ impl Oracle {
         live.all(|phase| state.jobs_in(phase) == 0) && self.submitted.keys().all(finished)
     }
 
-    /// Everything that is broken, given the state the replicas agree on after the heal phase.
+    /// Returns all violations, given the replicas' final state.
     pub fn judge(&self, state: &State) -> Vec<Breach> {
         let mut breaches = self.breaches.clone();
         self.judge_submissions(state, &mut breaches);
@@ -410,7 +410,7 @@ impl Oracle {
     }
 }
 
-/// Whether `job` is done with what the holder of `token` made of it. A job that is no longer listed passes.
+/// True if the result of `job` is the one produced under `token`, or if the job is no longer in the state.
 fn is_made_under(state: &State, job: JobId, token: Token) -> bool {
     state.job_record(job).is_none_or(|record| {
         let same = |output: &Output| match output {

@@ -1,5 +1,7 @@
-//! The engine of a node's log on a disk that loses its power at any moment. sled opens its files itself, so the disk is one that the
-//! kernel mounts; the engine that can be given a disk is tested in `storage`.
+//! Tests the sled log engine under power cuts.
+//!
+//! sled opens its own files, so the test needs a mounted file system. The engine with a pluggable file system is tested
+//! in `storage`.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,28 +13,30 @@ use riftmesh_base::{BlobHash, encode};
 use riftmesh_jepsen::disk::{ForgetfulDisk, SectorLoss, Volume, missing};
 use riftmesh_storage::{LogEngine, LogOp, MemoryLog, PurgePoint, SledLog};
 
-/// So many that sled uses its first segments again.
+/// Enough writes that sled reuses its first segments.
 const WRITES: usize = 2_500;
 const DISK_BYTES: usize = 256 << 20;
-/// Cuts that the writer waits for.
+/// The writer continues until this many power cuts have been tested.
 const CUTS_MIN: usize = 20;
 /// Entries kept by a purge.
 const KEPT: u64 = 60;
 
-/// What the log had to hold after each write, from the empty one on, written down before the write begins.
+/// The expected hash of the log after each write, starting with the empty log. Each is recorded before its write
+/// begins.
 #[derive(Debug, Default)]
 struct Story {
     after: Vec<BlobHash>,
     acknowledged: usize,
 }
 
-/// Everything that an engine holds, in one hash.
+/// Hashes the engine's entire contents.
 fn content(engine: &dyn LogEngine) -> BlobHash {
     let entries = engine.read(0, u64::MAX, usize::MAX).unwrap();
     BlobHash::of(&encode(&(engine.head().unwrap(), entries)))
 }
 
-/// What a voter writes: batches of entries, few of them long; now and then a vote, a tail that is replaced, or a purge.
+/// Returns a random write like a voter's: usually a batch of entries, a few of them large, and sometimes a vote, a
+/// truncation or a purge.
 fn draw(rng: &mut StdRng, model: &MemoryLog) -> Vec<LogOp> {
     let head = model.head().unwrap();
     let purged = head.purged.map_or(0, |point| point.index);
@@ -77,8 +81,8 @@ fn write(log: &SledLog, seed: u64, story: &Mutex<Story>, cuts: &AtomicUsize) {
     }
 }
 
-/// The power goes at moments that nobody chose, in the middle of writes too, and takes all that was not synced or any part of it. What
-/// the disk has then is a log that opens and holds every write that was acknowledged, and of the one under way all or nothing.
+/// Power cuts at arbitrary moments lose some or all unsynced sectors. The log must still open and contain every
+/// acknowledged write, and a write in progress must be atomic.
 #[test]
 fn sled_outlives_power_cuts() {
     if let Some(why) = missing() {
@@ -116,7 +120,7 @@ fn sled_outlives_power_cuts() {
     assert!(made.into_inner() >= CUTS_MIN);
 }
 
-/// What a fresh engine finds on `volume`.
+/// Opens the log on `volume` and hashes its contents.
 fn held_by(volume: Volume, at: &Path) -> BlobHash {
     let _disk = ForgetfulDisk::mount(at, volume).unwrap();
     let log = SledLog::open(&at.join("log")).unwrap();

@@ -1,7 +1,7 @@
-//! The committed log, told once more to a state of its own, entry by entry.
+//! Replays the committed log into a separate state machine, entry by entry.
 //!
-//! Replicas are looked at where they happen to stand, and a snapshot takes them over many entries at once. What they stood
-//! at between has to keep the rules too, and a state that heard every entry has to be the one they agree on.
+//! Replicas are only sampled, and snapshots let them skip entries. The replay checks the invariants after every entry,
+//! and its final state must equal that of the replicas.
 
 use riftmesh_base::LogIndex;
 use riftmesh_statemachine::{Batch, State};
@@ -9,16 +9,16 @@ use riftmesh_statemachine::{Batch, State};
 use crate::disk::LogPicture;
 use crate::oracle::Oracle;
 
-/// A state that hears every committed entry.
+/// A state machine that applies every committed entry.
 #[derive(Debug, Default)]
 pub struct Retelling {
     state: State,
-    /// The next entry.
+    /// The index of the next entry to apply.
     next: u64,
 }
 
 impl Retelling {
-    /// Tells what `log` has of the entries up to `committed` and was not told yet.
+    /// Applies the remaining entries up to `committed`, as far as `log` has them.
     pub fn go_on(&mut self, log: &LogPicture, committed: LogIndex, oracle: &mut Oracle) {
         while self.next <= committed.0
             && let Some(line) = log.lines.get(&self.next)
@@ -30,7 +30,7 @@ impl Retelling {
                     oracle.stands(&self.state);
                 }
                 Ok(None) => {}
-                // Nobody could apply it. That this stays behind is noticed in the end.
+                // The entry cannot be decoded. The oracle reports the incomplete replay at the end.
                 Err(_) => return,
             }
             self.next += 1;

@@ -1,4 +1,4 @@
-//! Situations in which a leader has to be given up, or kept, played on five voters.
+//! Fixed fault scenarios, most of which check that a leader is replaced or kept.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,43 +12,44 @@ use crate::simulation::{Plan, TICK, start_users};
 use crate::users::Users;
 use crate::voters::{Voters, lock};
 
-/// A majority that can talk has to serve again within this.
+/// A connected majority must serve clients again within this time.
 const FREED_MAX: Duration = Duration::from_secs(3);
-/// How long a voter is away.
+/// The time for which a follower is isolated.
 const AWAY: Duration = Duration::from_secs(4);
-/// A voter that is back has to catch up within this, although the leader began to send it a snapshot while it was away.
+/// A reconnected voter must catch up within this time, even if the leader started to send it a snapshot while it was
+/// isolated.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
-/// Nobody else may lead for this long after a voter has come back.
+/// The leader must not change for this long after a voter reconnects.
 const CALM: Duration = Duration::from_secs(3);
-/// It has caught up when it is this close.
+/// A voter counts as caught up when it lags by at most this many entries.
 const BEHIND_MAX: u64 = 50;
 
-/// A situation.
+/// A fixed fault scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
-    /// The leader keeps one link, to a voter that still sees two others, and the fifth is cut off: the majority hears
-    /// the leader through the bridge and must free itself from it.
+    /// The leader reaches only one voter, the bridge, which also reaches two others. The fifth voter is isolated. The
+    /// majority must elect a new leader, although the bridge is still in contact with the old one.
     Bridge,
-    /// Everybody hears the leader, and it hears nobody: it can commit nothing, and they must not wait for it.
+    /// The leader can send but not receive, so it cannot commit. The followers must replace it.
     Deaf,
-    /// A follower is cut off, comes back, and must not cost anybody the leader.
+    /// A follower is isolated and reconnects. The leader must not change.
     Comeback,
-    /// A voter's directory is copied, both are started, and the network parts them.
+    /// A voter and a copy of its directory run on two sides of a partition.
     Copied,
 }
 
-/// What came of a situation.
+/// The result of a scenario.
 #[derive(Debug, Clone)]
 pub struct ScenarioReport {
-    /// How long it took until all was well.
+    /// The recovery time, or the reason for the failure.
     pub result: Result<Duration, String>,
     /// Hash of everything that happened, in order.
     pub trace: BlobHash,
-    /// Everything that happened.
+    /// The full trace.
     pub text: String,
 }
 
-/// Plays a situation. Must be called on a single-threaded runtime with paused time.
+/// Runs a scenario. Must be called on a single-threaded runtime with paused time.
 pub async fn play(scenario: Scenario, seed: u64) -> ScenarioReport {
     let count = if scenario == Scenario::Copied { 3 } else { 5 };
     let voters = match Voters::form(count, Seed(seed)).await {
@@ -68,7 +69,7 @@ pub async fn play(scenario: Scenario, seed: u64) -> ScenarioReport {
     };
     let users = Users::of(Arc::clone(&voters));
     let mut tasks = match scenario {
-        // It writes itself, wherever somebody leads.
+        // This scenario makes its own writes.
         Scenario::Copied => JoinSet::new(),
         _ => start_users(&users, plan),
     };
@@ -97,14 +98,14 @@ pub(crate) async fn watch(voters: &Voters, long: Duration) {
     }
 }
 
-/// Lets the group come to rest and gives its leader.
+/// Waits for the group to settle and returns its leader.
 async fn settle(voters: &Voters) -> Result<u64, String> {
     watch(voters, Duration::from_secs(3)).await;
     let leader = voters.leader().ok_or("nobody leads after 3 s")?;
     Ok(leader.node().0)
 }
 
-/// The time, unless a rule of consensus was broken meanwhile.
+/// Returns `after`, or the first violation that the checker has found.
 fn unless_broken(voters: &Voters, after: Duration) -> Result<Duration, String> {
     let checker = lock(&voters.checker);
     let broken = checker.breaches().first().map(ToString::to_string);
@@ -136,7 +137,7 @@ async fn deafen(voters: &Voters) -> Result<Duration, String> {
     freed_from(leader, voters).await
 }
 
-/// How long it takes from now on until another one leads and clients are served.
+/// Measures the time until another voter leads and serves clients.
 async fn freed_from(leader: u64, voters: &Voters) -> Result<Duration, String> {
     voters.look();
     let cut = Instant::now();
@@ -145,7 +146,7 @@ async fn freed_from(leader: u64, voters: &Voters) -> Result<Duration, String> {
         sleep(TICK).await;
         voters.look();
         let freed = voters.leader().filter(|node| node.node().0 != leader);
-        // Something new that clients asked for, not only the leader's first entry.
+        // Require client commands to commit, not only the new leader's initial entry.
         if freed.is_some() && lock(&voters.checker).committed() > before + 2 {
             return unless_broken(voters, cut.elapsed());
         }

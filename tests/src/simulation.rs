@@ -1,4 +1,4 @@
-//! One run of the simulation: chaos, then all faults off, and the group must converge and serve.
+//! One run of the simulation: a phase of random faults, after which the voters must converge and finish all jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use crate::faults::Faults;
 use crate::users::Users;
 use crate::voters::{Voters, lock};
 
-/// How often everything is looked at.
+/// The interval between invariant checks.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
-/// How long the group has to converge after the last fault.
+/// The time that the voters have to converge after the last fault.
 const HEAL_MAX: Duration = Duration::from_secs(30);
 
-/// What a run does, all of it from the seed.
+/// The parameters of a run, all derived from its seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// Everything random follows from it.
+    /// The source of all randomness.
     pub seed: Seed,
     /// Voters at the beginning, 3 to 7.
     pub voters: u64,
     /// Workers, each with a client of its own.
     pub workers: u64,
-    /// How long faults go on.
+    /// The duration of the fault phase.
     pub chaos: Duration,
-    /// Whether voters come and go.
+    /// True if voters are added and removed.
     pub churn: bool,
-    /// Whether autopilot keeps their number while one is lost for good; only without `churn`.
+    /// True if one voter fails permanently and the autopilot runs. Ignored if `churn` is set.
     pub autopilot: bool,
 }
 
@@ -54,26 +54,26 @@ impl Plan {
     }
 }
 
-/// What came of a run.
+/// The results of a run.
 #[derive(Debug, Clone)]
 pub struct SimulationReport {
-    /// What was broken, as sentences.
+    /// A description of each violation.
     pub breaches: Vec<String>,
     /// Submissions, grants, completions and linearizable reads that were acknowledged.
     pub counts: (usize, usize, usize, usize),
-    /// Leaders' reigns seen.
+    /// The number of distinct leader ids seen.
     pub reigns: usize,
-    /// Sessions expired.
+    /// The number of expired sessions.
     pub expired: usize,
     /// The newest entry committed.
     pub committed: u64,
-    /// How often each fault fired.
+    /// The number of injected faults of each kind.
     pub faults: BTreeMap<&'static str, usize>,
-    /// How long the group took to converge once the faults were off.
+    /// The time from the end of the faults to convergence.
     pub healed_after: Duration,
     /// Hash of everything that happened, in order.
     pub trace: BlobHash,
-    /// Everything that happened.
+    /// The full trace.
     pub text: String,
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn start_users(users: &Arc<Users>, plan: Plan) -> JoinSet<()> {
     tasks
 }
 
-/// Waits until everything is done and the voters have met; gives the state they agree on.
+/// Waits until all jobs are finished and the voters have converged. Returns their state, or `None` on timeout.
 async fn heal(voters: &Voters) -> Option<State> {
     let deadline = Instant::now() + HEAL_MAX;
     while Instant::now() < deadline {

@@ -1,18 +1,17 @@
-//! The state machine under test, whole or with a bug planted on purpose.
+//! A replica of the state machine, optionally with a deliberate bug.
 //!
-//! A suite that misses its mutants proves nothing: each flaw here names what a careless change could do, and a test
-//! demands that the oracle finds it.
+//! Each [`Flaw`] is a mistake that a careless change could make. A test checks that the oracle detects all of them.
 
 use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::job::JobState;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
-/// What is wrong with a replica.
+/// A deliberate bug in a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flaw {
-    /// Nothing.
+    /// The replica is correct.
     None,
-    /// A completion is taken whatever its token.
+    /// A completion is accepted with any fencing token.
     NoTokenCheck,
     /// A repeated command is applied again.
     NoRepeatCheck,
@@ -27,12 +26,12 @@ pub enum Flaw {
 pub struct Subject {
     state: State,
     flaw: Flaw,
-    /// Which replica this is.
+    /// The replica's index, which is also its clock skew under [`Flaw::LocalClock`].
     number: u64,
 }
 
 impl Subject {
-    /// The state before the first entry.
+    /// Creates a replica with an empty state.
     pub fn new(flaw: Flaw, number: u64) -> Self {
         Self {
             state: State::new(),
@@ -41,17 +40,17 @@ impl Subject {
         }
     }
 
-    /// This replica with another state: a restart.
+    /// Returns this replica with its state replaced, as after a restart.
     pub fn with_state(&self, state: State) -> Self {
         Self { state, ..*self }
     }
 
-    /// What it holds.
+    /// Returns the replica's state.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Applies an entry as the flaw has it.
+    /// Applies an entry, with the replica's bug in effect.
     pub fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Reply> {
         if self.flaw == Flaw::LosesSubmissions && index.0.is_multiple_of(16) {
             return self.apply_and_forget(index, batch);
@@ -84,7 +83,7 @@ impl Subject {
         command
     }
 
-    /// Replies as if the entry had been applied, and applies an entry that changes nothing.
+    /// Replies as if the whole entry had been applied, but drops its submissions.
     fn apply_and_forget(&mut self, index: LogIndex, batch: &Batch) -> Vec<Reply> {
         let replies = self.state.clone().apply(index, batch).0;
         let kept = batch

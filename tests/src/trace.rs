@@ -1,4 +1,4 @@
-//! What happened in a run, line by line: two runs of one seed must write the same.
+//! The event log of a run. Two runs with the same seed must produce identical traces.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,7 +23,7 @@ impl Trace {
         writeln!(self.text, "{:>9.3} {line}", at.as_secs_f64()).ok();
     }
 
-    /// Adds a line about a voter if anything has changed with it.
+    /// Adds a line with the voter's status if it has changed.
     pub fn status(&mut self, at: Duration, number: u64, status: Option<&RaftStatus>) {
         let Some(status) = status else {
             self.statuses.remove(&number);
@@ -46,12 +46,12 @@ impl Trace {
         }
     }
 
-    /// All lines.
+    /// Returns the whole trace.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// How many there are.
+    /// Returns the number of lines.
     pub fn lines(&self) -> usize {
         self.lines
     }

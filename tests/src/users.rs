@@ -1,4 +1,4 @@
-//! Those who use the simulated voters: clients that work and submit, readers, and the leader's reaper of sessions.
+//! The workload of the simulated voters: clients, readers, and the leader's task that expires sessions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,14 +16,14 @@ use tokio::time::{sleep, timeout};
 use crate::client::{ClientStep, SimulatedClient};
 use crate::voters::{Voters, lock};
 
-/// Time a client waits for an answer.
+/// The timeout of one request.
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
-/// Nodes a client tries for one command.
+/// The maximum number of attempts per proposal.
 const TRIES: usize = 5;
 
-/// The users of one group of voters.
+/// The state that the workload's tasks share.
 pub struct Users {
-    /// The group.
+    /// The voters under test.
     pub voters: Arc<Voters>,
     heard: Mutex<BTreeMap<SessionId, Millis>>,
     expired: AtomicUsize,
@@ -32,7 +32,7 @@ pub struct Users {
 }
 
 impl Users {
-    /// Users of `voters`, none of whom is active yet.
+    /// Creates the workload without starting any task.
     pub fn of(voters: Arc<Voters>) -> Arc<Self> {
         Arc::new(Self {
             voters,
@@ -43,12 +43,12 @@ impl Users {
         })
     }
 
-    /// Whether faults go on.
+    /// True during the fault phase.
     pub fn is_chaos(&self) -> bool {
         self.chaos.load(Ordering::Relaxed)
     }
 
-    /// The faults are over: nothing new is submitted, and no answer is lost.
+    /// Ends the fault phase: no more jobs are submitted, and no more replies are dropped.
     pub fn calm(&self) {
         self.chaos.store(false, Ordering::Relaxed);
     }
@@ -67,7 +67,7 @@ impl Users {
         self.expired.load(Ordering::Relaxed)
     }
 
-    /// A machine that is up, by chance.
+    /// Returns a random running node.
     fn anybody(&self, rng: &mut StdRng) -> Option<u64> {
         let running = self.voters.running();
         running
@@ -75,7 +75,7 @@ impl Users {
             .copied()
     }
 
-    /// Puts a command through whoever leads. None when the outcome is not known or nobody takes it.
+    /// Proposes a command, following leader hints. Returns `None` if the outcome is unknown or no node accepts it.
     pub async fn propose(&self, command: &Command, rng: &mut StdRng) -> Option<(LogIndex, Reply)> {
         let mut target = None;
         for _ in 0..TRIES {
@@ -100,7 +100,7 @@ impl Users {
         None
     }
 
-    /// Asks one machine; None when it is down or paused.
+    /// Proposes a command at one node. Returns `None` if the node is down or paused.
     async fn ask(
         &self,
         number: u64,
@@ -117,7 +117,7 @@ impl Users {
         }
     }
 
-    /// Lives a client's life until the world is over.
+    /// Runs a client until the simulation ends.
     pub async fn drive(self: Arc<Self>, mut client: SimulatedClient, mut rng: StdRng) {
         while !self.is_over() {
             let (now, chaos) = (self.voters.now(), self.is_chaos());
@@ -149,7 +149,7 @@ impl Users {
         client.take(self.voters.now(), origin.seq, index, reply, &mut oracle);
     }
 
-    /// Reads from any machine, again and again, and wants to see what was acknowledged before.
+    /// Repeats linearizable reads on random nodes, and checks that each sees all earlier acknowledged writes.
     pub async fn read(self: Arc<Self>, mut rng: StdRng) {
         while !self.is_over() {
             sleep(Duration::from_millis(rng.random_range(5..60))).await;
@@ -169,8 +169,7 @@ impl Users {
         }
     }
 
-    /// The leader's chore: sessions that were silent for too long are over. A new leader has heard nobody and gives
-    /// everybody the full time.
+    /// Expires sessions that have timed out, as the real leader does. A new leader gives every session a full timeout.
     pub async fn reap(self: Arc<Self>, mut rng: StdRng) {
         let mut reign: Option<(NodeId, Term)> = None;
         while !self.is_over() {

@@ -1,9 +1,8 @@
-//! Voters of the product, openraft included, in one thread on paused time: simulated disks, a simulated network with
-//! gates, and what their clients share.
+//! Runs real voters, including openraft, in one thread on paused time, with simulated disks and a simulated network.
 //!
-//! Nothing here reads a clock or starts a thread, so a process that also controls its entropy runs a seed the same way
-//! each time; see `tests/simulation`. World time, which leases and clients live by, runs [`SPEED`] times as fast as
-//! the time elections live by, so that leases run out within seconds.
+//! Nothing here reads the real clock or starts a thread, so a run is deterministic if the process also controls its
+//! entropy (see `tests/simulation`). Leases and clients use "world time", which runs [`SPEED`] times as fast as the
+//! runtime's clock, so that leases expire within seconds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,13 +28,13 @@ use crate::oracle::Oracle;
 use crate::retelling::Retelling;
 use crate::trace::Trace;
 
-/// World milliseconds per millisecond of elections and disks.
+/// The ratio of world time to the runtime's clock, which drives elections and disks.
 pub const SPEED: u64 = 20;
 
-/// States are hashed at each so many looks: a hash costs an encoding, and states that have parted stay apart.
+/// The number of ticks between state comparisons. Hashing is expensive, and diverged states stay diverged.
 const COMPARE_EVERY: u64 = 5;
 
-/// Why a voter or a group of voters could not be brought up.
+/// A failure to start a voter or to initialise the group.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
     /// A voter did not start.
@@ -46,7 +45,7 @@ pub enum FormError {
     Initialize(#[from] MemberError),
 }
 
-/// Serves a voter's Raft lane until the voter is taken away.
+/// Serves a voter's Raft lane until the voter crashes.
 struct Serve(Mutex<Option<RaftNode>>);
 
 impl Handler for Serve {
@@ -69,16 +68,16 @@ impl Handler for Serve {
 
 /// One machine: a disk, and a voter when it is up.
 struct Machine {
-    /// Its number, unless its disk was copied from another machine.
+    /// Equals the machine's number, unless its disk was copied from another machine.
     node: NodeId,
     disk: SimulatedDisk,
     gate: Gate,
-    /// Counts the starts.
+    /// The restart counter.
     life: u64,
     up: Option<(RaftNode, Arc<Serve>)>,
-    /// Taken out of the group for good.
+    /// True if the machine was removed permanently.
     retired: bool,
-    /// Where its state was last compared with the others'.
+    /// The applied index at the last state comparison.
     compared: LogIndex,
 }
 
@@ -96,7 +95,7 @@ impl Machine {
     }
 }
 
-/// A voter at one moment: who, which life of it, what it says of itself, and its log, as accepted and as durable.
+/// A voter at one tick: its id, its restart counter, its status, and its accepted and durable logs.
 type Picture = (
     NodeId,
     u64,
@@ -104,17 +103,17 @@ type Picture = (
     (Arc<LogPicture>, Arc<LogPicture>),
 );
 
-/// Voters, what their disks hold, and what everybody outside shares.
+/// The simulated voters, with their disks, their network and their checkers.
 pub struct Voters {
-    /// The weather between them.
+    /// The network between the voters.
     pub network: MemoryNetwork,
-    /// What clients were promised.
+    /// Checks the guarantees given to clients.
     pub oracle: Mutex<Oracle>,
-    /// What must hold among voters.
+    /// Checks Raft's invariants.
     pub checker: Mutex<Checker>,
-    /// What the log makes of a state that hears all of it.
+    /// Replays the committed log.
     pub retelling: Mutex<Retelling>,
-    /// What happened.
+    /// The event log of the run.
     pub trace: Mutex<Trace>,
     seed: Seed,
     timings: RaftTimings,
@@ -123,18 +122,19 @@ pub struct Voters {
     started: Instant,
 }
 
-/// The guarded value, whatever befell an earlier holder.
+/// Locks `mutex`, ignoring poisoning.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Where machine `number` is reached.
+/// Returns the address of machine `number`.
 pub fn address(number: u64) -> SocketAddr {
-    // A run starts a few dozen machines.
+    // The cast is safe, because a run starts only a few dozen machines.
     SocketAddr::from(([127, 0, 0, 1], 7_000 + number as u16))
 }
 
-/// What nodes run with, or the shorter times that a host with nothing else to do allows; with snapshots so often that a run sees some.
+/// Picks either the production timings or the shorter ones for an idle host. Snapshots are frequent enough to occur in
+/// a run.
 fn timings(seed: Seed) -> RaftTimings {
     let mut rng = StdRng::seed_from_u64(seed.derive("timings", 0).0);
     let times = match rng.random_bool(0.5) {
@@ -150,10 +150,10 @@ fn timings(seed: Seed) -> RaftTimings {
 }
 
 impl Voters {
-    /// A group of `count` voters that has been initialised.
+    /// Starts `count` voters and initialises the group.
     ///
     /// # Errors
-    /// [`FormError`].
+    /// See [`FormError`].
     pub async fn form(count: u64, seed: Seed) -> Result<Arc<Self>, FormError> {
         let voters = Arc::new(Self {
             network: MemoryNetwork::new(seed.derive("network", 0)),
@@ -177,10 +177,10 @@ impl Voters {
         Ok(voters)
     }
 
-    /// Starts a machine with an empty disk and a new number, which it gives. It belongs to no group yet.
+    /// Starts a machine with an empty disk and returns its number. It is not a member of the group yet.
     ///
     /// # Errors
-    /// [`FormError::Open`].
+    /// [`FormError::Open`] if the voter does not start.
     pub async fn add_machine(&self) -> Result<u64, FormError> {
         let number = {
             let mut machines = lock(&self.machines);
@@ -193,8 +193,8 @@ impl Voters {
         Ok(number)
     }
 
-    /// Adds a machine whose disk is a copy of that of machine `of`, and gives its number. It is not started, and the
-    /// checker does not look at it.
+    /// Adds a machine with a copy of the disk of machine `of`, and returns its number. It is not started, and the
+    /// checker ignores it.
     pub fn copy_machine(&self, of: u64) -> u64 {
         let mut machines = lock(&self.machines);
         let number = machines.last_key_value().map_or(0, |(last, _)| *last) + 1;
@@ -206,10 +206,10 @@ impl Voters {
         number
     }
 
-    /// Starts the voter of a machine that is down on what its disk holds.
+    /// Starts a stopped machine's voter from its disk.
     ///
     /// # Errors
-    /// [`FormError::Open`]: what it holds cannot be used.
+    /// [`FormError::Open`] if the disk's contents are unusable.
     pub async fn start(&self, number: u64) -> Result<(), FormError> {
         let (node, store, gate) = {
             let mut machines = lock(&self.machines);
@@ -239,7 +239,7 @@ impl Voters {
         Ok(())
     }
 
-    /// Cuts the power of machine `number`, if it is up: what it had not synced is lost.
+    /// Cuts the power of machine `number`. Unsynced writes may be lost.
     pub async fn crash(&self, number: u64) {
         let gone = {
             let mut machines = lock(&self.machines);
@@ -258,7 +258,8 @@ impl Voters {
         node.halt().await;
     }
 
-    /// Replaces the disk of a machine that is down by an empty one: what nobody may do to a voter that keeps its id.
+    /// Gives a stopped machine an empty disk. This deliberately breaks Raft's assumptions, because the voter keeps its
+    /// id.
     pub fn wipe(&self, number: u64) {
         if let Some(machine) = lock(&self.machines).get_mut(&number)
             && machine.up.is_none()
@@ -269,7 +270,7 @@ impl Voters {
         }
     }
 
-    /// Takes a machine away for good. Its disk is still looked at.
+    /// Stops a machine permanently. The checker still sees its disk.
     pub async fn retire(&self, number: u64) {
         if let Some(machine) = lock(&self.machines).get_mut(&number) {
             machine.retired = true;
@@ -277,7 +278,7 @@ impl Voters {
         self.crash(number).await;
     }
 
-    /// Shuts or opens a machine's gate: a pause, as far as others can tell.
+    /// Closes or opens a machine's gate, which looks like a pause to other nodes.
     pub fn set_paused(&self, number: u64, paused: bool) {
         if let Some(machine) = lock(&self.machines).get(&number) {
             machine.gate.set_open(!paused);
@@ -338,7 +339,7 @@ impl Voters {
         Millis(Millis::from(self.started.elapsed()).0 * SPEED)
     }
 
-    /// Time since the beginning, as elections count it.
+    /// The time since the start on the runtime's clock.
     pub fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
@@ -348,7 +349,7 @@ impl Voters {
         lock(&self.trace).note(self.started.elapsed(), line);
     }
 
-    /// Looks at every voter once: at its log, its status, and now and then its state.
+    /// Checks every voter's log and status, and periodically compares their states.
     pub fn look(&self) {
         if self
             .looks
@@ -390,7 +391,7 @@ impl Voters {
         lock(&self.checker).look(&sights.collect::<Vec<_>>());
     }
 
-    /// Compares the states that have moved since the last time with what others stood at there.
+    /// Compares each state that has advanced with other replicas' states at the same index.
     pub fn compare(&self) {
         let mut machines = lock(&self.machines);
         for machine in machines.values_mut() {
@@ -403,7 +404,7 @@ impl Voters {
         }
     }
 
-    /// Goes on with the retelling, as far as some voter knows entries to be committed.
+    /// Advances the log replay to the highest commit index that any voter knows.
     fn retell(&self, pictures: &[Picture]) {
         let (mut retelling, mut oracle) = (lock(&self.retelling), lock(&self.oracle));
         for (_, _, status, (accepted, _)) in pictures {
@@ -414,8 +415,7 @@ impl Voters {
         }
     }
 
-    /// The index every voter of the group stands at, and the leader's state, once they all stand at the same one and
-    /// everything that was acknowledged is finished.
+    /// Returns the leader's state if all voters have applied the same index and all jobs are finished.
     pub fn settled(&self) -> Option<State> {
         let leader = self.leader()?;
         let status = leader.status();
@@ -431,12 +431,12 @@ impl Voters {
     }
 }
 
-/// Where a node's state stands and its hash, if it has moved beyond `compared`.
+/// Returns a node's applied index and state hash, if the index is beyond `compared`.
 fn state_beyond(node: &RaftNode, compared: LogIndex) -> Option<(LogIndex, BlobHash)> {
     node.read(|index, state| (index > compared).then(|| (index, state.hash())))
 }
 
-/// Paused time at world speed.
+/// A clock that shows world time.
 struct WorldClock(Instant);
 
 impl Clock for WorldClock {

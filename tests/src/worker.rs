@@ -1,4 +1,4 @@
-//! A worker of the simulated log: what it holds, what it reports, and when it gives a job back.
+//! A simulated worker, which claims, checkpoints, completes and releases jobs.
 
 use riftmesh_base::{JobId, LogIndex, Millis, NodeId, SessionId, Token};
 use riftmesh_statemachine::hold::{HoldVerb, JobCheckpoint};
@@ -11,7 +11,7 @@ use crate::oracle::Oracle;
 /// Time between two checkpoints of one job.
 const SAVE_EVERY: Millis = Millis(700);
 
-/// A worker's memory.
+/// The state of a simulated worker.
 #[derive(Debug, Clone)]
 pub struct Worker {
     node: NodeId,
@@ -21,21 +21,21 @@ pub struct Worker {
     running: Vec<Running>,
 }
 
-/// A grant that it works on.
+/// A job that the worker is running.
 #[derive(Debug, Clone)]
 struct Running {
     job: JobId,
     token: Token,
     finished_at: Millis,
     save_at: Millis,
-    /// How far it was when it was saved last.
+    /// The progress at the last checkpoint.
     saved: u64,
-    /// It was asked to give the job back.
+    /// True if the job is being preempted.
     gives_way: bool,
 }
 
 impl Worker {
-    /// A worker that lives on `node`.
+    /// Creates a worker on `node`.
     pub fn on(node: NodeId) -> Self {
         Self {
             node,
@@ -46,24 +46,24 @@ impl Worker {
         }
     }
 
-    /// Its session, as far as it knows.
+    /// Returns the session that the worker believes is open.
     pub fn session(&self) -> Option<SessionId> {
         self.session
     }
 
-    /// It is killed and starts again.
+    /// Simulates a restart, which drops the session and all running jobs.
     pub fn restart(&mut self) {
         self.leave_session();
         self.running.clear();
     }
 
-    /// Its session is over, or it does not know what was granted to it. What it runs goes on: a zombie.
+    /// Drops the session but keeps the jobs running, so that their stale tokens exercise fencing.
     pub fn leave_session(&mut self) {
         self.session = None;
         self.generation += 1;
     }
 
-    /// What it says next.
+    /// Returns the next command to send, if any.
     pub fn next_command(&self, now: Millis) -> Option<Body> {
         if !self.admitted {
             return Some(jobs::admission(self.node));
@@ -96,7 +96,7 @@ impl Worker {
         free.then(|| jobs::claim(session))
     }
 
-    /// Hears that `asked` was answered by the entry at `index`. A job that is granted now takes until `finished_at`.
+    /// Handles the reply to `asked`, which was applied at `index`. Newly granted jobs run until `finished_at`.
     pub fn take(
         &mut self,
         now: Millis,
@@ -128,7 +128,7 @@ impl Worker {
                 &checkpoints,
                 oracle,
             ),
-            // The session ended while this worker slept. It does not stop what it runs: a zombie.
+            // The session expired while this worker was paused. Its jobs keep running.
             (_, Reply::Refused(Refusal::SessionOver(_))) => self.leave_session(),
             (Body::Complete { job, token, .. }, reply) => {
                 self.forget(*job, *token);

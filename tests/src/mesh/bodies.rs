@@ -1,4 +1,4 @@
-//! What nodes say at length, in meshes under a virtual clock: how soon others know it, and what that costs.
+//! Tests the speed and the cost of spreading bodies: the larger node metadata that members fetch by hash.
 
 use bytes::Bytes;
 use riftmesh_base::{Millis, NodeId};
@@ -7,10 +7,10 @@ use riftmesh_membership::Input;
 use super::trials::formed;
 use super::world::{World, address};
 
-/// A node looks at its machine every 5 s, and news has to be everywhere within 15 s of a change.
+/// A change must be known everywhere within 15 s, of which the hardware sampling interval takes 5 s.
 const WITHIN: Millis = Millis::from_secs(10);
 
-/// As long as the body of a node with a GPU or two.
+/// Returns a body of the size that a node with one or two GPUs publishes.
 fn body(node: u64, round: u64) -> Bytes {
     format!("{node:0>150} {round:0>150}").into()
 }
@@ -23,7 +23,7 @@ fn knows(world: &World, observer: u64, node: u64, round: u64) -> bool {
     knows_all(world, observer, [(node, round)])
 }
 
-/// Whether an observer knows what these nodes said, each in its round.
+/// True if `observer` has the body of each `(node, round)` pair.
 fn knows_all(world: &World, observer: u64, said: impl IntoIterator<Item = (u64, u64)>) -> bool {
     let view = world.agent(observer).view(world.now);
     said.into_iter().all(|(node, round)| {
@@ -32,7 +32,7 @@ fn knows_all(world: &World, observer: u64, said: impl IntoIterator<Item = (u64, 
     })
 }
 
-/// A mesh at rest in which everybody knows what everybody says.
+/// Returns an idle mesh in which every member has every body.
 fn told(seed: u64, nodes: u64, loss: f64) -> World {
     let mut world = formed(seed, nodes, loss);
     for node in 1..=nodes {
@@ -47,8 +47,8 @@ fn told(seed: u64, nodes: u64, loss: f64) -> World {
     world
 }
 
-/// News of one node is everywhere in time, in a mesh where all ask it and in one where most ask one another, under loss;
-/// and somebody who joins then learns what all say.
+/// Under packet loss, a new body reaches all members in time: in a small mesh, where all fetch from its author, and in
+/// a large one, where most fetch from each other. A node that joins later gets all bodies.
 #[test]
 fn news_is_everywhere_in_time() {
     for nodes in [36, 200] {
@@ -68,7 +68,7 @@ fn news_is_everywhere_in_time() {
     }
 }
 
-/// A node that nobody but its relay can dial tells and is told like the others.
+/// A node behind a relay publishes and receives bodies like any other.
 #[test]
 fn a_hidden_node_takes_part() {
     let mut world = told(22, 8, 0.0);
@@ -79,7 +79,7 @@ fn a_hidden_node_takes_part() {
     world.run_until(WITHIN, "the hidden node", both);
 }
 
-/// One that cannot be asked any more by some is heard of through the others.
+/// A member that cannot reach a body's author gets the body from other members.
 #[test]
 fn a_one_way_cut_keeps_nobody_from_knowing() {
     let mut world = told(23, 12, 0.0);
@@ -88,7 +88,7 @@ fn a_one_way_cut_keeps_nobody_from_knowing() {
     world.run_until(WITHIN, "news around a cut", |world| knows(world, 3, 7, 1));
 }
 
-/// Nothing is asked for in a mesh where nobody has news; and what one change costs each of the others is bounded.
+/// Unchanged bodies cause almost no traffic, and the traffic per change is bounded.
 #[test]
 fn silence_costs_nothing() {
     const MINUTE: Millis = Millis::from_secs(60);

@@ -1,5 +1,5 @@
-//! The scenarios of the Lifeguard paper (Dadgar, Phillips, Currey: "Lifeguard: Local Health Awareness for More Accurate Failure
-//! Detection", 2018): some members of many are slow, again and again, and the question is who is given up for it.
+//! The experiment from the Lifeguard paper (Dadgar, Phillips, Currey: "Lifeguard: Local Health Awareness for More
+//! Accurate Failure Detection", 2018): a few members pause repeatedly, and false down verdicts are counted.
 
 use std::collections::BTreeSet;
 
@@ -8,26 +8,26 @@ use riftmesh_membership::{MeshEvent, NodeState};
 
 use super::World;
 
-/// Somebody gave somebody up.
+/// One member declaring another down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DownVerdict {
-    /// When.
+    /// The time of the verdict.
     pub at: Millis,
-    /// Who.
+    /// The observing member.
     pub by: NodeId,
-    /// Whom.
+    /// The member that was declared down.
     pub about: NodeId,
 }
 
 /// A mesh under a virtual clock.
 pub trait Field {
-    /// The clock.
+    /// Returns the virtual time.
     fn now(&self) -> Millis;
-    /// Lets so much time pass.
+    /// Advances the simulation by `length`.
     fn run(&mut self, length: Millis);
     /// Freezes a member.
     fn pause(&mut self, node: u64, length: Millis);
-    /// Ends a member without a word.
+    /// Kills a member without notice.
     fn kill(&mut self, node: u64);
     /// The verdicts since the last call.
     fn take_verdicts(&mut self) -> Vec<DownVerdict>;
@@ -64,36 +64,36 @@ impl Field for World {
     }
 }
 
-/// Which members are slow, and how.
+/// The pause pattern of the slow members.
 #[derive(Debug, Clone, Copy)]
 pub struct Slowness {
-    /// So many.
+    /// The number of slow members.
     pub members: u64,
-    /// Each is frozen for so long,
+    /// The length of each pause.
     pub pause: Millis,
-    /// then runs for so long, and so on.
+    /// The running time between pauses.
     pub gap: Millis,
-    /// For so long altogether.
+    /// The total duration of the pattern.
     pub span: Millis,
 }
 
-/// What came of it.
+/// The results of the experiment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Accuracy {
-    /// Verdicts about members that lived, each observer's counted: the paper's FP.
+    /// The number of down verdicts about live members, counted per observer: the paper's FP.
     pub wrong: usize,
-    /// Those of them that well members gave about well members: the paper's FP-.
+    /// The number of those verdicts by healthy members about healthy members: the paper's FP-.
     pub among_well: usize,
-    /// Then a well member ends: the time until the first of the others gave it up.
+    /// The time from killing a healthy member to the first down verdict about it.
     pub first: Option<Millis>,
-    /// And until all well ones had.
+    /// The time until all healthy members have declared it down.
     pub all: Option<Millis>,
 }
 
-/// How long an end may go unnoticed before the experiment gives it up.
+/// The timeout for detecting the killed member.
 const NOTICE_MAX: Millis = Millis::from_secs(120);
 
-/// Slows the members 1 to `slow.members` of `nodes`, and ends the last one when that is over.
+/// Pauses the members 1 to `slow.members` repeatedly, then kills the last member and measures its detection.
 pub fn accuracy(field: &mut impl Field, nodes: u64, slow: Slowness) -> Accuracy {
     field.take_verdicts();
     let end = field.now() + slow.span;
@@ -103,7 +103,7 @@ pub fn accuracy(field: &mut impl Field, nodes: u64, slow: Slowness) -> Accuracy 
         }
         field.run(slow.pause + slow.gap);
     }
-    // What was begun is brought to its end.
+    // Let pending suspicions resolve.
     field.run(Millis::from_secs(60));
     let wrong = field.take_verdicts();
     let is_well = |node: NodeId| node.0 > slow.members;
@@ -144,8 +144,8 @@ mod tests {
 
     const NODES: u64 = 24;
 
-    /// Members frozen for less than the tolerance, over and over: with our agents nobody is given up, with plain foca many are,
-    /// which shows that the scenario can tell. Both notice an end.
+    /// Repeated pauses below the tolerance cause no false verdicts with our agent. They do with plain foca, which shows
+    /// that the experiment can detect them. Both detect a real failure.
     #[test]
     fn slow_members_are_not_given_up() {
         let slow = Slowness {

@@ -1,4 +1,5 @@
-//! Members of a mesh over QUIC on loopback, in this process and in real time, each on a runtime of its own that can end.
+//! Runs mesh members in this process, in real time and over QUIC on loopback. Each has its own runtime, so that it can
+//! be killed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,32 +24,32 @@ use tokio::time::timeout;
 
 use super::metadata;
 
-/// What all wait for takes less, or has failed. Two hundred members have forty thousand connections to make.
+/// The timeout of every wait. It is long because 200 members open 40,000 connections.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// Seeds that newcomers ask.
+/// The number of seed addresses that a joining member gets.
 const SEEDS: usize = 3;
 
-/// Why members did not come to be, or did not do what was waited for.
+/// A failure to start a member, or a timeout while waiting for the members.
 #[derive(Debug, thiserror::Error)]
 pub enum LiveError {
-    /// No runtime, or no socket for it.
+    /// The runtime could not be created.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// No certificate.
+    /// A certificate could not be issued.
     #[error(transparent)]
     Credential(#[from] CredentialError),
-    /// No endpoint.
+    /// The QUIC endpoint could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// No membership.
+    /// The membership could not be started.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// It did not happen in time.
+    /// A wait timed out.
     #[error("{observer} does not see {what} within {PATIENCE:?}")]
     Late {
-        /// Who looked.
+        /// The member whose view did not meet the condition.
         observer: NodeId,
-        /// For what.
+        /// The condition that was awaited.
         what: String,
     },
 }
@@ -57,7 +58,7 @@ struct LiveMember {
     link: Arc<QuicLink>,
     membership: Membership,
     door: Arc<Door>,
-    /// None only while it is being dropped.
+    /// `None` only during `drop`.
     runtime: Option<Runtime>,
 }
 
@@ -69,13 +70,13 @@ impl Drop for LiveMember {
     }
 }
 
-/// The members, and the authority of their cluster.
+/// The running members and their certificate authority.
 pub struct LiveMembers {
     authority: ClusterAuthority,
     members: BTreeMap<NodeId, LiveMember>,
 }
 
-/// Hands what arrives to the membership.
+/// Passes incoming calls and datagrams to the membership.
 #[derive(Default)]
 struct Door {
     membership: OnceLock<Membership>,
@@ -109,7 +110,7 @@ impl Handler for Door {
     }
 }
 
-/// Generations of nodes that live once.
+/// A generation counter without storage, for nodes that never restart.
 struct Once;
 
 impl Generations for Once {
@@ -134,7 +135,7 @@ impl LiveMembers {
         Ok(all)
     }
 
-    /// Starts one more.
+    /// Starts one more member.
     ///
     /// # Errors
     /// See [`LiveError`].
@@ -158,7 +159,7 @@ impl LiveMembers {
                 metadata(node.0),
                 seeds,
             )?;
-            // It was made just now, and is empty.
+            // Cannot fail, because the cell was just created.
             door.membership.set(membership.clone()).ok();
             link.serve(Arc::clone(&door) as Arc<dyn Handler>);
             (link, membership, door)
@@ -173,15 +174,15 @@ impl LiveMembers {
         Ok(())
     }
 
-    /// Ends one, as `kill -9` does.
+    /// Stops a member abruptly, like `kill -9`.
     pub fn kill(&mut self, node: NodeId) {
         self.members.remove(&node);
     }
 
-    /// Waits until all see each other, descriptions included.
+    /// Waits until every member sees all others and has their metadata.
     ///
     /// # Errors
-    /// [`LiveError::Late`].
+    /// [`LiveError::Late`] on timeout.
     pub async fn settle(&self) -> Result<(), LiveError> {
         let nodes: Vec<_> = self.nodes().collect();
         self.all_see("everybody", |view| {
@@ -197,25 +198,25 @@ impl LiveMembers {
         .await
     }
 
-    /// Waits until nobody suspects anybody: on a slow machine that takes longer than to know everybody.
+    /// Waits until no member is suspected. On a slow machine, this takes longer than [`Self::settle`].
     ///
     /// # Errors
-    /// [`LiveError::Late`].
+    /// [`LiveError::Late`] on timeout.
     pub async fn rest(&self) -> Result<(), LiveError> {
         let is_calm = |view: &MembershipView| view.suspicions(view.at).next().is_none();
         loop {
             self.all_see("all others alive", is_calm).await?;
-            // Who was looked at first may have changed its mind since.
+            // A member that was checked early may have a new suspicion by now.
             if self.views().all(|(_, view)| is_calm(&view)) {
                 return Ok(());
             }
         }
     }
 
-    /// Waits until all see a node in this state.
+    /// Waits until every member sees `node` in `state`.
     ///
     /// # Errors
-    /// [`LiveError::Late`].
+    /// [`LiveError::Late`] on timeout.
     pub async fn see(&self, node: NodeId, state: NodeState) -> Result<(), LiveError> {
         let what = format!("{node} {state}");
         let is_so = |view: &MembershipView| view.get(node).is_some_and(|seen| seen.state == state);
@@ -240,39 +241,39 @@ impl LiveMembers {
         Ok(())
     }
 
-    /// A credential of their cluster.
+    /// Issues a worker credential for `node`.
     ///
     /// # Errors
-    /// What went wrong in making it.
+    /// Fails if the certificate cannot be created.
     pub fn credential(&self, node: NodeId) -> Result<NodeCredential, CredentialError> {
         let lasting = Millis::from_secs(3_600);
         self.authority
             .issue(node, Role::Worker, lasting, wall_clock())
     }
 
-    /// Their cluster.
+    /// Returns the cluster's id.
     pub fn cluster(&self) -> ClusterId {
         self.authority.cluster()
     }
 
-    /// Who runs.
+    /// Returns the ids of the running members.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.keys().copied()
     }
 
-    /// Where they listen.
+    /// Returns the members' listen addresses.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let members = self.members.values();
         members.map(|member| member.link.local_address()).collect()
     }
 
-    /// What each believes.
+    /// Returns each member's view of the mesh.
     pub fn views(&self) -> impl Iterator<Item = (NodeId, Arc<MembershipView>)> + '_ {
         let members = self.members.iter();
         members.map(|(node, member)| (*node, member.membership.view()))
     }
 
-    /// Calls that came in.
+    /// Returns the total number of calls received.
     pub fn calls(&self) -> u64 {
         let members = self.members.values();
         members
@@ -280,13 +281,13 @@ impl LiveMembers {
             .sum()
     }
 
-    /// Connections that were refused.
+    /// Returns the total number of connections refused.
     pub fn refusals(&self) -> u64 {
         let counts = self.members.values().map(|member| member.link.refusals());
         counts.map(|counts| counts.values().sum::<u64>()).sum()
     }
 
-    /// Bytes that all of them sent, in UDP datagrams.
+    /// Returns the total number of UDP bytes sent.
     pub fn bytes_sent(&self) -> u64 {
         let members = self.members.values();
         members.map(|member| member.link.bytes_sent()).sum()

@@ -1,4 +1,4 @@
-//! Membership agents by the hundred or thousand in one thread under one seed.
+//! Simulations and experiments for the SWIM membership, with up to thousands of agents.
 
 pub mod lifeguard;
 pub mod live;

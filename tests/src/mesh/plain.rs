@@ -1,5 +1,5 @@
-//! foca by itself, for comparison: its own settings for a local network, and nothing of ours around it. Time, latency, loss and
-//! the worst order on waking are those of [`super::World`].
+//! Simulates plain foca with its LAN settings, for comparison with our agent. Time, latency, loss and the delivery
+//! order after a pause are the same as in [`super::World`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lifeguard::{DownVerdict, Field};
 
-/// A life of a node. One that was given up returns under the next.
+/// A node id and a generation. A node that was declared down returns with the next generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Life {
     node: u64,
@@ -50,8 +50,7 @@ enum Delivery {
     Timer(Timer<Life>),
 }
 
-/// When it is due and in which order it was made, to whom, and what. Compared by the first two, which are never the same
-/// twice.
+/// A scheduled delivery, ordered by `due`: the time and a unique sequence number.
 struct Event {
     due: (Millis, u64),
     to: u64,
@@ -89,10 +88,10 @@ pub struct PlainWorld {
 }
 
 impl PlainWorld {
-    /// The nodes 1 to `count`, at rest.
+    /// Returns an idle mesh of the nodes 1 to `count`.
     ///
     /// # Panics
-    /// When `count` is 0.
+    /// Panics if `count` is 0.
     #[expect(
         clippy::expect_used,
         reason = "a mesh of nobody is a mistake of the experiment"
@@ -127,7 +126,7 @@ impl PlainWorld {
             let others = lives.iter().filter(|life| life.node != *node);
             core.apply_many(others.map(|life| Member::alive(*life)), false, &mut runtime)
                 .expect("foca takes members");
-            // Not all on the same tick.
+            // Stagger the nodes' timers.
             let jitter = Millis(world.rng.random_range(0..1_000));
             while let Some((after, timer)) = runtime.to_schedule() {
                 world.push(jitter + after.into(), *node, Delivery::Timer(timer));
@@ -166,7 +165,7 @@ impl PlainWorld {
             Delivery::Datagram(payload) => core.handle_data(&payload, &mut runtime),
             Delivery::Timer(timer) => core.handle_timer(timer, &mut runtime),
         };
-        // What it refuses it has complained about; it is the comparison's own business.
+        // foca's errors do not matter for the comparison.
         drop(outcome);
         self.perform(node, runtime);
     }

@@ -1,8 +1,8 @@
-//! Workers with sessions and jobs on a mesh, and a leader that takes the jobs of dead ones back: by the rule that leaders go
-//! by ([`SessionWatch`]), with what gossip tells the member that leads, in the state that the log leads to.
+//! Simulates how a leader reclaims the jobs of dead workers. It combines the real expiry rule ([`SessionWatch`]), the
+//! leader's view of a simulated mesh, and the real state machine.
 //!
-//! Of consensus there is this much: a leader that is frozen for longer than an election takes has been replaced by another voter,
-//! which remembers no sign of life. Keepalives go over streams: one of which a packet is lost comes later.
+//! Consensus is reduced to one rule: a leader that is frozen for longer than an election is replaced by another voter,
+//! which has no record of keepalives. Keepalives use reliable streams, so packet loss only delays them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,18 +23,18 @@ use super::trials::{End, Pauses};
 use super::world::{World, address};
 use crate::jobs::configuration;
 
-/// The rule of the leader, from its own source: it needs nothing of the crate where it belongs, and that one brings the networks
-/// along.
+/// The leader's session expiry rule. It is included by path, because depending on its crate would pull in the learning
+/// code.
 #[path = "../../../node/src/sessions/rule.rs"]
 pub mod rule;
 
-/// The first so many members vote; the others work, with one job each.
+/// The members 1 to `VOTERS` are voters. The others are workers with one job each.
 const VOTERS: u64 = 3;
-/// The leader looks this often, as the chores of a node do.
+/// The interval of the leader's checks, the same as in the real scheduler.
 const ROUND: Millis = Millis(250);
-/// A leader that is frozen for longer has lost its office.
+/// A leader that is frozen for longer than this is replaced.
 const ELECTION: Millis = Millis(1_000);
-/// A keepalive of which a packet was lost comes so much later.
+/// The retransmission delay of a keepalive whose packet was lost.
 const RESENT: Millis = Millis(300);
 /// A worker that was killed is started again after this time.
 const AWAY: Millis = Millis::from_secs(90);
@@ -42,49 +42,49 @@ const AWAY: Millis = Millis::from_secs(90);
 /// A job that was taken back from a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reclaim {
-    /// Which worker.
+    /// The worker that held the job.
     pub node: u64,
-    /// How long after its end; none if it lived, which makes it a false one.
+    /// The time since the worker died. `None` if it was alive, which makes this a false reclaim.
     pub after: Option<Millis>,
 }
 
-/// How a life ended.
+/// The time and the kind of a worker's failure.
 #[derive(Debug, Clone, Copy)]
 struct Ended {
     at: Millis,
     how: End,
 }
 
-/// The life of a worker that runs.
+/// A running worker process.
 #[derive(Debug, Clone, Copy)]
 struct Working {
     generation: u64,
     session: Option<SessionId>,
-    /// When the leader hears of it next.
+    /// The arrival time of its next keepalive.
     heard_next: Millis,
 }
 
-/// What happened to a fleet.
+/// The statistics of a [`Fleet`].
 #[derive(Debug, Default)]
 pub struct FleetRecord {
-    /// Jobs taken back, in order, with how the worker had ended.
+    /// The reclaimed jobs in order, each with the kind of its worker's failure.
     pub reclaims: Vec<(Reclaim, Option<End>)>,
-    /// Workers that were killed.
+    /// The number of workers that were killed.
     pub kills: usize,
-    /// Verdicts of members about lives that were not over.
+    /// The number of down verdicts about live processes.
     pub false_verdicts: usize,
-    /// How often another voter took over.
+    /// The number of leader changes.
     pub terms: usize,
 }
 
 impl FleetRecord {
-    /// Jobs taken from workers that lived.
+    /// Returns the number of jobs taken from live workers.
     pub fn false_reclaims(&self) -> usize {
         let taken = self.reclaims.iter();
         taken.filter(|(taken, _)| taken.after.is_none()).count()
     }
 
-    /// How long after ends of this kind the job was ready again, shortest first.
+    /// Returns the times from a failure of this kind until the job was ready again, shortest first.
     pub fn waits(&self, end: End) -> Vec<Millis> {
         let taken = self.reclaims.iter().filter(|(_, how)| *how == Some(end));
         let mut waits: Vec<_> = taken.filter_map(|(taken, _)| taken.after).collect();
@@ -93,7 +93,7 @@ impl FleetRecord {
     }
 }
 
-/// The workers of a mesh, their leader, and what the log has made of both.
+/// The workers of a simulated mesh, their leader and the replicated state.
 pub struct Fleet {
     nodes: u64,
     state: State,
@@ -109,7 +109,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Gives every member of `world` from the fourth to the last of `nodes` a session and a job.
+    /// Gives each of the members 4 to `nodes` a session and a job.
     pub fn new(world: &World, seed: u64, nodes: u64) -> Self {
         let idle = Working {
             generation: 1,
@@ -145,12 +145,12 @@ impl Fleet {
         fleet
     }
 
-    /// What has happened so far.
+    /// Returns the statistics so far.
     pub fn record(&self) -> &FleetRecord {
         &self.record
     }
 
-    /// Lets time pass.
+    /// Advances the mesh and the fleet by `length`.
     pub fn run(&mut self, world: &mut World, length: Millis) {
         let end = world.now + length;
         while world.now < end {
@@ -164,7 +164,7 @@ impl Fleet {
         }
     }
 
-    /// Ends a worker that is not frozen, and has it come back later. Which one is left to the dice.
+    /// Kills a random worker that is not frozen, and schedules its restart.
     pub fn kill(&mut self, world: &mut World, how: End) {
         let awake = self
             .workers
@@ -212,7 +212,7 @@ impl Fleet {
         }
     }
 
-    /// The leader hears those who are awake, if it is.
+    /// Delivers the keepalives that are due, unless the leader or the sender is frozen.
     fn listen(&mut self, world: &World) {
         if world.is_paused(self.leader) {
             return;
@@ -302,7 +302,7 @@ impl Fleet {
         }
     }
 
-    /// Counts verdicts about lives that are not over. There are millions of other events in a day.
+    /// Counts false down verdicts and discards all events, because a simulated day has millions.
     fn judge(&mut self, world: &mut World) {
         for (_, _, event) in std::mem::take(&mut world.events) {
             if let MeshEvent::Changed {
@@ -324,8 +324,8 @@ impl Fleet {
     }
 }
 
-/// Freezes random members by `plan` for as long as `length`, and kills a worker every `kill_every`, by turns on a living host and
-/// with its host.
+/// Freezes random members according to `plan` for `length`. Every `kill_every`, a worker dies, alternating between a
+/// killed process and a silent host.
 pub fn a_busy_time(
     world: &mut World,
     fleet: &mut Fleet,
@@ -349,7 +349,7 @@ pub fn a_busy_time(
             next_kill += kill_every;
         }
     }
-    // The last one to end is missed, too.
+    // Leave time to detect the last failure.
     fleet.run(world, AWAY);
 }
 

@@ -1,4 +1,4 @@
-//! Who loses a job, and who must not.
+//! Tests that jobs are reclaimed from dead workers and never from live ones.
 
 use riftmesh_membership::MembershipSettings;
 
@@ -26,8 +26,8 @@ fn half_an_hour(settings: MembershipSettings, plan: Pauses) -> FleetRecord {
     fleet.record
 }
 
-/// Nobody who lives loses a job, be it frozen for as long as is tolerated, and be the leader frozen too; everybody who is
-/// killed does, soon.
+/// No live worker loses a job, even if it or the leader freezes for the full pause tolerance. Every killed worker loses
+/// its job quickly.
 #[test]
 fn only_the_dead_lose_their_jobs() {
     let record = half_an_hour(MembershipSettings::default(), PLAN);
@@ -46,7 +46,7 @@ fn only_the_dead_lose_their_jobs() {
     );
 }
 
-/// A mesh that tolerates less than it is given takes jobs from the living, and is found out.
+/// Pauses longer than the tolerance do cause false reclaims, which shows that the simulation can detect them.
 #[test]
 fn false_reclaims_are_found() {
     let hasty = MembershipSettings {

@@ -1,4 +1,4 @@
-//! Short stories of three nodes, told effect by effect. The transcripts are reviewed as snapshots; rewrite them with
+//! Snapshot tests that record every effect in short scripts with up to three nodes. Update the snapshots with
 //! `INSTA_UPDATE=always`.
 
 use riftmesh_base::Millis;
@@ -53,7 +53,7 @@ fn view(world: &mut World, node: u64) {
     }
 }
 
-/// The first node finds nobody and keeps asking; the second one finds it; both know each other's description.
+/// The first node keeps trying its seeds until the second one finds it. Both then have each other's metadata.
 #[test]
 fn two_nodes_meet() {
     insta::assert_snapshot!(tell(
@@ -66,7 +66,7 @@ fn two_nodes_meet() {
     ));
 }
 
-/// A killed process on a living host: suspected, its port found closed, given up; then its next life.
+/// A killed process on a live host is suspected, found to have a closed port and declared down. Then it restarts.
 #[test]
 fn a_crash_with_evidence() {
     insta::assert_snapshot!(tell(
@@ -84,7 +84,7 @@ fn a_crash_with_evidence() {
     ));
 }
 
-/// A goodbye is told to the others and nothing more is said.
+/// A leaving node notifies the others and then sends nothing more.
 #[test]
 fn a_goodbye() {
     insta::assert_snapshot!(tell(

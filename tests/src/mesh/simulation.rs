@@ -1,4 +1,4 @@
-//! Thirty-six agents in one thread. Every test names its seeds; a failure repeats exactly.
+//! Tests of simulated meshes, mostly with 36 agents. All seeds are fixed, so failures are reproducible.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ fn formed(seed: u64) -> World {
     trials::formed(seed, NODES, 0.0)
 }
 
-/// Nodes started together through three seeds all know each other, descriptions included, within seconds; one
-/// that comes later is known everywhere as soon.
+/// Nodes that start together with three seeds have each other's metadata within seconds. So does a node that joins
+/// later.
 #[test]
 fn nodes_find_each_other() {
     for seed in 0..3 {
@@ -36,7 +36,7 @@ fn nodes_find_each_other() {
     }
 }
 
-/// A host that falls silent is down everywhere within 20 s, never before the pause tolerance, and nobody else is.
+/// A silent host is down everywhere within 20 s, but not before the pause tolerance. No other member is declared down.
 #[test]
 fn silence_is_death_after_a_while() {
     for seed in 0..5 {
@@ -54,7 +54,7 @@ fn silence_is_death_after_a_while() {
     }
 }
 
-/// A closed port is evidence: a killed process on a living host is down everywhere within 6 s, half of the time within 3.
+/// A killed process on a live host is down everywhere within 6 s, with a median of at most 3 s.
 #[test]
 fn a_closed_port_is_evidence() {
     let mut times = Vec::new();
@@ -72,7 +72,8 @@ fn a_closed_port_is_evidence() {
     assert!(times[times.len() / 2] <= Millis::from_secs(3));
 }
 
-/// When a host refuses a datagram, its port is looked at without waiting for the answer that was missed; once, and only where the member lives.
+/// A refused datagram triggers a port probe without waiting for the ack timeout. It does so only for the member's
+/// current address, and not again once the port was found closed.
 #[test]
 fn a_refused_datagram_is_looked_into() {
     let mut world = formed(1);
@@ -95,8 +96,8 @@ fn a_refused_datagram_is_looked_into() {
     assert_eq!(looks(refused(20)), 0);
 }
 
-/// What a host says to one member alone takes nobody down: it can be forged, or be another machine with the node's address. Here the
-/// node cannot object, because it is frozen for as long as is tolerated.
+/// One member's report of a closed port is not enough, because it may be forged or come from another machine with the
+/// same address. The node is frozen here, so it cannot refute.
 #[test]
 fn one_member_alone_proves_nothing() {
     for seed in 0..3 {
@@ -112,7 +113,7 @@ fn one_member_alone_proves_nothing() {
     }
 }
 
-/// A node that joins although nobody can dial it is told so within seconds, and nobody else is, however often they are frozen.
+/// A node that joins but cannot be dialled detects this within seconds. Frozen nodes never conclude the same.
 #[test]
 fn who_cannot_be_dialled_learns_it() {
     let mut world = formed(1);
@@ -130,7 +131,7 @@ fn who_cannot_be_dialled_learns_it() {
     assert_eq!(told[0].1, NodeId(NODES + 1));
 }
 
-/// A member that is less patient than the others decides for all of them, so both sides say that they differ.
+/// The shortest pause tolerance in the mesh decides for all members, so both sides report a mismatch.
 #[test]
 fn different_tolerances_are_noticed() {
     let mut world = World::new(1);
@@ -148,7 +149,7 @@ fn different_tolerances_are_noticed() {
     assert!((1..=3).map(NodeId).any(|node| said(node) == 1));
 }
 
-/// A supervisor's testimony is believed at once, if it is about the life it outlived.
+/// A supervisor's report that a process exited takes effect at once, but only for the current generation.
 #[test]
 fn testimony_ends_a_life_at_once() {
     let mut world = formed(1);
@@ -171,9 +172,9 @@ fn testimony_ends_a_life_at_once() {
     println!("everywhere after {took}");
 }
 
-/// Members frozen for 4 s up to the tolerance, three at a time and over and over, are never given up by anybody,
-/// although they first act on all their late timers when they wake. Nor do they return under another generation, as one
-/// does who was given up: foca 2.0.0 tells a member that it was, although it objected in time.
+/// Members that repeatedly freeze for up to the tolerance are never declared down, even though their overdue timers
+/// fire first when they wake. They also keep their generation, although foca 2.0.0 tells a member that it is down even
+/// if it refuted in time.
 #[test]
 fn pauses_below_the_tolerance_are_forgiven() {
     for seed in 0..2 {
@@ -193,8 +194,7 @@ fn pauses_below_the_tolerance_are_forgiven() {
     }
 }
 
-/// An observer that suspects a paused node and is then frozen itself does not act, on waking, on what the other has
-/// long denied.
+/// An observer that freezes while it suspects a member does not act on that long-refuted suspicion when it wakes.
 #[test]
 fn a_frozen_observer_condemns_nobody() {
     for seed in 0..5 {
@@ -213,9 +213,9 @@ fn a_frozen_observer_condemns_nobody() {
     }
 }
 
-/// Who is cut off from all others blames nobody but itself: once it is back, only it has had to return under another generation. That
-/// holds the second time, too, when it knows of a former life of its own and hears itself. And however often it happens, a
-/// host that falls silent afterwards is missed in time.
+/// An isolated member declares no other member down, so only it needs a new generation afterwards. This also holds the
+/// second time, when it knows its own older generation and receives its own messages. A silent host is still detected
+/// in time after many isolations.
 #[test]
 fn who_was_cut_off_condemns_nobody() {
     for seed in 0..3 {
@@ -247,8 +247,7 @@ fn who_was_cut_off_condemns_nobody() {
     }
 }
 
-/// A single message that gets through to a member that is cut off, or an echo of its own, does not make it believe that it hears the
-/// others.
+/// One stray message, or an echo of its own, does not convince an isolated member that it is connected.
 #[test]
 fn one_message_is_no_connection() {
     for from in [5, 9] {
@@ -273,7 +272,7 @@ fn one_message_is_no_connection() {
     }
 }
 
-/// A node frozen for longer is given up, and returns by itself under a new generation that all accept at once.
+/// A node frozen for longer than the tolerance is declared down, then rejoins with a new generation that all accept.
 #[test]
 fn the_wrongly_buried_return() {
     let mut world = formed(2);
@@ -292,8 +291,8 @@ fn the_wrongly_buried_return() {
     println!("back {took} after waking");
 }
 
-/// A crashed node that comes back with a higher generation at another address replaces its former life at once,
-/// down or not yet missed.
+/// A node that restarts with a higher generation at another address replaces its old identity at once, whether or not
+/// that was already declared down.
 #[test]
 fn a_new_life_replaces_the_old_one() {
     let mut world = formed(3);
@@ -315,7 +314,7 @@ fn a_new_life_replaces_the_old_one() {
     }
 }
 
-/// A node that says goodbye is `Left` everywhere within seconds, and is not missed.
+/// A node that leaves is `Left` everywhere within seconds, and never becomes `Down`.
 #[test]
 fn leaving_is_not_dying() {
     let mut world = formed(4);
@@ -329,7 +328,7 @@ fn leaving_is_not_dying() {
     println!("left everywhere after {took}");
 }
 
-/// A changed description is known everywhere within seconds, under loss.
+/// Changed metadata reaches every member within seconds, despite packet loss.
 #[test]
 fn descriptions_spread() {
     let mut world = formed(5);
@@ -346,7 +345,7 @@ fn descriptions_spread() {
     println!("described everywhere after {took}");
 }
 
-/// Two halves that gave each other up become one mesh again when the cut heals.
+/// Two halves that declared each other down merge again when the partition heals.
 #[test]
 fn halves_become_whole() {
     let mut world = formed(6);
@@ -363,7 +362,7 @@ fn halves_become_whole() {
     println!("whole {took} after the cut healed");
 }
 
-/// What an idle member sends stays small and does not grow with the mesh: views that are the same are not sent.
+/// An idle member's traffic is small and does not grow with the mesh, because identical views are not exchanged.
 #[test]
 fn gossip_is_cheap() {
     for nodes in [NODES, 4 * NODES] {
@@ -384,7 +383,7 @@ fn junk_is_refused() {
     for _ in 0..3_000 {
         let mut junk = vec![0; rng.random_range(0..200)];
         rng.fill(&mut junk[..]);
-        // Also what begins well: a valid kind of message with junk behind it.
+        // Start with a valid message kind, so that the rest is parsed.
         if let Some(first) = junk.first_mut() {
             *first %= 3;
         }
@@ -406,13 +405,13 @@ fn junk_is_refused() {
     assert_eq!(world.agent(1).view(Millis(0)).nodes, before.nodes);
 }
 
-/// Messages of authenticated but broken peers, close to real ones, do no harm that grows: no panic, and never more nodes than a
-/// mesh may have, although some of what they say is well formed and names nodes that do not exist.
+/// Mutated messages from authenticated peers cause no panic. Some are well formed and name nodes that do not exist, but
+/// the member list stays within its limit.
 #[test]
 fn broken_messages_are_bounded() {
     let mut world = World::new(10);
     world.start_all(6);
-    // While they introduce themselves, messages are full of news.
+    // Record messages while the nodes join, when they carry the most updates.
     world.run(Millis(500));
     trials::mutated_messages(&mut world, 10, 1, 100_000);
     let nodes = world.agent(1).view(world.now).nodes.len();
@@ -420,8 +419,8 @@ fn broken_messages_are_bounded() {
     assert!((7..=NODES_MAX).contains(&nodes), "{nodes}");
 }
 
-/// Of 36 members six can be dialled by nobody. They join through the seeds like all others, each finds a relay, everybody sees
-/// everybody, and a pause is forgiven them as well. One that ends is missed as soon as any other.
+/// Six of 36 members cannot be dialled. They join through the seeds, find relays, survive pauses, and their failure is
+/// detected as fast as any other.
 #[test]
 fn the_hidden_are_members() {
     for seed in 0..3 {
@@ -442,7 +441,7 @@ fn the_hidden_are_members() {
     }
 }
 
-/// When a relay ends, those behind it find another, and neither are they given up nor give they up anybody but the relay.
+/// When a relay dies, the members behind it find another. Only the relay is declared down.
 #[test]
 fn a_relay_is_replaced() {
     for seed in 0..3 {
@@ -468,14 +467,15 @@ fn a_relay_is_replaced() {
     }
 }
 
-/// One that takes a relay which nobody else can dial, as one at home may do, notices that nobody comes by and takes another.
+/// A member whose relay no other member can dial, as on a home network, notices that nothing arrives and switches
+/// relays.
 #[test]
 fn a_relay_that_nobody_else_reaches_is_given_up() {
     for seed in 0..5 {
         let mut world = World::new(seed);
         world.start_all(12);
         world.run_until(Millis::from_secs(20), "forming", World::is_complete);
-        // It is a seed, and the only one that the hidden one can dial at first.
+        // At first, node 3 is the only seed that the hidden node can dial.
         world.walled.insert(NodeId(3));
         let cuts = [1, 2].map(|seed| (NodeId(13), NodeId(seed)));
         world.cut.extend(cuts);
@@ -491,12 +491,12 @@ fn a_relay_that_nobody_else_reaches_is_given_up() {
     }
 }
 
-/// One that finds no relay judges nobody, stays out, and comes in once there is one.
+/// A hidden member without a relay declares no member down, and rejoins once it finds a relay.
 #[test]
 fn without_a_relay_nobody_is_judged() {
     let mut world = with_hidden(3);
     let others: Vec<_> = (1..=NODES).filter(|node| *node != 36).collect();
-    // It hears nobody, but is heard.
+    // Node 36 can send but not receive.
     for node in &others {
         world.cut.insert((NodeId(*node), NodeId(36)));
     }
@@ -529,7 +529,6 @@ fn with_hidden(seed: u64) -> World {
     world
 }
 
-/// One seed, one history.
 #[test]
 fn histories_repeat() {
     let history = || {

@@ -1,11 +1,11 @@
-//! How each agent last said that each node looks, in little room: a mesh of thousands has a hundred million pairs.
+//! A compact table of how each agent sees each node. Size matters, because 10,000 members have 100 million pairs.
 
 use std::collections::BTreeMap;
 
 use riftmesh_base::NodeId;
 use riftmesh_membership::{MeshEvent, NodeState};
 
-/// How an agent last said that a node looks.
+/// The state that one agent last reported for one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Standing {
     generation: u32,
@@ -14,14 +14,13 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    /// Which life of the node. Simulated ones are counted from 1 up.
     pub(super) fn generation(&self) -> u64 {
         self.generation.into()
     }
 }
 
-/// Of each node, how each observer sees it. Observers are numbered from 1 up, so that each has its place in a row; nodes may be
-/// anything that somebody was made to believe in.
+/// One row per node, indexed by the observer's id. Observer ids are small and dense. Node ids can be arbitrary, because
+/// mutated messages invent nodes.
 #[derive(Debug, Default)]
 pub(super) struct Standings(BTreeMap<NodeId, Vec<Option<Standing>>>);
 
@@ -34,7 +33,7 @@ impl Standings {
         *self.0.get(&node)?.get(place(observer))?
     }
 
-    /// Somebody who does not run any more sees nobody.
+    /// Clears the observations of a node that has stopped.
     pub(super) fn forget_observer(&mut self, observer: NodeId) {
         for row in self.0.values_mut() {
             if let Some(standing) = row.get_mut(place(observer)) {
@@ -43,7 +42,7 @@ impl Standings {
         }
     }
 
-    /// Takes note of what an agent says of the others.
+    /// Updates the table from an event of `observer`.
     pub(super) fn observe(&mut self, observer: NodeId, event: &MeshEvent) {
         match *event {
             MeshEvent::Changed {

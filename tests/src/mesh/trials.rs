@@ -1,4 +1,4 @@
-//! Experiments on meshes: how soon an end is noticed, who is given up wrongly, what being idle costs.
+//! Experiments on simulated meshes: detection time, false down verdicts and idle traffic.
 
 use std::collections::BTreeSet;
 
@@ -10,41 +10,41 @@ use riftmesh_membership::{Input, MembershipSettings, MeshEvent, NodeState};
 
 use super::world::{World, address};
 
-/// Forming takes seconds; a mesh that has not formed after this long is a failure.
+/// The timeout for forming a mesh, which normally takes seconds.
 const FORMING_MAX: Millis = Millis::from_secs(120);
-/// After forming, the news about it runs dry within this time.
+/// The time for the gossip about joins to end.
 const CALM: Millis = Millis::from_secs(10);
 
-/// How a member ends.
+/// The way in which a member fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// Its process is killed; its host lives and says that the port is closed.
+    /// The process is killed, and its host reports the port as closed.
     Killed,
-    /// Its host is cut off or loses power: silence.
+    /// The host is cut off or loses power, and sends nothing.
     Silent,
 }
 
-/// How an end was noticed, from the moment of the end.
+/// Detection times, measured from the failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Detection {
-    /// The first member gave it up.
+    /// The time until the first member declared the node down.
     pub first: Millis,
-    /// All had given it up.
+    /// The time until all members had declared it down.
     pub everywhere: Millis,
 }
 
-/// A mesh of `nodes` that has formed and come to rest.
+/// Forms a mesh of `nodes` members and runs it until it is idle.
 ///
 /// # Panics
-/// When it does not form.
+/// Panics if the mesh does not form in time.
 pub fn formed(seed: u64, nodes: u64, loss: f64) -> World {
     formed_with(MembershipSettings::default(), seed, nodes, loss)
 }
 
-/// As [`formed`], with other settings.
+/// Like [`formed`], with custom settings.
 ///
 /// # Panics
-/// When it does not form.
+/// Panics if the mesh does not form in time.
 pub fn formed_with(settings: MembershipSettings, seed: u64, nodes: u64, loss: f64) -> World {
     let mut world = World::new(seed);
     world.settings = settings;
@@ -55,7 +55,7 @@ pub fn formed_with(settings: MembershipSettings, seed: u64, nodes: u64, loss: f6
     world
 }
 
-/// A mesh of `nodes` at rest that never had to form, for sizes at which that takes too long.
+/// Returns an idle mesh without simulating the joins, which take too long for large meshes.
 pub fn acquainted(seed: u64, nodes: u64) -> World {
     let mut world = World::new(seed);
     world.start_acquainted(nodes);
@@ -63,16 +63,16 @@ pub fn acquainted(seed: u64, nodes: u64) -> World {
     world
 }
 
-/// Starts so many nodes at the same moment and gives the time until everybody knows everybody, descriptions included.
+/// Starts `nodes` nodes at once and returns the time until all have each other's metadata.
 ///
 /// # Panics
-/// When they never do.
+/// Panics if the mesh does not form in time.
 pub fn storm(world: &mut World, nodes: u64) -> Millis {
     world.start_all(nodes);
     world.run_until(FORMING_MAX, "forming", World::is_complete)
 }
 
-/// The nodes that somebody gave up since the events were last cleared, with the time.
+/// Returns the time and the subject of each down verdict since the events were last cleared.
 pub fn given_up(world: &World) -> Vec<(Millis, NodeId)> {
     let is_down = |event: &MeshEvent| match *event {
         MeshEvent::Changed { node, state, .. } => (state == NodeState::Down).then_some(node),
@@ -84,10 +84,10 @@ pub fn given_up(world: &World) -> Vec<(Millis, NodeId)> {
         .collect()
 }
 
-/// Ends a member, waits until all others have given it up, and starts it again.
+/// Kills a member, waits until all others have declared it down, and restarts it.
 ///
 /// # Panics
-/// When that takes longer than `limit`, or anybody else was given up.
+/// Panics if detection takes longer than `limit`, or if another member is declared down.
 pub fn detection(world: &mut World, node: u64, life: u64, end: End, limit: Millis) -> Detection {
     world.events.clear();
     world.hosts_answer = end == End::Killed;
@@ -112,14 +112,14 @@ pub fn detection(world: &mut World, node: u64, life: u64, end: End, limit: Milli
     Detection { first, everywhere }
 }
 
-/// How long members pause, and how often.
+/// The length and the frequency of pauses.
 #[derive(Debug, Clone, Copy)]
 pub struct Pauses {
     /// The shortest pause.
     pub shortest: Millis,
     /// The longest pause.
     pub longest: Millis,
-    /// From the beginning of one to the beginning of the next.
+    /// The interval between the starts of two pauses.
     pub every: Millis,
 }
 
@@ -139,8 +139,8 @@ pub fn pauses(world: &mut World, seed: u64, nodes: u64, plan: Pauses, count: u64
     }
 }
 
-/// Sends `node` messages like those that were overheard, with flipped bits, cut off, or with bytes of others put in, from
-/// whom they were from.
+/// Sends `node` mutated copies of recent messages, from their original senders. Mutations flip bits, truncate, and
+/// insert or replace bytes.
 pub fn mutated_messages(world: &mut World, seed: u64, node: u64, count: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let heard: Vec<Input> = world.overheard.iter().cloned().collect();
@@ -164,7 +164,7 @@ pub fn mutated_messages(world: &mut World, seed: u64, node: u64, count: u64) {
             other => other,
         };
         world.input(node, input);
-        // Timers fire too, as they would.
+        // Let timers fire in between.
         if number % 100 == 0 {
             world.run(Millis(50));
         }
@@ -188,7 +188,7 @@ fn mutated(rng: &mut StdRng, bytes: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// Bytes per second that a node of a mesh at rest sends, calls included.
+/// Measures the bytes per second that each node of an idle mesh sends, including calls.
 pub fn idle_bytes_per_second(world: &mut World, nodes: u64, span: Millis) -> u64 {
     world.bytes = 0;
     world.run(span);

@@ -1,4 +1,4 @@
-//! Many agents in one thread under one seed: a network with latency, loss and pauses, and a virtual clock.
+//! A deterministic, single-threaded simulator for membership agents, with a virtual clock, latency, loss and pauses.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -21,13 +21,13 @@ use super::standings::Standings;
 /// Messages kept in [`World::overheard`].
 const OVERHEARD_MAX: usize = 200;
 
-/// Those behind a relay give it up after this time without an answer.
+/// The time after which a node abandons an unresponsive relay.
 const RELAY_SILENCE_MAX: Millis = Millis(2_500);
 
-/// What is on its way to an agent.
+/// A pending input or call for an agent.
 enum Delivery {
     Input(Input),
-    /// A call, and who waits for its answer.
+    /// A call whose response goes back to `from`.
     Call {
         from: NodeId,
         body: Bytes,
@@ -37,7 +37,7 @@ enum Delivery {
 struct Event {
     due: Millis,
     order: u64,
-    /// The life meant; what is on its way to an earlier life at the address is lost.
+    /// The recipient. The event is dropped if that process is no longer running.
     to: NodeIdentity,
     delivery: Delivery,
 }
@@ -61,36 +61,36 @@ impl Ord for Event {
 
 struct Station {
     agent: Agent,
-    /// The incarnation of the process: which start of the node this is.
+    /// The identity that this process started with.
     life: NodeIdentity,
     paused_until: Millis,
 }
 
-/// All agents, and what happens next.
+/// A simulated mesh: the agents and their event queue.
 pub struct World {
     /// The virtual clock.
     pub now: Millis,
-    /// What agents are started with.
+    /// The settings for agents that start from now on.
     pub settings: MembershipSettings,
     /// Share of the datagrams that are lost.
     pub loss: f64,
-    /// Bytes sent, calls included, for the figures.
+    /// The total bytes sent, including calls.
     pub bytes: u64,
-    /// Datagrams sent.
+    /// The number of datagrams sent.
     pub datagrams: u64,
-    /// Whether hosts of dead processes answer "port closed".
+    /// True if the host of a dead process reports its port as closed.
     pub hosts_answer: bool,
-    /// Each change some agent noticed: when, who, what.
+    /// The events that agents reported, as (time, observer, event).
     pub events: Vec<(Millis, NodeId, MeshEvent)>,
-    /// The newest things that agents were sent, for those who want to send something like it.
+    /// The most recently delivered messages, used as templates for mutation.
     pub overheard: VecDeque<Input>,
     /// Directions in which nothing gets through: (from, to).
     pub cut: BTreeSet<(NodeId, NodeId)>,
-    /// Nodes that can dial and be answered, and that nobody can dial, without knowing it.
+    /// Nodes behind a firewall that they do not know about. They can dial out and get responses, but cannot be dialled.
     pub walled: BTreeSet<NodeId>,
     standings: Standings,
     doors: BTreeMap<SocketAddr, NodeIdentity>,
-    /// The relays of the nodes that nobody can dial.
+    /// The relay of each hidden node.
     relays: BTreeMap<NodeId, NodeIdentity>,
     stations: BTreeMap<NodeId, Station>,
     seeds: Vec<SocketAddr>,
@@ -101,12 +101,12 @@ pub struct World {
     transcript: Option<String>,
 }
 
-/// Where a node lives unless it is started elsewhere.
+/// Returns the default address of a node.
 pub fn address(node: u64) -> SocketAddr {
     ([10, 0, (node >> 8) as u8, node as u8], 7_000).into()
 }
 
-/// What a node says about itself.
+/// Returns the metadata that a simulated node gossips.
 pub fn metadata(node: u64) -> NodeMetadata {
     NodeMetadata {
         name: format!("node-{node}"),
@@ -116,7 +116,7 @@ pub fn metadata(node: u64) -> NodeMetadata {
 }
 
 impl World {
-    /// An empty world; the first three nodes are the seeds of all.
+    /// Creates an empty world. Nodes 1 to 3 serve as seeds.
     pub fn new(seed: u64) -> Self {
         Self {
             now: Millis(0),
@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    /// Writes down from now on what agents do.
+    /// Starts recording the agents' effects.
     pub fn record(&mut self) {
         self.transcript = Some(String::new());
     }
@@ -155,17 +155,17 @@ impl World {
         }
     }
 
-    /// Stops recording and gives what was recorded.
+    /// Stops recording and returns the transcript.
     pub fn pause_recording(&mut self) -> String {
         self.transcript.take().unwrap_or_default()
     }
 
-    /// Goes on recording after `so_far`.
+    /// Resumes recording, appending to `so_far`.
     pub fn resume_recording(&mut self, so_far: String) {
         self.transcript = Some(so_far);
     }
 
-    /// Starts a node, or another life of it.
+    /// Starts or restarts a node.
     pub fn start(&mut self, node: u64, generation: u64, address: SocketAddr) {
         self.prepare(node, generation, address);
         let now = self.now;
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// Puts a node in its place, or another life of it, that does nothing yet.
+    /// Creates a node's agent without starting it, and replaces any previous process of that node.
     #[expect(clippy::expect_used, reason = "the description is a short literal")]
     fn prepare(&mut self, node: u64, generation: u64, address: SocketAddr) {
         let life = NodeIdentity {
@@ -199,17 +199,17 @@ impl World {
         self.doors.insert(address, life);
     }
 
-    /// Starts a node that nobody can dial, or another life of it.
+    /// Starts or restarts a hidden node, which cannot be dialled and needs a relay.
     pub fn start_hidden(&mut self, node: u64, generation: u64) {
         self.start(node, generation, relayed::nowhere(NodeId(node)));
     }
 
-    /// The relay of a node that nobody can dial.
+    /// Returns the relay of a hidden node.
     pub fn relay_of(&self, node: u64) -> Option<u64> {
         self.relays.get(&NodeId(node)).map(|life| life.node.0)
     }
 
-    /// Starts the nodes 1 to `count` as members that have known one another for a while, not all on the same tick.
+    /// Starts the nodes 1 to `count` as an already formed mesh, with staggered timers.
     pub fn start_acquainted(&mut self, count: u64) {
         for node in 1..=count {
             self.prepare(node, 1, address(node));
@@ -233,7 +233,7 @@ impl World {
                 }
             }
             self.perform(node, effects);
-            // Everybody noticing everybody is no news.
+            // Discard the events about the initial members.
             self.events = Vec::new();
         }
     }
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// Ends the process without a word.
+    /// Kills a node's process without notice.
     pub fn kill(&mut self, node: u64) {
         if let Some(station) = self.stations.remove(&NodeId(node)) {
             self.doors.remove(&station.life.address);
@@ -267,7 +267,7 @@ impl World {
         }
     }
 
-    /// Those behind a relay notice after a while that it is gone.
+    /// Detaches the nodes behind `relay`, and notifies them after a timeout.
     fn silence_relay(&mut self, relay: NodeIdentity) {
         let behind: Vec<_> = self
             .relays
@@ -284,7 +284,7 @@ impl World {
         }
     }
 
-    /// Attaches a node that nobody can dial to the quickest of those that answer it.
+    /// Attaches a hidden node to the reachable candidate with the lowest round-trip time.
     fn seek_relay(&mut self, life: NodeIdentity, candidates: &[Target]) {
         self.relays.remove(&life.node);
         let mut quickest: Option<(Millis, NodeIdentity)> = None;
@@ -309,25 +309,25 @@ impl World {
         self.push(after, life, Delivery::Input(Input::Relayed { relay }));
     }
 
-    /// Whether messages of one node get to the other, which must not be frozen to answer one that it relays.
+    /// True if `from` is running and not frozen, and its link to `to` is not cut.
     fn is_open(&self, from: NodeId, to: NodeId) -> bool {
         let awake = |station: &Station| station.paused_until <= self.now;
         !self.cut.contains(&(from, to)) && self.stations.get(&from).is_some_and(awake)
     }
 
-    /// Whether this life of a node runs, frozen or not.
+    /// True if this generation of the node is running, even if frozen.
     pub fn is_running(&self, node: u64, generation: u64) -> bool {
         let station = self.stations.get(&NodeId(node));
         station.is_some_and(|station| station.life.generation == generation)
     }
 
-    /// Whether a node is frozen now.
+    /// True if the node is frozen now.
     pub fn is_paused(&self, node: u64) -> bool {
         let station = self.stations.get(&NodeId(node));
         station.is_some_and(|station| station.paused_until > self.now)
     }
 
-    /// Whether a node counts this life of another, or a later one, as gone: dead, or out by its own word.
+    /// True if `observer` sees this or a later generation of `node` as down or left.
     pub fn counts_out(&self, observer: u64, node: u64, generation: u64) -> bool {
         let seen = self.standings.get(NodeId(observer), NodeId(node));
         seen.is_some_and(|seen| {
@@ -344,15 +344,15 @@ impl World {
         }
     }
 
-    /// A running node's agent.
+    /// Returns a running node's agent.
     ///
     /// # Panics
-    /// When the node does not run.
+    /// Panics if the node is not running.
     pub fn agent(&self, node: u64) -> &Agent {
         &self.stations[&NodeId(node)].agent
     }
 
-    /// Lets this much time pass.
+    /// Advances the simulation by `length`.
     pub fn run(&mut self, length: Millis) {
         let end = self.now + length;
         while let Some(Reverse(event)) = self.queue.peek()
@@ -367,10 +367,10 @@ impl World {
         self.now = end;
     }
 
-    /// Runs until `done` and gives how long it took.
+    /// Runs until `done` is true and returns the elapsed time.
     ///
     /// # Panics
-    /// When `limit` is reached first.
+    /// Panics if `limit` is reached first.
     pub fn run_until(&mut self, limit: Millis, what: &str, done: impl Fn(&Self) -> bool) -> Millis {
         let start = self.now;
         while !done(self) {
@@ -380,7 +380,7 @@ impl World {
         self.now.since(start)
     }
 
-    /// How `node` looks to every other running node.
+    /// Returns the distinct (generation, state) pairs that the other running nodes see for `node`.
     pub fn seen_by_others(&self, node: u64) -> BTreeSet<(Option<u64>, Option<NodeState>)> {
         let others = self.stations.keys().filter(|other| other.0 != node);
         others
@@ -389,12 +389,12 @@ impl World {
             .collect()
     }
 
-    /// Whether `node` looks like this to every other running node.
+    /// True if every other running node sees `node` with this generation and state.
     pub fn everybody_sees(&self, node: u64, generation: u64, state: NodeState) -> bool {
         self.seen_by_others(node) == [(Some(generation), Some(state))].into()
     }
 
-    /// Whether every running node sees every other one, description included, and none as gone.
+    /// True if every running node sees every other as alive or suspect, and has its metadata.
     pub fn is_complete(&self) -> bool {
         let is_known = |observer: NodeId, node: NodeId| {
             self.standings.get(observer, node).is_some_and(|standing| {
@@ -417,7 +417,7 @@ impl World {
             return;
         }
         if station.paused_until > self.now {
-            // The worst order on waking: first all that was waited for, then what was heard.
+            // Use the worst order after a pause: overdue timers fire before queued messages arrive.
             let is_timer = matches!(event.delivery, Delivery::Input(Input::Timer(_)));
             let due = station.paused_until + Millis(if is_timer { 0 } else { 50 });
             self.queue.push(Reverse(Event { due, ..event }));
@@ -525,7 +525,7 @@ impl World {
         }
     }
 
-    /// Over a relay, which passes it on if whom it is for is still attached to it.
+    /// Sends through a relay, which delivers only if the recipient is still attached to it.
     fn send_through(&mut self, from: NodeId, route: Route, delivery: Delivery) {
         let relay = route
             .relay
@@ -545,7 +545,7 @@ impl World {
         }
     }
 
-    /// To a life by the way that a call of it came, or that its address names.
+    /// Delivers directly to a process unless the link is cut. Ignores firewalls, which let responses through.
     fn answer(&mut self, from: NodeId, to: NodeIdentity, delivery: Delivery) {
         if self.cut.contains(&(from, to.node)) {
             return;
