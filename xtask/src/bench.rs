@@ -9,10 +9,10 @@ use serde_json::{Map, Value};
 
 use crate::shell;
 
-/// Where the figures are kept, relative to the root.
+/// The results file, relative to the repository root.
 pub const HISTORY: &str = "bench/history.ndjson";
 
-/// A benchmark program: an example that prints its figures on standard output, one a line, as JSON objects or for people.
+/// A benchmark: an example program that prints one result per line, as JSON or as plain text.
 struct Program {
     folder: &'static str,
     example: &'static str,
@@ -41,7 +41,7 @@ const PROGRAMS: &[Program] = &[
     },
 ];
 
-/// What to run and how to label it.
+/// The arguments of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub struct BenchArguments {
     /// Only programs whose `folder/example` contains this text, such as `rules`.
@@ -49,7 +49,7 @@ pub struct BenchArguments {
     /// The day of the run, `YYYY-MM-DD`; today, in UTC, if not given.
     #[arg(long, value_parser = parse_date)]
     date: Option<String>,
-    /// Options for the programs, after `--`; the head of each program's source lists its own.
+    /// Options for the programs, after `--`; each program's module comment lists its options.
     #[arg(last = true)]
     options: Vec<String>,
 }
@@ -93,7 +93,7 @@ pub fn run(root: &Path, arguments: &BenchArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The day, asked of the system's `date`: chores read no clock of their own.
+/// Returns today's UTC date from the `date` command, because `tidy` bans reading the clock directly.
 fn today(root: &Path) -> anyhow::Result<String> {
     let date = shell::capture(root, "date", &["-u", "+%Y-%m-%d"])?;
     parse_date(date.trim())
@@ -115,7 +115,7 @@ fn labels(root: &Path, date: &str) -> anyhow::Result<Map<String, Value>> {
     Ok(labels)
 }
 
-/// Processor and core count; "unknown" is a value.
+/// Returns the CPU model, if known, and the core count.
 fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -126,8 +126,8 @@ fn machine() -> String {
     format!("{model}, {cores} cores")
 }
 
-/// The lines of `output`, each as a record with the labels and the program's name in front. A line for people is kept
-/// as it is under `text`.
+/// Turns each line of `output` into a JSON record with the labels and the program's name. A line that is not JSON is
+/// stored under `text`.
 fn label(output: &str, program: &str, labels: &Map<String, Value>) -> anyhow::Result<String> {
     let mut lines = String::new();
     for line in output.lines().filter(|line| !line.trim().is_empty()) {
@@ -174,7 +174,6 @@ fn parse_date(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    /// Every figure says when, on what and from which revision it came.
     #[test]
     fn figures_are_labelled() {
         let mut labels = Map::new();

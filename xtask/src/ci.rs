@@ -1,4 +1,4 @@
-//! What has to pass before a change lands, short of `cargo test`, which `.ci/run` calls itself.
+//! The checks that must pass before a merge, except for `cargo test`, which `.ci/run` runs itself.
 
 use std::path::Path;
 
@@ -25,10 +25,10 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     lint(root)
 }
 
-/// Clippy and the documentation, with every warning an error.
+/// Runs clippy and rustdoc with warnings denied.
 ///
 /// # Errors
-/// Names the tool that is missing, or the check that failed.
+/// Names the missing tool or the failed check.
 pub fn lint(root: &Path) -> anyhow::Result<()> {
     step("clippy");
     let setup = "install it with `rustup component add clippy`";
@@ -53,9 +53,8 @@ pub fn lint(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Licences, bans and duplicate sources, where `cargo-deny` is installed: it is the one tool of this list that does
-/// not come with the toolchain, and a clean machine must be able to run the rest. Advisories need a download, so
-/// they are a command of their own: `cargo deny check advisories`.
+/// Checks licences, bans and sources with `cargo-deny`. Skipped if it is not installed, because it is not part of the
+/// toolchain. Advisories need a download, so run `cargo deny check advisories` separately.
 fn deny(root: &Path) -> anyhow::Result<()> {
     if !shell::answers("cargo", &["deny", "--version"]) {
         eprintln!("skipped: cargo-deny is not installed (`cargo install --locked cargo-deny`)");

@@ -7,10 +7,12 @@ use anyhow::ensure;
 
 use crate::shell;
 
-/// Features that the code for GPUs is built with, and the packages that have them. Without `autotune` every convolution
-/// runs the slowest kernel there is, without `fusion` each small operation is a kernel of its own, without
-/// `persistence` every job compiles and tunes its kernels anew, and without `cpp` they are compiled by LLVM, which uses
-/// less of the hardware.
+/// The (package, feature) pairs that a GPU build needs.
+///
+/// - Without `autotune`, every convolution uses the slowest kernel.
+/// - Without `fusion`, each small operation is a separate kernel.
+/// - Without `persistence`, every job compiles and tunes its kernels again.
+/// - Without `cpp`, LLVM compiles the kernels, and uses less of the hardware.
 const GPU_FEATURES: [(&str, &str); 4] = [
     ("burn-cubecl", "autotune"),
     ("burn-cubecl", "fusion"),
@@ -18,10 +20,10 @@ const GPU_FEATURES: [(&str, &str); 4] = [
     ("cubecl-cuda", "cpp"),
 ];
 
-/// Checks that builds without a GPU do not compile burn, and that builds for GPUs have all of [`GPU_FEATURES`].
+/// Checks that CPU builds do not compile burn, and that GPU builds have all of [`GPU_FEATURES`].
 ///
 /// # Errors
-/// Names what is wrong, or cargo cannot resolve the packages.
+/// Fails if either check fails, or if cargo cannot resolve the packages.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     let burn = burn_packages(&resolved(root, &[])?);
     ensure!(
@@ -38,7 +40,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The packages that the program is built from, one a line, as `name version [features]`.
+/// Lists the binary's dependencies, one per line, as `name version [features]`.
 fn resolved(root: &Path, options: &[&str]) -> anyhow::Result<String> {
     let tree = "tree --locked --package riftmesh --edges normal --prefix none --format";
     let mut arguments: Vec<&str> = tree.split(' ').collect();
@@ -70,7 +72,7 @@ fn missing_gpu_features(resolved: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// The first lines are what cargo printed while the fast kernels were missing.
+    /// `slow` is real cargo output from a build without these features.
     #[test]
     fn a_lost_feature_is_found() {
         let slow = "burn-cubecl v0.22.1 [cuda,std]\ncubecl-cuda v0.11.3 [std]";

@@ -1,4 +1,4 @@
-//! Packs what a GPU machine needs to be measured: one program built for CUDA and one script.
+//! Packs a CUDA build and a benchmark script into an archive for a GPU machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,23 +8,23 @@ use toml::{Table, Value};
 
 use crate::shell;
 
-/// Where everything is made, relative to the root.
+/// The output directory, relative to the repository root.
 const FOLDER: &str = "target/gpu";
-/// What the archive unpacks to.
+/// The archive's top-level directory.
 const PACKAGE: &str = "riftmesh-gpu";
-/// The script that measures, relative to the root.
+/// The benchmark script, relative to the repository root.
 const SCRIPT: &str = "bench/gpu.sh";
-/// Largest archive: rented machines are often fed over slow links.
+/// The maximum archive size, because uploads to rented machines are often slow.
 const BYTES_MAX: u64 = 60 << 20;
 
-/// What to pack.
+/// The arguments of `cargo xtask gpu`.
 #[derive(clap::Args)]
 pub struct GpuArguments {
-    /// Take an ordinary build for the CPU instead, and run script and program here, briefly: they are in order then
+    /// Use a CPU build instead and run the benchmark here briefly, as a smoke test
     #[arg(long)]
     cpu: bool,
-    /// Folder of a package that takes the place of `cubecl-llvm`, for machines that cannot download the LLVM it wants
-    /// to be built with. Nothing in it is used: kernels are compiled by CUDA's own compiler in every build
+    /// A stub package that replaces `cubecl-llvm`, for machines that cannot download LLVM. Its code never runs, because
+    /// CUDA's own compiler builds the kernels
     #[arg(long, value_name = "DIR", conflicts_with = "cpu")]
     llvm_stand_in: Option<PathBuf>,
 }
@@ -93,7 +93,7 @@ fn fill(root: &Path, package: &Path, program: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A copy of the sources that needs no LLVM. The product's own manifests stay as they are.
+/// Copies the sources and patches the copy to need no LLVM. The repository's manifests are not changed.
 fn patched_copy(root: &Path, stand_in: &Path) -> anyhow::Result<PathBuf> {
     let stand_in = text(&std::path::absolute(stand_in)?)?;
     let copy = root.join(FOLDER).join("source");
@@ -115,7 +115,7 @@ fn patched_copy(root: &Path, stand_in: &Path) -> anyhow::Result<PathBuf> {
     Ok(copy)
 }
 
-/// Has the workspace take the package in `folder` for `cubecl-llvm`.
+/// Adds a `[patch]` that replaces `cubecl-llvm` with the package in `folder`.
 fn replace_llvm(manifest: &mut Table, folder: &str) -> anyhow::Result<()> {
     let package = table([("cubecl-llvm", table([("path", folder.into())]))]);
     let replaced = manifest.insert("patch".to_owned(), table([("crates-io", package)]));
@@ -139,7 +139,7 @@ fn change(path: &Path, act: impl FnOnce(&mut Table) -> anyhow::Result<()>) -> an
     write_changed(path, toml::to_string(&manifest)?.as_bytes())
 }
 
-/// Leaves a file alone that is as it should be: cargo goes by its time.
+/// Writes the file only if its contents differ, because a new modification time makes cargo rebuild.
 fn write_changed(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let context = || path.display().to_string();
     if fs::read(path).is_ok_and(|known| known == bytes) {
@@ -160,7 +160,7 @@ fn text(path: &Path) -> anyhow::Result<String> {
 mod tests {
     use super::*;
 
-    /// The manifest as it is can be changed, and the package that is replaced is one that builds for CUDA use.
+    /// The real manifest can be patched, and `cubecl-llvm` is still a dependency.
     #[test]
     fn llvm_can_be_replaced() {
         let mut workspace: Table = include_str!("../../Cargo.toml").parse().unwrap();

@@ -1,6 +1,7 @@
-//! Repository chores, in the product's language: `cargo xtask ci | lint | tidy | bench | netns | plots | soak | mutants`.
+//! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | plots | soak | mutants`.
 //!
-//! None of them edits the sources; `bench` appends to `bench/history.ndjson`, `plots` draws in `docs/mesh`.
+//! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/mesh` and
+//! `docs/learning`.
 
 mod bench;
 mod ci;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Repository chores of riftmesh.
+/// Development tasks for riftmesh.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 struct Arguments {
@@ -27,23 +28,24 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// What has to pass before a change lands, short of the tests: format, tidy, features, deny, lint.
+    /// Runs all pre-merge checks except the tests: format, tidy, features, deny, lint.
     Ci,
-    /// Clippy and the documentation, with every warning an error.
+    /// Runs clippy and rustdoc with warnings denied.
     Lint,
-    /// The rules of this repository that no other tool knows: crate graph, file lengths, banned names, links.
+    /// Checks this repository's own rules: crate graph, file lengths, comment width, banned names, links.
     Tidy,
     /// Runs the benchmark programs and appends their figures to `bench/history.ndjson`.
     Bench(bench::BenchArguments),
-    /// Nodes in network namespaces, on addresses of their own: NAT, cuts, loss, moves, and the README's walkthrough. Needs root.
+    /// Tests nodes in network namespaces: NAT, partitions, loss, address changes, and the README's walkthrough. Needs
+    /// root.
     Netns(netns::NetnsArguments),
     /// Packs a build for CUDA with the script that measures a GPU machine.
     Gpu(gpu::GpuArguments),
-    /// Draws the mesh's newest figures for `docs/mesh.md`.
+    /// Plots the newest mesh and learning results for the documentation.
     Plots,
     /// Runs seeds of the simulation, or rounds of killing all voters, for a long time.
     Soak(soak::SoakArguments),
-    /// Breaks rules on purpose, one by one, and wants to see each noticed.
+    /// Enables deliberate bugs one by one and checks that the tests detect each.
     Mutants,
 }
 
@@ -69,8 +71,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The folder above this crate's: where cargo runs it from, and not where it was compiled, which may be another checkout
-/// that shares the target directory.
+/// Returns the parent of this crate's directory. Prefers the run-time path, because the binary may have been compiled
+/// in another checkout that shares the target directory.
 fn repository_root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     let package = package.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")));

@@ -1,4 +1,4 @@
-//! Real nodes on addresses of their own, in network namespaces: the story of eight machines, then the README's walkthrough.
+//! Tests real nodes in network namespaces: an eight-machine scenario, then the README's walkthrough.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 
 use crate::shell;
 
-/// Where the binaries are.
+/// The arguments of `cargo xtask netns`.
 #[derive(clap::Args)]
 pub struct NetnsArguments {
     /// The folder with `riftmesh` and `riftmesh-jepsen`, such as `target/release`. Default: that of this program, where
@@ -15,10 +15,10 @@ pub struct NetnsArguments {
     binaries: Option<PathBuf>,
 }
 
-/// Runs both. Where the machine does not permit namespaces it says so and is content.
+/// Runs both tests. Prints a notice and succeeds if this machine does not support namespaces.
 ///
 /// # Errors
-/// A binary is missing, or something is not as it should be.
+/// Fails if a binary is missing or a test fails.
 pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
     if let Some(reason) = missing(root) {
         eprintln!("SKIPPED: no nodes in network namespaces: {reason}");
@@ -47,14 +47,14 @@ pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
     let files = store.to_str().context("a path that is no text")?;
     eprintln!("== eight machines, one of them behind NAT");
     let eight = ["mesh", "--binary", &node, "--folder", files];
-    // Kept when it fails, for the logs in it.
+    // On failure, the directory is kept for its logs.
     shell::run(root, &harness, &eight, &[], "")?;
     std::fs::remove_dir_all(&store).with_context(|| format!("cannot remove {files}"))?;
     eprintln!("== three machines by hand, as the README has it");
     shell::run(root, "bash", &["bench/three_machines.sh", &node], &[], "")
 }
 
-/// What this machine lacks.
+/// Returns the reason that this machine cannot run the tests, if any.
 fn missing(root: &Path) -> Option<String> {
     let tools = [
         ("unshare", "--version", "util-linux"),

@@ -1,4 +1,4 @@
-//! Draws figures of `bench/history.ndjson` for the documents: the newest of each kind.
+//! Plots the newest results from `bench/history.ndjson` for the documentation.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,15 +7,15 @@ use anyhow::{Context, ensure};
 use plotters::prelude::*;
 use serde_json::{Map, Value};
 
-/// Where the drawings are, relative to the root.
+/// The output directories, relative to the repository root.
 const MESH: &str = "docs/mesh";
 const LEARNING: &str = "docs/learning";
-/// Width and height of a drawing, in pixels.
+/// The width and height of a plot, in pixels.
 const SIZE: (u32, u32) = (860, 420);
 
-/// What makes the figures of learning.
+/// The `program` label of learning results.
 const PROOFS: &str = "bench/proofs";
-/// What to run for figures.
+/// The commands that produce the results, for error messages.
 const PROOFS_SOURCE: &str = "python3 bench/proofs.py";
 const MESH_SOURCE: &str = "cargo xtask bench mesh";
 
@@ -28,22 +28,22 @@ struct Line {
     points: Vec<(f64, f64)>,
 }
 
-/// A drawing whose x axis is logarithmic.
+/// A plot with a logarithmic x axis.
 struct Drawing {
     folder: &'static str,
     file: String,
     title: String,
-    /// Which benchmark the figures come from.
+    /// The command that produces the plot's data.
     source: &'static str,
     x: &'static str,
     y: &'static str,
     lines: Vec<Line>,
 }
 
-/// Draws all of them.
+/// Writes all plots.
 ///
 /// # Errors
-/// The history cannot be read or lacks the figures, or a drawing cannot be written.
+/// Fails if the history is unreadable or lacks results, or if a plot cannot be written.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     let path = root.join(crate::bench::HISTORY);
     let text = std::fs::read_to_string(&path)
@@ -61,7 +61,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The last record of each experiment under the same conditions.
+/// Returns the newest record for each combination of program and parameters.
 fn newest(history: &str) -> anyhow::Result<Vec<Figures>> {
     let conditions = [
         "experiment",
@@ -168,7 +168,7 @@ fn mesh(figures: &[Figures]) -> Vec<Drawing> {
     ]
 }
 
-/// The champion's rating over the time, one drawing for each configuration and a line for each seed.
+/// Plots the champion's rating over time, with one plot per configuration and one line per seed.
 fn learning(figures: &[Figures]) -> Vec<Drawing> {
     let mut drawings = BTreeMap::new();
     for run in figures {
@@ -204,7 +204,7 @@ fn curve(run: &Figures) -> Vec<(f64, f64)> {
     points.filter_map(point).collect()
 }
 
-/// The points of those figures that fulfil the conditions, from left to right.
+/// Returns a line through the records that match `conditions`, sorted by x.
 fn line(
     figures: &[Figures],
     name: &str,
@@ -296,7 +296,7 @@ mod tests {
 {"program":"bench/proofs","figures":{"configuration":"hex8_2p","seed":1,"curve":[[1.5,-20],[30,400]]}}
 {"program":"bench/proofs","figures":{"configuration":"hex8_2p","seed":2,"curve":[[2,100],[30,500]]}}"#;
 
-    /// The newest figure of each size is drawn, and only those of the mesh; each run of learning is a line.
+    /// Only the newest mesh result for each size is plotted, and each learning run is a separate line.
     #[test]
     fn the_newest_figures_are_drawn() {
         let figures = newest(HISTORY).unwrap();
@@ -314,7 +314,7 @@ mod tests {
         assert!(ratings.draw().unwrap().contains("hex8_2p"));
     }
 
-    /// Without figures there is an error that says how to get them, and no empty drawing.
+    /// Missing data is an error that names the benchmark to run.
     #[test]
     fn nothing_is_not_drawn() {
         assert!(learning(&[]).is_empty());

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-/// `program` in the repository's root, without what cargo told this program about itself: build scripts that look at such variables would
-/// run again, and everything above them be compiled again, whenever cargo is called from here and by hand in turns.
+/// Builds a command that runs in `root`, without the variables that cargo set for this package. Some build scripts
+/// watch them, so alternating between xtask and plain cargo would cause rebuilds.
 fn command(root: &Path, program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
     command
@@ -23,10 +23,10 @@ fn command(root: &Path, program: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs `program` with its output shown; `setup` is what to do when it cannot be started.
+/// Runs `program` with inherited output. `setup` is the hint to show if it cannot be started.
 ///
 /// # Errors
-/// When it cannot be started or does not succeed; the message holds the command line.
+/// Fails if the program cannot be started or exits with an error.
 pub fn run(
     root: &Path,
     program: &str,
@@ -46,10 +46,10 @@ pub fn run(
     Ok(())
 }
 
-/// Runs `program` and gives its standard output; its standard error is shown.
+/// Runs `program` and returns its stdout. Its stderr is inherited.
 ///
 /// # Errors
-/// As [`run`], and when the output is not UTF-8.
+/// Fails like [`run`], or if the output is not UTF-8.
 pub fn capture(root: &Path, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let line = format!("{program} {}", arguments.join(" "));
     let output = command(root, program, arguments)
@@ -62,7 +62,7 @@ pub fn capture(root: &Path, program: &str, arguments: &[&str]) -> anyhow::Result
     String::from_utf8(output.stdout).with_context(|| format!("`{line}` did not print UTF-8"))
 }
 
-/// Whether `program` answers these arguments with success. Its output is not shown.
+/// True if `program` exits successfully with these arguments. Its output is discarded.
 pub fn answers(program: &str, arguments: &[&str]) -> bool {
     Command::new(program)
         .args(arguments)
@@ -77,7 +77,7 @@ pub fn answers(program: &str, arguments: &[&str]) -> bool {
 mod tests {
     use super::*;
 
-    /// Cargo would take the variables of this test for a change of its own surroundings.
+    /// A nested cargo would treat these variables as a changed environment and rebuild.
     #[test]
     fn nobody_hears_what_cargo_told_us() {
         assert!(std::env::var_os("CARGO_PKG_NAME").is_some());

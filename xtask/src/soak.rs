@@ -1,4 +1,4 @@
-//! Long runs by hand.
+//! Long-running tests that are started manually.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use crate::shell;
 
-/// What runs for long.
+/// The soak test to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Subject {
     /// Voters under simulated faults, one process per seed.
@@ -15,22 +15,22 @@ enum Subject {
     KillAll,
 }
 
-/// A long run.
+/// The arguments of `cargo xtask soak`.
 #[derive(Args)]
 pub struct SoakArguments {
-    /// What.
+    /// The test to run.
     #[arg(value_enum)]
     subject: Subject,
-    /// Which seeds of `sim`, as `A..B`, B excluded.
+    /// The seeds for `sim`, as `A..B` with B excluded.
     #[arg(long, default_value = "0..1000")]
     seeds: String,
     /// Rounds of `kill-all`.
     #[arg(long, default_value_t = 200)]
     rounds: u64,
-    /// How long at most: `90s`, `30m`, `1h`.
+    /// The time limit for `sim`: `90s`, `30m`, `1h`.
     #[arg(long = "for", default_value = "1h")]
     time: String,
-    /// Processes at once; all cores unless told.
+    /// The number of parallel processes; one per core by default.
     #[arg(long)]
     jobs: Option<usize>,
     /// Runs each seed twice and compares the traces.
@@ -38,10 +38,10 @@ pub struct SoakArguments {
     twice: bool,
 }
 
-/// Runs it, with lines of progress, and ends with a summary.
+/// Runs a soak test, printing progress and a summary.
 ///
 /// # Errors
-/// When something was found, or the program does not build.
+/// Fails if the test fails or does not build.
 pub fn run(root: &Path, arguments: &SoakArguments) -> anyhow::Result<()> {
     match arguments.subject {
         Subject::Sim => simulate(root, arguments),
@@ -85,11 +85,11 @@ fn simulate(root: &Path, arguments: &SoakArguments) -> anyhow::Result<()> {
     shell::run(root, "cargo", &line, &[], "")
 }
 
-/// Breaks rules on purpose, one by one: those of consensus under the feature `mutants`, those of the state machine in
-/// the log world, which carries them always.
+/// Checks that the tests detect each deliberate bug. The Raft bugs need the feature `mutants`. The state machine bugs
+/// are always compiled into `log_world`.
 ///
 /// # Errors
-/// When one goes unnoticed, or the program does not build.
+/// Fails if a bug goes undetected or the tests do not build.
 pub fn mutants(root: &Path) -> anyhow::Result<()> {
     let package = ["test", "--locked", "-p", "riftmesh-tests"];
     let log_world = ["--lib", "planted_bugs_are_found"];

@@ -1,4 +1,4 @@
-//! Names that must not occur, each with what to use instead.
+//! Bans certain identifiers and leftover markers, and suggests replacements.
 
 use super::Finding;
 use super::tokens::{find, pattern};
@@ -7,7 +7,7 @@ use super::tree::{SourceFile, SourceTree};
 /// A token sequence that must not occur in product code.
 struct Ban {
     code: &'static str,
-    /// Why, and what to use instead.
+    /// The reason for the ban, and the replacement.
     instead: &'static str,
     /// Path prefixes it applies to; empty for all.
     within: &'static [&'static str],
@@ -16,7 +16,7 @@ struct Ban {
 }
 
 const EVERYWHERE: &[&str] = &[];
-/// Crates whose every run has to be repeatable from its arguments.
+/// Code that must be deterministic.
 const PURE: &[&str] = &[
     "rules/src/",
     "search/src/",
@@ -69,7 +69,7 @@ const BANS: &[Ban] = &[
         code: "SystemTime::now",
         instead: CLOCK,
         within: EVERYWHERE,
-        // The harness compares its time with what nodes wrote down, and shares no code with them.
+        // The Jepsen harness compares its clock with the nodes' timestamps, and shares no code with them.
         except: &["base/src/time.rs", "jepsen/src/mesh/sightings.rs"],
     },
     Ban {
@@ -105,7 +105,7 @@ const BANS: &[Ban] = &[
     within(REPLICATED, "f64", FLOAT),
 ];
 
-/// Leftover reminders; written in two parts so that this file does not find itself.
+/// Markers of unfinished work, split in two so that this file does not match them.
 const REMINDERS: &[&str] = &[
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
@@ -119,7 +119,7 @@ impl Ban {
     }
 }
 
-/// Banned names in product code.
+/// Reports banned identifiers in non-test code.
 pub fn banned_code(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for ban in BANS {
@@ -133,7 +133,7 @@ pub fn banned_code(tree: &SourceTree) -> Vec<Finding> {
     findings
 }
 
-/// Leftover reminders in sources and documents, as whole words, and ignored tests.
+/// Reports markers of unfinished work in sources and documents, and ignored tests.
 pub fn banned_text(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in &tree.files {
@@ -180,7 +180,7 @@ mod tests {
         }
     }
 
-    /// Exceptions are by path, tests are their own masters, and a bounded channel is none of our business.
+    /// Excepted paths, test files and bounded channels are not reported.
     #[test]
     fn exceptions_hold() {
         let tree = SourceTree::of(&[
@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(banned_code(&tree), []);
     }
 
-    /// Also inside a test module, where they live.
+    /// The attribute is found even inside a test module, which the tokeniser skips.
     #[test]
     fn ignored_tests_are_found() {
         let source = "#[cfg(test)]\nmod tests {\n    #[ignore = \"slow\"]\n    fn f() {}\n}";
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(findings.iter().map(|f| f.line).collect::<Vec<_>>(), [3]);
     }
 
-    /// Reminders are words, wherever they stand.
+    /// Markers match only as whole words.
     #[test]
     fn reminders_are_found() {
         let text = format!("// fine\n// {}: later", REMINDERS[0]);

@@ -1,10 +1,10 @@
-//! Imports go one way: the drawn list of edges between crates, and what pure crates may not depend on.
+//! Checks the dependencies between workspace crates, and that pure crates depend on nothing that does I/O.
 
 use super::Finding;
 use super::tokens::{find, pattern};
 use super::tree::SourceTree;
 
-/// Folder of a member, and the members it may depend on. A new edge is rare and argued: write an ADR with it.
+/// Each member's folder, and the members that it may depend on. A new edge needs an ADR.
 const EDGES: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("rules", &["base"]),
@@ -17,7 +17,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("membership", &["base", "transport"]),
     ("membership/fuzz", &["base", "membership"]),
     ("raft", &["base", "statemachine", "storage", "transport"]),
-    // What a program compiles that talks to a cluster.
+    // Every client program compiles these.
     ("api", &["base", "rules", "search", "statemachine"]),
     (
         "node",
@@ -50,9 +50,9 @@ const EDGES: &[(&str, &[&str])] = &[
             "raft",
         ],
     ),
-    // A black box: it may name things the way clients do, and nothing more.
+    // A black-box test, which may share only the basic types.
     ("jepsen", &["base"]),
-    // With jepsen's disks under the product's log.
+    // Uses jepsen's faulty disk to test the log.
     (
         "tests",
         &[
@@ -70,9 +70,9 @@ const EDGES: &[(&str, &[&str])] = &[
 
 /// Crates that take time, randomness and I/O as arguments.
 const PURE: &[&str] = &["base", "rules", "search", "statemachine"];
-/// Modules with the same duty inside a crate that also has a driver.
+/// Pure modules inside crates that also do I/O.
 const PURE_MODULES: &[&str] = &["membership/src/agent/"];
-/// What drags in a runtime, a network, a disk or a device.
+/// Dependencies that bring in a runtime, networking, disk access or a device.
 const IMPURE: &[&str] = &[
     "tokio",
     "quinn",
@@ -94,14 +94,14 @@ const CLOCK_READER: (&str, &str) = ("base", "rustix");
 
 const PREFIX: &str = "riftmesh-";
 
-/// Every dependency between members is in the drawn list.
+/// Reports dependencies between members that are not in [`EDGES`].
 pub fn crate_edges(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (manifest, folder, dependency) in dependencies(tree) {
         let Some(to) = dependency.strip_prefix(PREFIX) else {
             continue;
         };
-        // A crate depends on itself to have features of its own in its tests.
+        // A crate may depend on itself to enable its own features in tests.
         if to == folder {
             continue;
         }
@@ -120,7 +120,7 @@ pub fn crate_edges(tree: &SourceTree) -> Vec<Finding> {
     findings
 }
 
-/// Pure crates and pure modules name nothing that does I/O.
+/// Reports uses of [`IMPURE`] dependencies in pure crates and modules.
 pub fn pure_crates(tree: &SourceTree) -> Vec<Finding> {
     let mut findings: Vec<_> = dependencies(tree)
         .into_iter()
@@ -138,7 +138,7 @@ pub fn pure_crates(tree: &SourceTree) -> Vec<Finding> {
         {
             continue;
         }
-        // The agent is foca with effects as values, so that foca alone is at home there.
+        // The agent wraps foca and returns its effects as values, so foca is allowed.
         for name in IMPURE.iter().filter(|name| **name != "foca") {
             let ident = pattern(&name.replace('-', "_"));
             findings.extend(find(&file.tokens, &ident).map(|line| {
@@ -176,7 +176,7 @@ fn dependencies(tree: &SourceTree) -> Vec<(String, String, String)> {
 mod tests {
     use super::*;
 
-    /// An edge against the drawn direction is refused, whatever table it hides in.
+    /// A forbidden edge is reported even as a dev-dependency.
     #[test]
     fn an_upward_edge_is_found() {
         let manifest =
@@ -190,7 +190,7 @@ mod tests {
         );
     }
 
-    /// A member nobody drew is refused as soon as it depends on another.
+    /// An unlisted member is reported as soon as it depends on another member.
     #[test]
     fn an_unknown_member_is_found() {
         let manifest = "[dependencies]\nriftmesh-base.workspace = true";
@@ -200,7 +200,7 @@ mod tests {
         );
     }
 
-    /// The drawn graph has no cycle: every edge goes to an earlier line.
+    /// Every edge points to an earlier entry of the list.
     #[test]
     fn the_drawn_graph_is_acyclic() {
         for (i, (from, allowed)) in EDGES.iter().enumerate() {

@@ -1,11 +1,11 @@
-//! What may lie at the root, and what no file may say about the machine it was written on.
+//! Checks the entries at the repository root, and that no file contains a machine-specific path.
 
 use std::collections::BTreeSet;
 
 use super::Finding;
 use super::tree::SourceTree;
 
-/// The top level is the architecture: nothing else lies there.
+/// The only entries allowed at the root.
 const ROOT: &[&str] = &[
     ".cargo",
     ".ci",
@@ -41,10 +41,10 @@ const ROOT: &[&str] = &[
     "xtask",
 ];
 
-/// Absolute folders of somebody's machine.
+/// Prefixes of home directories.
 const MACHINE: &[&str] = &["/home/", "/root/", "/Users/", "C:\\Users\\"];
 
-/// Entries at the root that are not in the list.
+/// Reports entries at the root that are not in [`ROOT`].
 pub fn root_entries(tree: &SourceTree) -> Vec<Finding> {
     let entries: BTreeSet<_> = tree
         .files
@@ -61,10 +61,10 @@ pub fn root_entries(tree: &SourceTree) -> Vec<Finding> {
         .collect()
 }
 
-/// Absolute paths of a developer's machine.
+/// Reports absolute paths into a developer's home directory.
 pub fn machine_paths(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
-    // This file has to name them.
+    // Skip this file, which lists the prefixes.
     let others = tree
         .files
         .iter()
@@ -81,7 +81,7 @@ pub fn machine_paths(tree: &SourceTree) -> Vec<Finding> {
     findings
 }
 
-/// Whether `path` occurs in `line` as the start of a path, not inside a longer one or a URL.
+/// True if `path` starts a path in `line`, rather than being part of a longer path or a URL.
 fn names_machine(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(at, _)| {
         let before = line[..at].chars().next_back();
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(found, ["PLAN.md", "notes"]);
     }
 
-    /// Only the start of an absolute path counts: URLs and relative paths go on.
+    /// URLs and relative paths are not reported.
     #[test]
     fn a_machine_path_is_found() {
         let text = "see https://example.org/home/x\nlet a = \"/home/ann/x\";\n./home/x";

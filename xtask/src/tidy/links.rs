@@ -1,9 +1,9 @@
-//! Every link from a Markdown file to a file of this repository leads somewhere.
+//! Checks that local links in Markdown files point to existing files.
 
 use super::Finding;
 use super::tree::SourceTree;
 
-/// Links whose target is not in the tree. Web addresses, and anchors within a page, are not followed.
+/// Reports links whose target is not in the tree. URLs and anchors are not checked.
 pub fn markdown_links(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in tree.files.iter().filter(|file| file.path.ends_with(".md")) {
@@ -25,7 +25,7 @@ pub fn markdown_links(tree: &SourceTree) -> Vec<Finding> {
     findings
 }
 
-/// What stands in the parentheses of `[text](target)`.
+/// Returns the target of each `[text](target)` in the line.
 fn targets(line: &str) -> impl Iterator<Item = &str> {
     line.split("](")
         .skip(1)
@@ -37,7 +37,7 @@ fn is_local(target: &str) -> bool {
     !target.starts_with('#') && !target.contains("://") && !target.starts_with("mailto:")
 }
 
-/// The path from the root that `target` means in the file `from`; none when it leaves the tree.
+/// Resolves `target` relative to the file `from`. Returns `None` if it leaves the tree.
 fn resolve(from: &str, target: &str) -> Option<String> {
     let target = target.split('#').next().unwrap_or_default();
     let mut parts: Vec<_> = from.split('/').collect();
@@ -61,7 +61,7 @@ fn resolve(from: &str, target: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Files and folders resolve from the page's own place; fenced examples are not links.
+    /// Links resolve relative to their page, and code blocks are ignored.
     #[test]
     fn a_dead_link_is_found() {
         let page = "[up](../README.md#words) [folder](../src) [web](https://x.y/z)\n\

@@ -1,5 +1,5 @@
-//! Rules of this repository that no other tool knows. Each is a pure function from the tree's text to findings,
-//! so that a test can show that it fires.
+//! Lints specific to this repository. Each rule is a pure function from the source tree to findings, so that a test can
+//! show that it fires.
 
 mod banned;
 mod graph;
@@ -15,7 +15,7 @@ use std::path::Path;
 
 use tree::SourceTree;
 
-/// Whether a finding stops the build.
+/// Errors fail the check. Warnings are only printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     Warning,
@@ -27,9 +27,9 @@ enum Severity {
 struct Finding {
     severity: Severity,
     path: String,
-    /// From 1; 0 for the file as a whole.
+    /// The 1-based line number, or 0 for the whole file.
     line: usize,
-    /// What is wrong and what to do instead.
+    /// The problem and its fix.
     message: String,
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// One rule: everything that breaks it.
+/// A rule returns all of its violations in the tree.
 type Rule = fn(&SourceTree) -> Vec<Finding>;
 
 const RULES: &[Rule] = &[

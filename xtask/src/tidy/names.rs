@@ -1,4 +1,4 @@
-//! One noun, one type: a public type's name is unique across the workspace.
+//! Checks that public type names are unique across the workspace.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::Finding;
 use super::tokens::SourceToken;
 use super::tree::SourceTree;
 
-/// Public structs, enums, traits, unions and aliases that share a name. The later path is reported.
+/// Reports public structs, enums, traits, unions and aliases that share a name, at the later path.
 pub fn unique_public_types(tree: &SourceTree) -> Vec<Finding> {
     let mut first: BTreeMap<&str, (&str, usize)> = BTreeMap::new();
     let mut findings = Vec::new();
@@ -31,12 +31,12 @@ pub fn unique_public_types(tree: &SourceTree) -> Vec<Finding> {
     findings
 }
 
-/// Sources of libraries and binaries, without tests, examples and benches.
+/// True for the sources of libraries and binaries, as opposed to integration tests, examples and benches.
 fn is_product(path: &str) -> bool {
     path.starts_with("src/") || path.contains("/src/")
 }
 
-/// Name and line of every `pub` type; `pub(crate)` is nobody else's business.
+/// Returns the name and the line of every `pub` type. `pub(crate)` types are ignored.
 fn public_types(tokens: &[SourceToken]) -> impl Iterator<Item = (&str, usize)> {
     tokens.windows(3).filter_map(|window| {
         let [public, keyword, name] = window else {

@@ -1,4 +1,4 @@
-//! Small files, small functions.
+//! Limits the length of files and functions.
 
 use super::Finding;
 use super::tokens::SourceToken;
@@ -8,7 +8,7 @@ const FILE_LINES_MAX: usize = 700;
 const FILE_LINES_AIM: usize = 400;
 const FUNCTION_LINES_AIM: usize = 70;
 
-/// A file that outgrew one subject.
+/// Reports Rust files that are too long.
 pub fn file_length(tree: &SourceTree) -> Vec<Finding> {
     let advice = "split it by subject; tests move to a sibling file first";
     tree.rust()
@@ -26,7 +26,7 @@ pub fn file_length(tree: &SourceTree) -> Vec<Finding> {
         .collect()
 }
 
-/// A function that outgrew one screen.
+/// Warns about functions that are too long.
 pub fn function_length(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in tree.rust() {
@@ -84,7 +84,7 @@ mod tests {
     use super::super::Severity;
     use super::*;
 
-    /// The limit is exact and the aim warns.
+    /// Exceeding the aim is a warning, and exceeding the maximum is an error.
     #[test]
     fn long_files_are_found() {
         let text = |lines| "fn f() {}\n".repeat(lines);

@@ -5,16 +5,16 @@ use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 /// One token of a source file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceToken {
-    /// The token's text. Every literal is the single character `"`, so that what is quoted matches no rule.
+    /// The token's text. Every literal becomes the single character `"`, so that string contents match no rule.
     pub text: String,
-    /// From 1.
+    /// The 1-based line number.
     pub line: usize,
 }
 
-/// The tokens of `source`, without those of modules that are compiled for tests only.
+/// Returns the tokens of `source`, without the bodies of `#[cfg(test)]` items.
 ///
 /// # Errors
-/// Says where the text stops being Rust.
+/// Names the line that cannot be tokenised.
 pub fn tokens(source: &str) -> Result<Vec<SourceToken>, String> {
     let stream: TokenStream = source.parse().map_err(|error: proc_macro2::LexError| {
         format!("line {}: {error}", error.span().start().line)
@@ -111,7 +111,7 @@ mod tests {
             .collect()
     }
 
-    /// Comments and strings may mention anything; test modules have their own rules.
+    /// Comments, string contents and test modules are skipped.
     #[test]
     fn only_product_code_is_seen() {
         let source =

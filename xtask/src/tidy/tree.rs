@@ -1,4 +1,4 @@
-//! The repository's text, read once.
+//! Reads the repository's files once for all rules.
 
 use std::path::Path;
 
@@ -9,20 +9,19 @@ use crate::shell;
 pub struct SourceFile {
     /// Relative to the root, with `/`.
     pub path: String,
-    /// Empty for what is not UTF-8.
+    /// The contents, or empty if the file is not UTF-8.
     pub text: String,
     /// Tokens of a Rust file, empty for others.
     pub tokens: Vec<SourceToken>,
 }
 
 impl SourceFile {
-    /// Whether it is Rust.
     pub fn is_rust(&self) -> bool {
         self.path.ends_with(".rs")
     }
 
-    /// Whether it is compiled for tests only, by its name: `tests.rs`, `*_tests.rs`, a conformance `suite.rs` or
-    /// `*_suite.rs`, or in a `tests` folder of a crate.
+    /// True if the path marks test code: `tests.rs`, `*_tests.rs`, a conformance `suite.rs` or `*_suite.rs`, or a file
+    /// in a crate's `tests` folder.
     pub fn is_test(&self) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or_default();
         let stem = name.trim_end_matches(".rs");
@@ -33,7 +32,7 @@ impl SourceFile {
 
 /// Every file that is tracked, or would be by `git add`.
 pub struct SourceTree {
-    /// In order of their paths.
+    /// Sorted by path.
     pub files: Vec<SourceFile>,
 }
 
@@ -41,7 +40,7 @@ impl SourceTree {
     /// Reads the tree at `root`.
     ///
     /// # Errors
-    /// When git does not list the files, or a Rust file is not Rust.
+    /// Fails if git cannot list the files, or if a Rust file cannot be tokenised.
     pub fn read(root: &Path) -> anyhow::Result<Self> {
         let listing = [
             "ls-files",
@@ -53,7 +52,7 @@ impl SourceTree {
         let paths = shell::capture(root, "git", &listing)?;
         let mut files = Vec::new();
         for path in paths.split('\0').filter(|path| !path.is_empty()) {
-            // Deleted but still in the index: gone with the next commit.
+            // Skip files that are deleted but still in the index.
             let Ok(bytes) = std::fs::read(root.join(path)) else {
                 continue;
             };
@@ -65,10 +64,10 @@ impl SourceTree {
         Self::new(files).map_err(anyhow::Error::msg)
     }
 
-    /// A tree of `(path, text)`.
+    /// Builds a tree from `(path, text)` pairs.
     ///
     /// # Errors
-    /// Names the Rust file that is not Rust.
+    /// Names the Rust file that cannot be tokenised.
     pub fn new(files: Vec<(String, String)>) -> Result<Self, String> {
         let mut files = files
             .into_iter()
@@ -85,12 +84,11 @@ impl SourceTree {
         Ok(Self { files })
     }
 
-    /// The Rust files.
     pub fn rust(&self) -> impl Iterator<Item = &SourceFile> {
         self.files.iter().filter(|file| file.is_rust())
     }
 
-    /// Whether `path` is a file or a folder of the tree.
+    /// True if `path` is a file or a folder of the tree.
     pub fn has(&self, path: &str) -> bool {
         let folder = format!("{path}/");
         path.is_empty()
