@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Measures this machine with the program beside this script: agreement with the CPU, evaluations, training and self-play.
-#     gpu.sh [DEVICE [OPTIONS OF riftmesh measure]]      without DEVICE cuda:0, and once more in mixed precision
-# Prints a table for each and writes it as JSON into the folder $OUT, or here. `cargo xtask gpu` packs both.
+# Benchmarks this machine with the `riftmesh` binary next to this script: agreement with the CPU, evaluation, training
+# and self-play. `cargo xtask gpu` packs the binary and the script.
+#     gpu.sh [DEVICE [OPTIONS OF riftmesh measure]]      default: cuda:0, then cuda:0 in mixed precision
+# Prints a table per device and writes it as JSON to $OUT (default: the current directory).
 set -euo pipefail
 here="$(cd "$(dirname "$0")" && pwd)"
 devices=("${1:-cuda:0}")
 [[ $# -gt 0 ]] || devices+=(cuda:0:bf16)
 shift || true
 
-# Kernels are compiled when they are first used: that takes CUDA's run-time compiler and its headers, which come with the
-# toolkit or with Python packages, and lie somewhere else in every image.
+# Kernels are compiled on first use, which needs CUDA's run-time compiler and headers. They come with the toolkit or
+# with Python packages, and their location differs between machine images.
 first() { find / -xdev -name "$1" -not -path '/proc/*' -print -quit 2>/dev/null || true; }
 if [[ "${devices[0]}" != cpu ]]; then
     compiler="$(first 'libnvrtc.so*')"
@@ -23,7 +24,7 @@ if [[ "${devices[0]}" != cpu ]]; then
     export CUDA_PATH="${CUDA_PATH:-$(dirname "$(dirname "$header")")}"
     echo "compiler $compiler, headers below $CUDA_PATH" >&2
 fi
-# One that disagrees with the CPU is told by its exit status; the other is measured all the same.
+# A device that disagrees with the CPU sets the exit status, but the remaining devices are still measured.
 status=0
 for device in "${devices[@]}"; do
     "$here/riftmesh" measure --device "$device" --out "${OUT:-.}/${device//:/-}.json" "$@" || status=$?

@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""Our CPU evaluator against ONNX Runtime and PyTorch: the same networks, positions and core, in turn.
+"""Compares our CPU evaluator with ONNX Runtime and PyTorch on the same networks, positions and core.
 
     cargo build --release --locked -p riftmesh-learning --examples
     python3 bench/inference.py target/release/examples/measured [--rounds 5] [--core 0] [--json FILE]
 
-Needs numpy, onnx and onnxruntime; torch is measured too where it can be imported. For every network and batch the
-engines take turns, round by round, on one core with one thread each; rates are medians of evaluations per second of
-processor time, which a busy machine disturbs least. First the engines have to agree with ours to 1e-4 in every logit and
-value. The network for ONNX is built here from the safetensors file; masks are left out where a board fills its square.
+Needs numpy, onnx and onnxruntime. PyTorch is measured too if it is installed. Each engine must first agree with ours
+to 1e-4 in every logit and value. For each network and batch size, the engines then take turns on one core with one
+thread. Rates are median evaluations per second of CPU time, which other load affects least. The ONNX model is built
+here from the safetensors file, without masks if the board fills its square grid.
 """
 
 import argparse
@@ -33,7 +33,7 @@ PLANES, GLOBALS = 36, 66
 
 
 def read_weights(path):
-    """{name: array} of a safetensors file."""
+    """Reads a safetensors file into {name: array}."""
     data = Path(path).read_bytes()
     length = int.from_bytes(data[:8], "little")
     header, body = json.loads(data[8 : 8 + length]), data[8 + length :]
@@ -45,7 +45,7 @@ def read_weights(path):
 
 
 class Graph:
-    """Builds the playing part of a network: `planes`, `globals` to `policy` (spatial), `special` and `value` logits."""
+    """Builds the ONNX inference graph, from `planes` and `globals` to spatial, special and value logits."""
 
     def __init__(self, weights, frame):
         self.weights, self.frame = weights, frame
@@ -81,7 +81,7 @@ class Graph:
         return x if self.full else self.node("Mul", [x, "mask"], x + ".masked")
 
     def mean(self, x, flat):
-        """Over the board's cells: squares off the board are zero."""
+        """Averages over the board's cells. Squares outside the board are zero."""
         mean = self.node("GlobalAveragePool", [x], x + ".mean")
         if not self.full:
             mean = self.node("Mul", [mean, "share"], mean + ".cells")
@@ -154,7 +154,7 @@ class Ours:
 
 
 class Library:
-    """An engine in this process: `compute(batch)` gives spatial, special and value logits."""
+    """An in-process engine. `compute(batch)` returns the spatial, special and value logits."""
 
     def __init__(self, frame):
         self.frame = frame
@@ -216,7 +216,7 @@ class PyTorch(Library):
 
 
 def positions(frame, count):
-    """Random positions: zeros and ones on the board, as most planes are."""
+    """Returns random inputs with binary planes, because most real planes are binary."""
     generator = numpy.random.default_rng(7)
     side = frame["side"]
     planes = numpy.zeros((count, PLANES, side * side), dtype="f4")

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Runs `riftmesh up` for a while, pulls plugs at random moments, and checks what must survive. Standard library only.
+"""Runs `riftmesh up`, kills processes at random times, and checks that nothing is lost. Standard library only.
 
     python3 bench/plugs.py --binary target/release/riftmesh --minutes 30 --seed 1
 
-Kills with signal 9, once each and in random order: the leader, a voter that follows, the worker, a job's child. After
-each kill it measures how long it takes until any node names a confirmed leader of a sufficient term, and waits until
-the killed node is back under its old id. When `up` has left, everything is killed at once during a second, short `up`
-in the same directory, which is then resumed. Ends with one JSON object on stdout; exit code 1 when a check failed.
+Sends SIGKILL once each, in random order, to the leader, a follower, the worker and a job process. After killing a node,
+it measures the time until there is a confirmed leader (in a new term, if the leader was killed), and waits for the node
+to return with its old id. After `up` exits, it restarts the cluster, kills all processes at once and restarts it again.
+Prints one JSON object on stdout, and exits with 1 if a check failed.
 """
 
 import argparse, json, os, random, re, signal, subprocess, sys, tempfile, time, urllib.request
@@ -16,7 +16,7 @@ NAMES = ("v1", "v2", "v3", "w1")  # node i answers HTTP on PORT + i
 
 
 def envelope(path, port):
-    """What one node answers, with who it is."""
+    """Returns one node's response with its envelope, or None."""
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=2) as answer:
             return json.load(answer)
@@ -56,7 +56,7 @@ class Run:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def processes(self):
-        """(pid, arguments, parent) of all processes of this cluster."""
+        """Returns {pid: (arguments, parent)} for all processes of this cluster."""
         found = {}
         for entry in filter(str.isdigit, os.listdir("/proc")):
             try:
@@ -85,7 +85,7 @@ class Run:
         return {m["name"]: m for m in ask("/v1/members", self.ports) or []}
 
     def wait(self, seconds, look):
-        """What `look` gives and after how long, or None."""
+        """Polls `look`. Returns its first truthy result (None on timeout) and the elapsed time."""
         begin = time.monotonic()
         while time.monotonic() - begin < seconds:
             if found := look():
@@ -116,7 +116,7 @@ class Run:
         self.check(same, f"{name} is back under its id after {took:.1f} s")
 
     def back(self, name, killed, before):
-        """Who the node is, once another process runs for it: a voter says so itself, a worker by opening another session."""
+        """Returns the node's record once it has restarted: a voter must respond, a worker must have a new session."""
         if self.node(name) in (None, killed):
             return None
         member = self.members().get(name, {})
@@ -128,7 +128,7 @@ class Run:
 
     def pull(self, plug):
         if not self.wait(60, self.leader)[0]:
-            return self.check(False, f"no leader before the plug {plug} was pulled")
+            return self.check(False, f"no leader before killing the {plug}")
         leader = self.leader()[0]
         if plug == "leader":
             self.kill_node(leader, "leader")
@@ -141,7 +141,7 @@ class Run:
             before = self.losses()
             os.kill(self.random.choice(children), signal.SIGKILL)
             found, took = self.wait(60, lambda: self.losses() > before)
-            self.check(found, f"a job's child killed: a loss on the books after {took:.1f} s")
+            self.check(found, f"a job's child killed: a loss is recorded after {took:.1f} s")
 
     def jobs(self):
         return ask("/v1/jobs?limit=1000", self.ports) or []
@@ -149,8 +149,8 @@ class Run:
     def losses(self):
         return sum(job["losses"] for job in self.jobs())
 
-    def books(self):
-        """Every game is counted once: each self-play job is done once, with a segment of its own, and they add up."""
+    def check_game_counts(self):
+        """Checks that each finished self-play job has its own segment, and that their games add up to the total."""
         for _ in range(50):
             progress = ask("/v1/progress", self.ports)[0]
             done = [j for j in ask("/v1/jobs?limit=1000&kind=selfplay&state=done", self.ports) or []]
@@ -160,9 +160,9 @@ class Run:
             time.sleep(0.1)
         hashes = {s["hash"] for s in segments}
         self.check(len(hashes) == len(segments) == len(done), f"{len(done)} self-play jobs, as many segments, all different")
-        self.check(sum(s["games"] for s in segments) == progress["games"], f"their games are the ledger's {progress['games']}")
+        self.check(sum(s["games"] for s in segments) == progress["games"], f"their games add up to the cluster's {progress['games']}")
         burnt = [j["id"] for j in self.jobs() if j["losses"] and j["failures"]]
-        self.check(not burnt, f"no lost job burnt an attempt {burnt}")
+        self.check(not burnt, f"no lost job counted a failed attempt {burnt}")
         return progress
 
     def main(self):
@@ -178,9 +178,9 @@ class Run:
                 moments.pop(0)
                 self.pull(plugs.pop(0))
                 self.wait(60, lambda: self.children())
-                self.books()
+                self.check_game_counts()
             time.sleep(2)
-        self.check(up.returncode == 0, f"up left with {up.returncode}")
+        self.check(up.returncode == 0, f"up exited with {up.returncode}")
         report = [line.rstrip() for line in open(self.data + ".out")]
         self.all_at_once()
         result = {"minutes": minutes, "seed": self.options.seed, "peak_mib": self.memory, "failed": self.failed, "notes": self.notes, "dir": self.data}
@@ -192,7 +192,7 @@ class Run:
         up = self.start()
         self.wait(60, lambda: self.leader() and self.children())
         time.sleep(self.random.uniform(5, 20))
-        before, jobs = self.books(), {j["id"] for j in self.jobs() if j["state"] == "done"}
+        before, jobs = self.check_game_counts(), {j["id"] for j in self.jobs() if j["state"] == "done"}
         for pid in self.processes():
             os.kill(pid, signal.SIGKILL)
         up.wait()
@@ -200,14 +200,14 @@ class Run:
         up = self.start()
         self.wait(60, self.leader)
         after = ask("/v1/progress", self.ports)[0]
-        self.check(after["games"] >= before["games"], f"{after['games']} games are there")
-        self.check(after["verdicts"][:len(before["verdicts"])] == before["verdicts"], "so are the verdicts")
+        self.check(after["games"] >= before["games"], f"{after['games']} games survived")
+        self.check(after["verdicts"][:len(before["verdicts"])] == before["verdicts"], "the verdicts survived")
         self.check(after["champion"] == before["champion"] or len(after["verdicts"]) > len(before["verdicts"]), f"champion {after['champion']}")
-        self.check(jobs <= {j["id"] for j in self.jobs() if j["state"] == "done"}, f"so are {len(jobs)} finished jobs")
+        self.check(jobs <= {j["id"] for j in self.jobs() if j["state"] == "done"}, f"{len(jobs)} finished jobs survived")
         self.wait(60, lambda: ask("/v1/progress", self.ports)[0]["games"] > after["games"])
-        self.books()
+        self.check_game_counts()
         up.send_signal(signal.SIGTERM)
-        self.check(up.wait(60) == 0, "up left in order")
+        self.check(up.wait(60) == 0, "up exited cleanly")
 
 
 if __name__ == "__main__":

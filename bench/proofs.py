@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""Learns for half an hour with `riftmesh up` and keeps what came of it in bench/history.ndjson. Standard library only.
+"""Runs `riftmesh up` and appends the learning results to bench/history.ndjson. Standard library only.
 
     python3 bench/proofs.py --configuration hex8_2p --seed 1 --minutes 30 --note "quiet machine"
     python3 bench/proofs.py --configuration hex8_3p --up "--shape small --budget throughput"
-    python3 bench/proofs.py --read up.out --configuration hex8_2p --seed 1 --minutes 30    what an earlier run printed
+    python3 bench/proofs.py --read up.out --configuration hex8_2p --seed 1 --minutes 30    # parse an earlier run
 
-A record has the verdicts, the three final matches of 200 games each with their 95 % intervals, and the champion's rating
-over the time. With more than two players it has the share that chance wins, too: the champion sits alone against copies of random
-play, and has half of the seats against untrained networks. `cargo xtask plots` draws the newest record of each configuration and seed.
+A record has the verdicts, the three final matches of 200 games each with their 95 % intervals, and the champion's
+rating over time. With more than two players, it also has the win rate expected by chance: the champion has one seat
+against random players, and half of the seats against untrained networks. `cargo xtask plots` plots the newest record
+of each configuration and seed.
 """
 
 import argparse, datetime, json, os, re, shlex, subprocess, sys, tempfile
@@ -21,14 +22,14 @@ FINALS = {
 
 
 def seconds(text):
-    """`12.3s` or `4m05s`, as `up` writes it."""
+    """Parses a duration as `up` prints it, such as `12.3s` or `4m05s`."""
     whole = re.fullmatch(r"(?:(\d+)h)?(?:(\d+)m)?(?:([\d.]+)s)?", text)
     hours, minutes, rest = (float(part or 0) for part in whole.groups())
     return 3600 * hours + 60 * minutes + rest
 
 
 def figures(lines):
-    """What the lines say that `up` printed."""
+    """Extracts the results from the output of `up`."""
     found = {"verdicts": [], "curve": []}
     for line in lines:
         if progress := re.match(r"(\S+) leader .*? (\d+) games .*? (\d+) rows", line):
@@ -45,14 +46,14 @@ def figures(lines):
                     found[name]["chance"] = float(final[6])
     missing = [name for name in FINALS.values() if name not in found]
     if missing:
-        sys.exit(f"the run did not come to its end: no {', '.join(missing)}")
-    # One point a minute is enough for a drawing.
+        sys.exit(f"the run did not finish: no {', '.join(missing)}")
+    # One point per minute is enough for a plot.
     found["curve"] = found["curve"][::6] + found["curve"][-1:]
     return found
 
 
 def learn(options):
-    """Runs `up`, shows what it prints, and gives that."""
+    """Runs `up`, echoes its output and returns the lines."""
     with tempfile.TemporaryDirectory(prefix="proof-") as folder:
         command = [options.binary, "up", "--configuration", options.configuration, "--seed", str(options.seed),
                    "--for", f"{options.minutes}m", "--port", str(options.port), "--dir", os.path.join(folder, "data"),
@@ -75,9 +76,9 @@ def main():
     words.add_argument("--minutes", type=int, default=30)
     words.add_argument("--port", type=int, default=7900)
     words.add_argument("--up", default="", metavar="OPTIONS", help="further options of `up`, such as '--shape small'")
-    words.add_argument("--read", metavar="FILE", help="what an earlier run printed, instead of a new one")
-    words.add_argument("--note", help="what else the machine was doing")
-    words.add_argument("--revision", help="that was run; the one that is checked out if not given")
+    words.add_argument("--read", metavar="FILE", help="parse the output of an earlier run instead of running `up`")
+    words.add_argument("--note", help="a note to record, such as other load on the machine")
+    words.add_argument("--revision", help="the revision that was run (default: HEAD)")
     options = words.parse_args()
     lines = open(options.read) if options.read else learn(options)
     revision = options.revision or subprocess.check_output(["git", "rev-parse", "--short=12", "HEAD"], cwd=ROOT, text=True).strip()

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# The README's "Three machines by hand", literally: three voters and a worker that joins with a token, each in a network
-# namespace of its own, then the leader's link is cut and mended. Needs root, iproute2 and python3. Run by `cargo xtask netns`.
+# Runs the README's "Three machines by hand": three voters and a worker that joins with a token, each in its own network
+# namespace. Then cuts and restores the leader's link. Needs root, iproute2 and python3. Run by `cargo xtask netns`.
 #
 #     bench/three_machines.sh target/release/riftmesh
 set -u
 binary=$(realpath "${1:-target/release/riftmesh}")
 if [ -z "${IN_ROOM:-}" ]; then
-    # Namespaces of mounts, networks and processes, which end with this script however it ends, and nothing else with them.
+    # Re-execute in new mount, network and PID namespaces, so that everything is cleaned up however the script exits.
     IN_ROOM=1 exec unshare --mount --net --pid --fork --kill-child=SIGKILL --mount-proc -- bash "$0" "$binary"
 fi
 work=$(mktemp -d)
 seeds=10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
 trap 'rm -rf "$work"' EXIT
-# The names of `ip netns` are not the host's business.
+# Keep the names that `ip netns` creates out of the host's /run.
 mount -t tmpfs none /run || exit 1
 
 machine() { # name, address
@@ -38,7 +38,7 @@ worker() { # machine, token
 
 on() { ip netns exec "$1" timeout 15 "$binary" "${@:2}"; }
 
-# The leader's name, if it is confirmed, as the worker's machine has it.
+# Prints the confirmed leader's name, as the worker reports it.
 leader() {
     on m9 leader --json 2>/dev/null | python3 -c '
 import json, sys
@@ -73,6 +73,6 @@ declare -A place=([a]=m1 [b]=m2 [c]=m3)
 ip link set "v${place[$old]}" down
 wait_for "a leader other than $old, which is cut off," 60 'new=$(leader); [ -n "$new" ] && [ "$new" != "$old" ]'
 on "${place[$old]}" leader
-[ $? -eq 2 ] && echo "ok      the one cut off says that it has no quorum" || { echo "FAILED  it claims a quorum"; exit 1; }
+[ $? -eq 2 ] && echo "ok      the isolated voter says that it has no quorum" || { echo "FAILED  it claims a quorum"; exit 1; }
 ip link set "v${place[$old]}" up
-wait_for "the one cut off is back" 90 'on "${place[$old]}" quorum >/dev/null'
+wait_for "the isolated voter is back" 90 'on "${place[$old]}" quorum >/dev/null'
