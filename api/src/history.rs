@@ -48,9 +48,9 @@ pub struct HistoryAnswer<J = JobRecord> {
 
 impl<J> HistoryAnswer<J> {
     /// Converts each job and keeps the other fields.
-    pub fn map<K>(self, tell: impl FnMut(J) -> K) -> HistoryAnswer<K> {
+    pub fn map<K>(self, convert: impl FnMut(J) -> K) -> HistoryAnswer<K> {
         HistoryAnswer {
-            jobs: self.jobs.into_iter().map(tell).collect(),
+            jobs: self.jobs.into_iter().map(convert).collect(),
             archived: self.archived,
             next: self.next,
             broken: self.broken,
@@ -126,7 +126,7 @@ pub struct HistoryLook {
     job: Option<JobId>,
     filter: JobFilter,
     /// Skip everything up to this job.
-    past: Option<JobId>,
+    skip_through: Option<JobId>,
     /// The next batch to read.
     at: Option<ArchiveLink>,
     answer: HistoryAnswer,
@@ -142,7 +142,7 @@ impl HistoryLook {
             0 => HISTORY_JOBS_MAX,
             limit => limit.min(HISTORY_JOBS_MAX),
         };
-        let mut look = Self {
+        let mut scan = Self {
             job: query.job,
             filter: JobFilter {
                 phase: query.state,
@@ -151,7 +151,7 @@ impl HistoryLook {
                 limit: limit as usize,
                 ..JobFilter::default()
             },
-            past: None,
+            skip_through: None,
             at: state.archive_head(),
             answer: HistoryAnswer {
                 jobs: Vec::new(),
@@ -161,9 +161,9 @@ impl HistoryLook {
             },
         };
         match query.from {
-            None => look.state(state),
+            None => scan.state(state),
             Some(HistoryPlace::After(job)) => {
-                look.past = Some(job);
+                scan.skip_through = Some(job);
                 let known = state.job_record(job);
                 if known.is_some_and(|record| !record.state.phase().is_final()) {
                     return Err(format!(
@@ -172,20 +172,20 @@ impl HistoryLook {
                 }
                 // If the job has moved to the archive, so have all jobs that finished before it.
                 if state.ended().any(|record| record.id == job) {
-                    look.state(state);
+                    scan.state(state);
                 }
             }
-            Some(HistoryPlace::Batch(link)) => look.at = Some(link),
+            Some(HistoryPlace::Batch(link)) => scan.at = Some(link),
             Some(HistoryPlace::Within(job, link)) => {
-                (look.past, look.at) = (Some(job), Some(link));
+                (scan.skip_through, scan.at) = (Some(job), Some(link));
             }
         }
-        Ok(look)
+        Ok(scan)
     }
 
     fn state(&mut self, state: &State) {
         for record in state.ended() {
-            if self.see(record) {
+            if self.visit(record) {
                 self.answer.next = Some(HistoryPlace::After(record.id));
                 self.at = None;
                 return;
@@ -194,15 +194,15 @@ impl HistoryLook {
     }
 
     /// Adds the job to the page if it matches. Returns true if the page is full.
-    fn see(&mut self, record: &JobRecord) -> bool {
-        if let Some(past) = self.past {
-            if record.id == past {
-                self.past = None;
+    fn visit(&mut self, record: &JobRecord) -> bool {
+        if let Some(skip_through) = self.skip_through {
+            if record.id == skip_through {
+                self.skip_through = None;
             }
             return false;
         }
-        let is_it = self.job.is_none_or(|job| job == record.id);
-        if is_it && self.filter.admits(record) {
+        let id_matches = self.job.is_none_or(|job| job == record.id);
+        if id_matches && self.filter.admits(record) {
             self.answer.jobs.push(record.clone());
         }
         self.answer.jobs.len() >= self.filter.limit
@@ -230,14 +230,14 @@ impl HistoryLook {
                 .iter()
                 .flat_map(|batch| batch.jobs.iter().rev())
             {
-                if self.see(record) {
+                if self.visit(record) {
                     self.answer.next = Some(HistoryPlace::Within(record.id, link));
                     return Ok(self.answer);
                 }
             }
             self.at = walked.next;
         }
-        match (self.at, self.past) {
+        match (self.at, self.skip_through) {
             (None, Some(job)) => {
                 return Err(format!("{job} is nowhere in the history; begin anew"));
             }

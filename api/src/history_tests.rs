@@ -6,7 +6,7 @@ use riftmesh_statemachine::script::{
 
 use super::*;
 
-fn look(
+fn scan(
     query: &HistoryQuery,
     state: &State,
     files: &ArchiveFiles,
@@ -36,7 +36,7 @@ fn pages_miss_nothing_and_repeat_nothing() {
         };
         let mut found = Vec::new();
         loop {
-            let answer = look(&query, &state, &files).unwrap();
+            let answer = scan(&query, &state, &files).unwrap();
             assert_eq!(answer.broken, None);
             assert!(answer.jobs.len() <= limit as usize);
             found.extend(ids(&answer));
@@ -60,13 +60,13 @@ fn one_job_is_found_wherever_it_is() {
             job: Some(JobId(job)),
             ..HistoryQuery::default()
         };
-        assert_eq!(ids(&look(&query, &state, &files).unwrap()), [job]);
+        assert_eq!(ids(&scan(&query, &state, &files).unwrap()), [job]);
     }
     let dead = HistoryQuery {
         state: Some(JobPhase::Dead),
         ..HistoryQuery::default()
     };
-    assert!(ids(&look(&dead, &state, &files).unwrap()).is_empty());
+    assert!(ids(&scan(&dead, &state, &files).unwrap()).is_empty());
 }
 
 /// A missing batch ends the scan. The page has the jobs found so far and names the batch.
@@ -75,25 +75,25 @@ fn a_missing_batch_is_named() {
     let (state, mut files) = ended_jobs(600);
     let head = state.archive_head().unwrap();
     files.remove(&head.hash);
-    let answer = look(&HistoryQuery::default(), &state, &files).unwrap();
+    let answer = scan(&HistoryQuery::default(), &state, &files).unwrap();
     assert_eq!(ids(&answer), (513..=600).rev().collect::<Vec<_>>());
     let broken = answer.broken.unwrap();
     assert_eq!(broken, format!("{head}: it is not here"));
 }
 
 #[test]
-fn wrong_places_are_refused() {
+fn invalid_cursors_are_refused() {
     let (mut state, files) = ended_jobs(300);
     let from = |from: &str| HistoryQuery {
         from: Some(from.parse().unwrap()),
         ..HistoryQuery::default()
     };
-    let nowhere = look(&from("j5000"), &state, &files).unwrap_err();
+    let nowhere = scan(&from("j5000"), &state, &files).unwrap_err();
     assert_eq!(nowhere, "j5000 is nowhere in the history; begin anew");
     let again = JobId(299);
     let reply = apply_one(&mut state, Body::Requeue { job: again });
     assert_eq!(reply, Reply::Done);
-    let live = look(&from("j299"), &state, &files).unwrap_err();
+    let live = scan(&from("j299"), &state, &files).unwrap_err();
     assert!(live.starts_with("j299 is tried again"), "{live}");
     for text in ["", "42", "j1.2", "2.ff", "j1.2.3.4"] {
         assert!(text.parse::<HistoryPlace>().is_err(), "{text}");

@@ -16,9 +16,9 @@ pub fn pack(manifest: &[u8], weights: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// Fails if the length prefix is missing or out of range.
-pub fn unpack(parcel: &[u8]) -> Result<(&[u8], &[u8]), String> {
+pub fn unpack(bundle: &[u8]) -> Result<(&[u8], &[u8]), String> {
     let expected = "a network is sent as the length of its manifest in eight bytes (little-endian), its manifest, its weights";
-    let (length, files) = parcel.split_first_chunk().ok_or(expected)?;
+    let (length, files) = bundle.split_first_chunk().ok_or(expected)?;
     let length = u64::from_le_bytes(*length);
     let found = || format!("{expected}; these bytes begin with a length of {length}");
     let length = usize::try_from(length).ok();
@@ -32,19 +32,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_comes_out() {
+    fn bundle_round_trips() {
         for (manifest, weights) in [(&b"{}"[..], &b"weights"[..]), (b"", b"w"), (b"{}", b"")] {
-            let parcel = pack(manifest, weights);
-            assert_eq!(unpack(&parcel), Ok((manifest, weights)));
+            let bundle = pack(manifest, weights);
+            assert_eq!(unpack(&bundle), Ok((manifest, weights)));
         }
     }
 
     #[test]
-    fn what_was_not_packed_is_refused() {
+    fn malformed_bundle_is_refused() {
         let cut_off = &pack(b"{\"version\":1}", b"")[..12];
         let endless = [u8::MAX; 20];
-        for parcel in [&b""[..], b"1234567", cut_off, &endless] {
-            let refused = unpack(parcel).unwrap_err();
+        for bundle in [&b""[..], b"1234567", cut_off, &endless] {
+            let refused = unpack(bundle).unwrap_err();
             assert!(refused.contains("eight bytes"), "{refused}");
         }
     }

@@ -31,7 +31,7 @@ pub enum Payload {
         /// Simulations per fully searched decision.
         simulations: u32,
         /// Share of decisions that are fully searched and become rows, in percent.
-        #[serde(default = "all")]
+        #[serde(default = "default_full_percent")]
         full_percent: u32,
         /// Shape of the network while there is no champion.
         shape: NetShape,
@@ -64,7 +64,7 @@ pub enum Payload {
 }
 
 /// The default of `full_percent`, for payloads from leaders that lack the field.
-fn all() -> u32 {
+fn default_full_percent() -> u32 {
     100
 }
 

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_people_type_them() {
+    fn common_address_forms_are_accepted() {
         let cases = [
             ("127.0.0.1:7900", "127.0.0.1:7900"),
             ("http://127.0.0.1:7900", "127.0.0.1:7900"),

@@ -15,25 +15,25 @@ const DEADLINE: Duration = Duration::from_millis(1_900);
 /// The deadline of an upload or download.
 const FILE_DEADLINE: Duration = Duration::from_secs(60);
 /// The deadline for fetching the [`OrderMark`] of a new order.
-const MARK_MAX: Duration = Duration::from_millis(200);
+const MARK_TIMEOUT: Duration = Duration::from_millis(200);
 /// The connect timeout for each node.
-const CONNECT_MAX: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The error of an HTTP call.
 pub type AskError = CallFailure<String>;
 
-type Heard = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
+type HttpResult = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
 /// The failures collected while trying nodes in turn.
 #[derive(Default)]
 struct Failures {
     lines: String,
     /// True if some node may have applied the request.
-    doubt: bool,
+    maybe_applied: bool,
     /// True if some node responded, though not successfully.
     answered: bool,
     /// True if some node responded with 503 Service Unavailable.
-    helpless: bool,
+    unavailable: bool,
 }
 
 impl Failures {
@@ -42,9 +42,9 @@ impl Failures {
     }
 
     /// Records a response with an error status.
-    fn said(&mut self, address: &str, status: ureq::http::StatusCode, text: &str) {
+    fn error_status(&mut self, address: &str, status: ureq::http::StatusCode, text: &str) {
         self.answered = true;
-        self.helpless |= status == UNAVAILABLE;
+        self.unavailable |= status == UNAVAILABLE;
         self.note(address, &format!("{status}: {text}"));
     }
 
@@ -56,10 +56,10 @@ impl Failures {
 
     fn error(self) -> AskError {
         let lines = self.lines.trim_end();
-        if self.doubt {
+        if self.maybe_applied {
             return CallFailure::Unknown(format!("these were asked:\n{lines}"));
         }
-        let why = match (self.helpless, self.answered) {
+        let why = match (self.unavailable, self.answered) {
             (true, _) => {
                 "nodes answered, and none can do this now; if there is no leader, `riftmesh quorum` says who is missing:"
             }
@@ -71,7 +71,7 @@ impl Failures {
 }
 
 /// True if the request was definitely not sent.
-fn never_left(error: &ureq::Error) -> bool {
+fn was_never_sent(error: &ureq::Error) -> bool {
     match error {
         ureq::Error::Io(io) => matches!(
             io.kind(),
@@ -122,8 +122,8 @@ impl Asker {
     /// # Errors
     /// See [`CallFailure`].
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Envelope<T>, AskError> {
-        self.first(
-            |agent, url, left| within(agent.get(url), left).call(),
+        self.try_nodes(
+            |agent, url, left| with_timeout(agent.get(url), left).call(),
             path,
             false,
             DEADLINE,
@@ -140,8 +140,8 @@ impl Asker {
         path: &str,
         body: &impl Serialize,
     ) -> Result<Envelope<T>, AskError> {
-        self.first(
-            |agent, url, left| within(agent.post(url), left).send_json(body),
+        self.try_nodes(
+            |agent, url, left| with_timeout(agent.post(url), left).send_json(body),
             path,
             true,
             DEADLINE,
@@ -152,13 +152,13 @@ impl Asker {
     /// second execution even after the cluster has forgotten the order.
     pub fn new_id(&self, order: &Order) -> OrderId {
         // A stale read is enough, because any index that it returns precedes the order.
-        let told: Result<Envelope<OrderMark>, _> = self.first(
-            |agent, url, left| within(agent.get(url), left).call(),
+        let response: Result<Envelope<OrderMark>, _> = self.try_nodes(
+            |agent, url, left| with_timeout(agent.get(url), left).call(),
             "/v1/orders?read=stale",
             false,
-            MARK_MAX,
+            MARK_TIMEOUT,
         );
-        let mark = told.map(|envelope| envelope.answer).unwrap_or_default();
+        let mark = response.map(|envelope| envelope.answer).unwrap_or_default();
         OrderId::new(rand::random(), order).marked(mark)
     }
 
@@ -172,10 +172,10 @@ impl Asker {
         path: &str,
         bytes: &[u8],
     ) -> Result<Envelope<T>, AskError> {
-        self.first(
+        self.try_nodes(
             |agent, url, left| {
                 let request = agent.post(url).content_type("application/octet-stream");
-                within(request, left).send(bytes)
+                with_timeout(request, left).send(bytes)
             },
             path,
             true,
@@ -201,7 +201,7 @@ impl Asker {
         let mut failures = Failures::default();
         for address in addresses {
             let request = self.agent.get(format!("http://{address}{path}"));
-            let read = within(request, FILE_DEADLINE)
+            let read = with_timeout(request, FILE_DEADLINE)
                 .call()
                 .and_then(|mut response| {
                     let status = response.status();
@@ -215,7 +215,7 @@ impl Asker {
                     if status.is_client_error() && !text.is_empty() {
                         return Err(CallFailure::Refused(text.into_owned()));
                     }
-                    failures.said(address, status, &text);
+                    failures.error_status(address, status, &text);
                 }
                 Err(error) => failures.note(address, &error),
             }
@@ -232,7 +232,7 @@ impl Asker {
         let mut failures = Failures::default();
         for address in addresses {
             let request = self.agent.get(format!("http://{address}{path}"));
-            let request = request.config().timeout_connect(Some(CONNECT_MAX));
+            let request = request.config().timeout_connect(Some(CONNECT_TIMEOUT));
             match request.build().call() {
                 Ok(response) if response.status().is_success() => {
                     let body = response.into_body();
@@ -243,7 +243,7 @@ impl Asker {
                     if response.status().is_client_error() && !text.is_empty() {
                         return Err(CallFailure::Refused(text));
                     }
-                    failures.said(address, response.status(), &text);
+                    failures.error_status(address, response.status(), &text);
                 }
                 Err(error) => failures.note(address, &error),
             }
@@ -253,9 +253,9 @@ impl Asker {
 
     /// Tries the nodes in turn and returns the first successful response. `changes` marks a write, which a node may
     /// have applied even if its response was lost.
-    fn first<T: DeserializeOwned>(
+    fn try_nodes<T: DeserializeOwned>(
         &self,
-        call: impl Fn(&ureq::Agent, &str, Duration) -> Heard,
+        call: impl Fn(&ureq::Agent, &str, Duration) -> HttpResult,
         path: &str,
         changes: bool,
         deadline: Duration,
@@ -277,7 +277,7 @@ impl Asker {
             let mut response = match call(&self.agent, &format!("http://{address}{path}"), left) {
                 Ok(response) => response,
                 Err(error) => {
-                    failures.doubt |= changes && !never_left(&error);
+                    failures.maybe_applied |= changes && !was_never_sent(&error);
                     failures.note(address, &error);
                     continue;
                 }
@@ -287,7 +287,7 @@ impl Asker {
                 match read_answer(&mut response) {
                     Ok(answer) => return Ok(answer),
                     Err(error) => {
-                        failures.doubt |= changes;
+                        failures.maybe_applied |= changes;
                         failures.unreadable(address, &error);
                     }
                 }
@@ -300,7 +300,7 @@ impl Asker {
             }
             // A conflict comes from the log, so it is final whatever earlier nodes did. Any other refusal only
             // describes this node.
-            if status == CONFLICT || (status.is_client_error() && !failures.doubt) {
+            if status == CONFLICT || (status.is_client_error() && !failures.maybe_applied) {
                 return Err(CallFailure::Refused(match text.is_empty() {
                     true => {
                         format!("{address} answered {status}; is it another version of riftmesh?")
@@ -308,8 +308,8 @@ impl Asker {
                     false => text,
                 }));
             }
-            failures.doubt |= changes && status != UNAVAILABLE && !status.is_client_error();
-            failures.said(address, status, &text);
+            failures.maybe_applied |= changes && status != UNAVAILABLE && !status.is_client_error();
+            failures.error_status(address, status, &text);
         }
         Err(failures.error())
     }
@@ -328,9 +328,11 @@ fn read_answer<T: DeserializeOwned>(
     Ok(serde_json::from_slice(&body.read_to_vec()?)?)
 }
 
-fn within<B>(request: ureq::RequestBuilder<B>, left: Duration) -> ureq::RequestBuilder<B> {
+fn with_timeout<B>(request: ureq::RequestBuilder<B>, left: Duration) -> ureq::RequestBuilder<B> {
     let config = request.config().timeout_global(Some(left));
-    config.timeout_connect(Some(CONNECT_MAX.min(left))).build()
+    config
+        .timeout_connect(Some(CONNECT_TIMEOUT.min(left)))
+        .build()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ mod fake_node;
 use fake_node::fake_node as node;
 
 /// Returns a local address whose port is closed.
-fn nobody() -> String {
+fn closed_port() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
@@ -28,7 +28,7 @@ fn outcome(of: Result<Envelope<Value>, AskError>) -> &'static str {
 /// A refusal is final unless an earlier node may have applied the order. A refusal from the log is always final,
 /// whichever node proposed the order.
 #[test]
-fn doubts_stay() {
+fn unknown_outcome_outlasts_later_refusals() {
     const INVALID: Option<&str> = Some("400 Bad Request");
     const LOG: Option<&str> = Some("409 Conflict");
     const NO_LEADER: Option<&str> = Some("503 Service Unavailable");
@@ -36,14 +36,14 @@ fn doubts_stay() {
     const FORGOTTEN: Option<&str> = Some("410 Gone");
     let cases = [
         (vec![node(INVALID)], "refused"),
-        (vec![nobody(), node(INVALID)], "refused"),
+        (vec![closed_port(), node(INVALID)], "refused"),
         (vec![node(NO_LEADER), node(INVALID)], "refused"),
         (vec![node(None), node(INVALID)], "unknown"),
         (vec![node(NOT_KNOWN), node(INVALID)], "unknown"),
         (vec![node(NOT_KNOWN), node(LOG)], "refused"),
         (vec![node(NOT_KNOWN), node(NO_LEADER)], "unknown"),
         (vec![node(NOT_KNOWN), node(FORGOTTEN)], "forgotten"),
-        (vec![nobody(), node(NO_LEADER)], "unavailable"),
+        (vec![closed_port(), node(NO_LEADER)], "unavailable"),
     ];
     for (nodes, expected) in cases {
         let posted = Asker::new(&nodes).post("/v1/orders", &());
@@ -57,21 +57,21 @@ fn doubts_stay() {
 
 /// A node that responds with 503 is running, so the error must not send the user looking for dead processes.
 #[test]
-fn nodes_without_a_leader_are_there() {
+fn missing_leader_is_not_reported_as_dead_cluster() {
     let said = |nodes: &[String]| {
         let asked = Asker::new(nodes).get::<Value>("/v1/queue");
         asked.unwrap_err().to_string()
     };
-    let helpless = said(&[nobody(), node(Some("503 Service Unavailable"))]);
-    assert!(helpless.contains("`riftmesh quorum`"), "{helpless}");
-    assert!(!helpless.contains("running?"), "{helpless}");
-    let silent = said(&[nobody()]);
+    let unavailable = said(&[closed_port(), node(Some("503 Service Unavailable"))]);
+    assert!(unavailable.contains("`riftmesh quorum`"), "{unavailable}");
+    assert!(!unavailable.contains("running?"), "{unavailable}");
+    let silent = said(&[closed_port()]);
     assert!(silent.contains("is the cluster running?"), "{silent}");
 }
 
 /// "No node answered" suggests dead processes, so it is only used if there was no response at all.
 #[test]
-fn an_answer_that_cannot_be_used_is_an_answer() {
+fn unreadable_response_is_not_reported_as_no_response() {
     let garbage = node(Some("200 OK"));
     let said = Asker::new(&[garbage])
         .get::<Value>("/v1/status")
