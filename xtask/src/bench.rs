@@ -196,7 +196,7 @@ mod tests {
 
     /// A program that prints nothing is an error and not an empty record.
     #[test]
-    fn silence_is_refused() {
+    fn empty_output_and_invalid_date_are_errors() {
         assert!(label("\n", "x", &Map::new()).is_err());
         assert!(parse_date("yesterday").is_err());
         assert!(parse_date("2026-01-02").is_ok());

@@ -32,7 +32,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 pub fn lint(root: &Path) -> anyhow::Result<()> {
     step("clippy");
     let setup = "install it with `rustup component add clippy`";
-    if !shell::answers("cargo", &["clippy", "--version"]) {
+    if !shell::succeeds("cargo", &["clippy", "--version"]) {
         anyhow::bail!("clippy is not installed: {setup}");
     }
     let clippy = [
@@ -56,7 +56,7 @@ pub fn lint(root: &Path) -> anyhow::Result<()> {
 /// Checks licences, bans and sources with `cargo-deny`. Skipped if it is not installed, because it is not part of the
 /// toolchain. Advisories need a download, so run `cargo deny check advisories` separately.
 fn deny(root: &Path) -> anyhow::Result<()> {
-    if !shell::answers("cargo", &["deny", "--version"]) {
+    if !shell::succeeds("cargo", &["deny", "--version"]) {
         eprintln!("skipped: cargo-deny is not installed (`cargo install --locked cargo-deny`)");
         return Ok(());
     }

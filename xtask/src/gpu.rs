@@ -153,7 +153,7 @@ fn write_changed(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 
 fn text(path: &Path) -> anyhow::Result<String> {
     let text = path.to_str().map(str::to_owned);
-    text.with_context(|| format!("{} is no text", path.display()))
+    text.with_context(|| format!("{} is not UTF-8", path.display()))
 }
 
 #[cfg(test)]

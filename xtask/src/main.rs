@@ -23,11 +23,11 @@ use clap::{Parser, Subcommand};
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 struct Arguments {
     #[command(subcommand)]
-    chore: Chore,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum Chore {
+enum Task {
     /// Runs all pre-merge checks except the tests: format, tidy, features, deny, lint.
     Ci,
     /// Runs clippy and rustdoc with warnings denied.
@@ -51,16 +51,16 @@ enum Chore {
 
 fn main() -> ExitCode {
     let root = repository_root();
-    let outcome = match Arguments::parse().chore {
-        Chore::Ci => ci::run(&root),
-        Chore::Lint => ci::lint(&root),
-        Chore::Tidy => tidy::run(&root),
-        Chore::Bench(arguments) => bench::run(&root, &arguments),
-        Chore::Netns(arguments) => netns::run(&root, &arguments),
-        Chore::Gpu(arguments) => gpu::run(&root, &arguments),
-        Chore::Plots => plots::run(&root),
-        Chore::Soak(arguments) => soak::run(&root, &arguments),
-        Chore::Mutants => soak::mutants(&root),
+    let outcome = match Arguments::parse().task {
+        Task::Ci => ci::run(&root),
+        Task::Lint => ci::lint(&root),
+        Task::Tidy => tidy::run(&root),
+        Task::Bench(arguments) => bench::run(&root, &arguments),
+        Task::Netns(arguments) => netns::run(&root, &arguments),
+        Task::Gpu(arguments) => gpu::run(&root, &arguments),
+        Task::Plots => plots::run(&root),
+        Task::Soak(arguments) => soak::run(&root, &arguments),
+        Task::Mutants => soak::mutants(&root),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -40,11 +40,11 @@ pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
         );
         path.to_str()
             .map(str::to_owned)
-            .context("a path that is no text")
+            .context("the path is not UTF-8")
     };
     let (node, harness) = (program("riftmesh")?, program("riftmesh-jepsen")?);
     let store = std::env::temp_dir().join(format!("riftmesh-netns-{}", std::process::id()));
-    let files = store.to_str().context("a path that is no text")?;
+    let files = store.to_str().context("the path is not UTF-8")?;
     eprintln!("== eight machines, one of them behind NAT");
     let eight = ["mesh", "--binary", &node, "--folder", files];
     // On failure, the directory is kept for its logs.
@@ -64,7 +64,7 @@ fn missing(root: &Path) -> Option<String> {
         ("bash", "--version", "bash"),
     ];
     for (tool, question, package) in tools {
-        if !shell::answers(tool, &[question]) {
+        if !shell::succeeds(tool, &[question]) {
             return Some(format!("`{tool}` does not work here (package {package})"));
         }
     }

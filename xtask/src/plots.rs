@@ -29,7 +29,7 @@ struct Line {
 }
 
 /// A plot with a logarithmic x axis.
-struct Drawing {
+struct Plot {
     folder: &'static str,
     file: String,
     title: String,
@@ -49,12 +49,12 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;
     let figures = newest(&text).with_context(|| format!("in {}", path.display()))?;
-    for drawing in mesh(&figures).into_iter().chain(learning(&figures)) {
-        let folder = root.join(drawing.folder);
+    for plot in mesh(&figures).into_iter().chain(learning(&figures)) {
+        let folder = root.join(plot.folder);
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
-        let path = folder.join(&drawing.file);
-        let svg = drawing.draw()?;
+        let path = folder.join(&plot.file);
+        let svg = plot.draw()?;
         std::fs::write(&path, svg).with_context(|| format!("cannot write {}", path.display()))?;
         eprintln!("drew {}", path.display());
     }
@@ -87,7 +87,7 @@ fn newest(history: &str) -> anyhow::Result<Vec<Figures>> {
     Ok(newest.into_values().collect())
 }
 
-fn mesh(figures: &[Figures]) -> Vec<Drawing> {
+fn mesh(figures: &[Figures]) -> Vec<Plot> {
     let by_nodes = |name: &str, experiment: &str, y: &str, unit: f64| {
         line(
             figures,
@@ -106,7 +106,7 @@ fn mesh(figures: &[Figures]) -> Vec<Drawing> {
     let udp = "udp_bytes_per_second_per_member";
     let at_rest = [("experiment", "mesh at rest".into())];
     vec![
-        Drawing {
+        Plot {
             folder: MESH,
             source: MESH_SOURCE,
             file: "detection.svg".to_owned(),
@@ -120,7 +120,7 @@ fn mesh(figures: &[Figures]) -> Vec<Drawing> {
                 by_nodes("process killed, worst", "killed", "everywhere_max_ms", 1e3),
             ],
         },
-        Drawing {
+        Plot {
             folder: MESH,
             source: MESH_SOURCE,
             file: "convergence.svg".to_owned(),
@@ -134,7 +134,7 @@ fn mesh(figures: &[Figures]) -> Vec<Drawing> {
                 1e3,
             )],
         },
-        Drawing {
+        Plot {
             folder: MESH,
             source: MESH_SOURCE,
             file: "bytes.svg".to_owned(),
@@ -151,7 +151,7 @@ fn mesh(figures: &[Figures]) -> Vec<Drawing> {
                 line(figures, "UDP, on loopback", &at_rest, "members", udp, 1.0),
             ],
         },
-        Drawing {
+        Plot {
             folder: MESH,
             source: MESH_SOURCE,
             file: "lifeguard.svg".to_owned(),
@@ -169,13 +169,13 @@ fn mesh(figures: &[Figures]) -> Vec<Drawing> {
 }
 
 /// Plots the champion's rating over time, with one plot per configuration and one line per seed.
-fn learning(figures: &[Figures]) -> Vec<Drawing> {
-    let mut drawings = BTreeMap::new();
+fn learning(figures: &[Figures]) -> Vec<Plot> {
+    let mut plots = BTreeMap::new();
     for run in figures {
         let Some(configuration) = run.get("configuration").and_then(Value::as_str) else {
             continue;
         };
-        let drawing = drawings.entry(configuration).or_insert_with(|| Drawing {
+        let plot = plots.entry(configuration).or_insert_with(|| Plot {
             folder: LEARNING,
             source: PROOFS_SOURCE,
             file: format!("{configuration}.svg"),
@@ -185,12 +185,12 @@ fn learning(figures: &[Figures]) -> Vec<Drawing> {
             lines: Vec::new(),
         });
         let seed = run.get("seed").map(Value::to_string);
-        drawing.lines.push(Line {
+        plot.lines.push(Line {
             name: format!("seed {}", seed.unwrap_or_default()),
             points: curve(run),
         });
     }
-    drawings.into_values().collect()
+    plots.into_values().collect()
 }
 
 /// Pairs of minutes and Elo.
@@ -232,7 +232,7 @@ fn number(figures: &Figures, name: &str) -> Option<f64> {
     figures.get(name)?.as_f64()
 }
 
-impl Drawing {
+impl Plot {
     fn draw(&self) -> anyhow::Result<String> {
         let points = || self.lines.iter().flat_map(|line| &line.points);
         let least = points().map(|point| point.0).fold(f64::INFINITY, f64::min);
@@ -300,8 +300,8 @@ mod tests {
     #[test]
     fn the_newest_figures_are_drawn() {
         let figures = newest(HISTORY).unwrap();
-        let drawings = mesh(&figures);
-        let bytes = drawings.iter().find(|d| d.file == "bytes.svg").unwrap();
+        let plots = mesh(&figures);
+        let bytes = plots.iter().find(|d| d.file == "bytes.svg").unwrap();
         assert_eq!(bytes.lines[0].points, [(36.0, 67.0), (200.0, 68.0)]);
         let svg = bytes.draw().unwrap();
         assert!(svg.contains("gossip, simulated") && svg.trim_end().ends_with("</svg>"));
@@ -316,10 +316,10 @@ mod tests {
 
     /// Missing data is an error that names the benchmark to run.
     #[test]
-    fn nothing_is_not_drawn() {
+    fn missing_data_is_an_error() {
         assert!(learning(&[]).is_empty());
-        for drawing in mesh(&[]) {
-            let error = drawing.draw().unwrap_err().to_string();
+        for plot in mesh(&[]) {
+            let error = plot.draw().unwrap_err().to_string();
             assert!(error.contains("cargo xtask bench mesh"), "{error}");
         }
         assert!(newest("junk").is_err());

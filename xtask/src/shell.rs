@@ -63,7 +63,7 @@ pub fn capture(root: &Path, program: &str, arguments: &[&str]) -> anyhow::Result
 }
 
 /// True if `program` exits successfully with these arguments. Its output is discarded.
-pub fn answers(program: &str, arguments: &[&str]) -> bool {
+pub fn succeeds(program: &str, arguments: &[&str]) -> bool {
     Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -79,7 +79,7 @@ mod tests {
 
     /// A nested cargo would treat these variables as a changed environment and rebuild.
     #[test]
-    fn nobody_hears_what_cargo_told_us() {
+    fn cargo_variables_are_not_inherited() {
         assert!(std::env::var_os("CARGO_PKG_NAME").is_some());
         let heard = capture(Path::new("."), "env", &[]).unwrap();
         assert!(!heard.contains("CARGO_PKG_") && !heard.contains("CARGO_MANIFEST_"));

@@ -112,7 +112,7 @@ pub fn crate_edges(tree: &SourceTree) -> Vec<Finding> {
                 allowed.join(", ")
             ),
             None => format!(
-                "`{folder}` is not in the drawn crate graph; add it to xtask/src/tidy/graph.rs"
+                "`{folder}` is not in the allowed crate graph; add it to xtask/src/tidy/graph.rs"
             ),
         };
         findings.push(Finding::error(&manifest, 0, message));
@@ -202,7 +202,7 @@ mod tests {
 
     /// Every edge points to an earlier entry of the list.
     #[test]
-    fn the_drawn_graph_is_acyclic() {
+    fn allowed_edges_are_acyclic() {
         for (i, (from, allowed)) in EDGES.iter().enumerate() {
             for to in *allowed {
                 assert!(

@@ -18,7 +18,7 @@ pub fn unique_public_types(tree: &SourceTree) -> Vec<Finding> {
             match first.get(name) {
                 Some((path, at)) => {
                     let message = format!(
-                        "`{name}` is also the name of a public type at {path}:{at}; say what differs"
+                        "`{name}` is also the name of a public type at {path}:{at}; rename one of them"
                     );
                     findings.push(Finding::error(&file.path, line, message));
                 }
