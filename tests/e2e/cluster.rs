@@ -18,7 +18,7 @@ const NODES: u16 = 4;
 /// The number of ports to reserve, including one for a node that a test adds.
 const PORTS: u16 = NODES + 1;
 /// The polling interval of [`Cluster::wait`].
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One `riftmesh up` in a directory of its own.
 pub struct Cluster {
@@ -125,7 +125,9 @@ impl Cluster {
     /// True if the voter `name` serves a linearizable read itself, without forwarding it.
     pub fn answers(&self, name: &str) -> bool {
         let answer = self.ask_voter(name, "/v1/leader");
-        answer.is_some_and(|told| told.name == name && told.mode == ReadMode::Linearizable)
+        answer.is_some_and(|response| {
+            response.name == name && response.mode == ReadMode::Linearizable
+        })
     }
 
     /// Returns the progress of the learning loop.
@@ -167,11 +169,11 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Polls `look` until it returns a value. Panics with the nodes' logs on timeout.
-    pub fn wait<T>(&self, within: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    /// Polls `poll` until it returns a value. Panics with the nodes' logs on timeout.
+    pub fn wait<T>(&self, within: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         let begin = Instant::now();
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 eprintln!("{what}: after {:.1} s", begin.elapsed().as_secs_f64());
                 return found;
             }
@@ -180,7 +182,7 @@ impl Cluster {
                 "{what}: not within {within:?}\n{}",
                 self.logs()
             );
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
@@ -234,7 +236,7 @@ impl Cluster {
         };
         let pid = Pid::from_child(&up);
         kill_process(pid, Signal::TERM).unwrap();
-        let status = self.wait(Duration::from_secs(40), "up leaves", || {
+        let status = self.wait(Duration::from_secs(40), "up exits", || {
             up.try_wait().unwrap()
         });
         status.success()

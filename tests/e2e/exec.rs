@@ -92,9 +92,9 @@ fn self_play(games: u32) -> Value {
 }
 
 #[test]
-fn self_play_saves_and_another_process_goes_on() {
-    let desk = tempfile::tempdir().unwrap();
-    let folder = desk.path();
+fn self_play_resumes_from_checkpoint() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let folder = work_dir.path();
     let endless = assignment(folder, "part", &self_play(ENDLESS), None);
     let part = exec(&endless, true);
     assert_eq!(part["say"], "stopped", "{part}");
@@ -115,9 +115,9 @@ fn self_play_saves_and_another_process_goes_on() {
 }
 
 #[test]
-fn training_saves_and_another_process_goes_on() {
-    let desk = tempfile::tempdir().unwrap();
-    let folder = desk.path();
+fn training_resumes_from_checkpoint() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let folder = work_dir.path();
     let played = exec(&assignment(folder, "games", &self_play(40), None), false);
     let segment = &played["made"]["file"];
     let hash = BlobHash::of(&fs::read(segment.as_str().unwrap()).unwrap()).to_string();
@@ -166,8 +166,8 @@ fn training_saves_and_another_process_goes_on() {
 #[cfg(not(feature = "cuda"))]
 #[test]
 fn a_missing_device_is_not_the_jobs_fault() {
-    let desk = tempfile::tempdir().unwrap();
-    let mut order = assignment(desk.path(), "games", &self_play(1), None);
+    let work_dir = tempfile::tempdir().unwrap();
+    let mut order = assignment(work_dir.path(), "games", &self_play(1), None);
     order["device"] = json!("cuda:0");
     let last = exec(&order, false);
     assert_eq!(
@@ -185,21 +185,26 @@ fn a_missing_device_is_not_the_jobs_fault() {
 }
 
 #[test]
-fn a_match_begins_anew() {
-    let desk = tempfile::tempdir().unwrap();
+fn stopped_match_has_no_checkpoint() {
+    let work_dir = tempfile::tempdir().unwrap();
     let payload = json!({
         "do": "evaluate", "seed": 7, "shape": "tiny", "candidate": "heuristic", "opponent": {"untrained": {"simulations": 8}},
         "games": ENDLESS,
     });
-    let part = exec(&assignment(desk.path(), "match", &payload, None), true);
+    let part = exec(&assignment(work_dir.path(), "match", &payload, None), true);
     assert_eq!(part, json!({"say": "stopped", "saved": null}));
 }
 
 /// The OOM killer should pick a job, which can be retried, rather than the node, which may be a voter.
 #[test]
-fn a_job_is_the_first_to_go_when_memory_runs_out() {
-    let desk = tempfile::tempdir().unwrap();
-    let (mut child, _stdin) = start(&assignment(desk.path(), "games", &self_play(ENDLESS), None));
+fn job_process_has_high_oom_score() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let (mut child, _stdin) = start(&assignment(
+        work_dir.path(),
+        "games",
+        &self_play(ENDLESS),
+        None,
+    ));
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     lines.next().unwrap().unwrap();
     let score = fs::read_to_string(format!("/proc/{}/oom_score_adj", child.id()));

@@ -29,7 +29,7 @@ fn longest_submission() -> Order {
 /// Hundreds of idle connections must not use up the file descriptors that a snapshot needs. The server must accept the
 /// largest submission, and the client must be able to read a list of such jobs.
 #[test]
-fn a_voter_outlives_its_clients_and_answers_at_length() {
+fn voter_handles_idle_connections_and_large_bodies() {
     let folder = tempfile::tempdir().unwrap();
     let credential = folder.path().join("cluster.credential");
     make_credential(&credential);
@@ -64,7 +64,7 @@ fn a_voter_outlives_its_clients_and_answers_at_length() {
         });
         assert!(matches!(reply, Reply::Submitted { jobs } if jobs.len() == SUBMIT_JOBS_MAX));
     }
-    let jobs: Vec<JobRecord> = wait("the jobs at length", &[&voter], || {
+    let jobs: Vec<JobRecord> = wait("the full job list", &[&voter], || {
         let listed = client.get("/v1/jobs?limit=1000").ok()?;
         Some(listed.answer)
     });

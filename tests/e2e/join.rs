@@ -14,7 +14,7 @@ use crate::machine::{Machine, wait};
 const VOTERS: u16 = 3;
 
 /// Test fixture: three running voters, and three machines whose nodes are not started yet.
-pub struct Mesh {
+pub struct ManualCluster {
     pub voters: Vec<Machine>,
     pub seeds: String,
     /// The path of the voters' credential.
@@ -28,7 +28,7 @@ pub struct Mesh {
     _folder: tempfile::TempDir,
 }
 
-impl Mesh {
+impl ManualCluster {
     pub fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let credential = folder.path().join("cluster.credential");
@@ -47,7 +47,7 @@ impl Mesh {
                 &["--credential", &credential, "--bootstrap-expect", "3"],
             );
         }
-        let mesh = Self {
+        let cluster = Self {
             worker: machine("w", VOTERS),
             intruder: machine("intruder", VOTERS + 1),
             late: machine("late", VOTERS + 2),
@@ -56,21 +56,21 @@ impl Mesh {
             seeds,
             _folder: folder,
         };
-        mesh.wait("a leader", || {
-            mesh.ask("/v1/leader")?["confirmed"]
+        cluster.wait("a leader", || {
+            cluster.ask("/v1/leader")?["confirmed"]
                 .as_bool()?
                 .then_some(())
         });
-        mesh
+        cluster
     }
 
-    pub fn wait<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
+    pub fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {
         let machines: Vec<_> = self
             .voters
             .iter()
             .chain([&self.worker, &self.intruder])
             .collect();
-        wait(what, &machines, look)
+        wait(what, &machines, poll)
     }
 
     pub fn ask(&self, path: &str) -> Option<Value> {
@@ -94,25 +94,31 @@ impl Mesh {
         counts.sum()
     }
 
-    /// Asserts that joining with `token` fails with the message `reason`. If `word` is given, also asserts that a voter
-    /// logged the rejection and counted it under that label.
-    fn sent_away(&self, token: &str, word: Option<&str>, reason: &str) {
-        self.turned_away(&self.intruder, token, word, reason);
+    /// Asserts that joining with `token` fails with the message `reason`. If `label` is given, also asserts that a
+    /// voter logged the rejection and counted it under that label.
+    fn assert_join_rejected(&self, token: &str, label: Option<&str>, reason: &str) {
+        self.assert_join_rejected_on(&self.intruder, token, label, reason);
     }
 
-    /// Like [`Self::sent_away`], for any machine.
-    fn turned_away(&self, machine: &Machine, token: &str, word: Option<&str>, reason: &str) {
-        let before = word.map(|word| self.refused(word));
+    /// Like [`Self::assert_join_rejected`], for any machine.
+    fn assert_join_rejected_on(
+        &self,
+        machine: &Machine,
+        token: &str,
+        label: Option<&str>,
+        reason: &str,
+    ) {
+        let before = label.map(|label| self.refused(label));
         let said = machine.refused(&self.seeds, &["--join", token]);
         assert!(said.contains(reason), "`{reason}` is not in: {said}");
         assert!(!said.contains(token), "the token is repeated: {said}");
-        if let (Some(word), Some(before)) = (word, before) {
-            assert_eq!(self.refused(word), before + 1, "{word}");
+        if let (Some(label), Some(before)) = (label, before) {
+            assert_eq!(self.refused(label), before + 1, "{label}");
             let logs: Vec<_> = self.voters.iter().map(Machine::log).collect();
             assert!(logs.iter().any(|log| log.contains(reason)), "{reason}");
         }
         let came = machine.dir.join("data/node.credential");
-        assert!(!came.exists(), "{word:?} let it in");
+        assert!(!came.exists(), "{label:?} let it in");
     }
 
     pub fn member(&self) -> Option<Value> {
@@ -134,59 +140,60 @@ pub fn make_credential(path: &std::path::Path) {
 /// permanently once it is revoked.
 #[test]
 fn a_machine_joins_with_a_token() {
-    let mut mesh = Mesh::start();
-    let token = mesh.token(&["--uses", "1", "--expires", "1h"]);
-    let seeds = mesh.seeds.clone();
+    let mut cluster = ManualCluster::start();
+    let token = cluster.token(&["--uses", "1", "--expires", "1h"]);
+    let seeds = cluster.seeds.clone();
     // Pass the token in a file, so that it does not show in the process list.
-    let file = mesh.worker.dir.join("token");
+    let file = cluster.worker.dir.join("token");
     fs::write(&file, &token).unwrap();
-    mesh.worker
+    cluster
+        .worker
         .start(&seeds, &["--join", "@token", "--slots", "1"]);
-    let member = mesh.wait("the worker is there", || {
-        mesh.member()
+    let member = cluster.wait("the worker is there", || {
+        cluster
+            .member()
             .filter(|member| member["state"] == "up" && !member["session"].is_null())
     });
     assert_eq!(member["role"], "worker");
     let node = member["node"].as_str().unwrap().to_owned();
-    mesh.wait("it does a job", || {
-        let jobs = mesh.ask("/v1/jobs?state=done&limit=10")?;
+    cluster.wait("the worker completes a job", || {
+        let jobs = cluster.ask("/v1/jobs?state=done&limit=10")?;
         (!jobs.as_array()?.is_empty()).then_some(())
     });
-    let secret = mesh.worker.dir.join("data/node.credential");
+    let secret = cluster.worker.dir.join("data/node.credential");
     let mode = fs::metadata(&secret).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    assert!(!mesh.worker.dir.join("data/node.key").exists());
-    let listed = mesh.ask("/v1/tokens").unwrap();
+    assert!(!cluster.worker.dir.join("data/node.key").exists());
+    let listed = cluster.ask("/v1/tokens").unwrap();
     assert_eq!(listed[0]["nodes"], json!([node]));
     assert!(listed[0].get("secret").is_none(), "{listed}");
 
-    let peers = mesh.worker.dir.join("data/peers");
-    mesh.wait("it has written down whom it met", || {
+    let peers = cluster.worker.dir.join("data/peers");
+    cluster.wait("the worker has saved its peers", || {
         let met = fs::read_to_string(&peers).ok()?;
-        (met.lines().count() == 1 + mesh.voters.len()).then_some(())
+        (met.lines().count() == 1 + cluster.voters.len()).then_some(())
     });
-    mesh.worker.kill();
+    cluster.worker.kill();
     fs::remove_file(&file).unwrap();
-    let gone = mesh.late.address();
-    mesh.worker.start(&gone, &["--slots", "1"]);
+    let gone = cluster.late.address();
+    cluster.worker.start(&gone, &["--slots", "1"]);
     let session = member["session"].clone();
-    mesh.wait(
-        "it is back without the token, and none of its seeds lives",
-        || {
-            mesh.member()
-                .filter(|now| now["node"] == node.as_str() && !now["session"].is_null())
-                .filter(|now| now["session"] != session)
-        },
-    );
+    cluster.wait("the worker rejoins without a token or a live seed", || {
+        cluster
+            .member()
+            .filter(|now| now["node"] == node.as_str() && !now["session"].is_null())
+            .filter(|now| now["session"] != session)
+    });
 
-    let issued =
-        |mesh: &Mesh| mesh.ask("/v1/certificates").unwrap()["certificates"][0]["issued"].as_u64();
-    let before = issued(&mesh);
-    let renewed = mesh.worker.riftmesh(&["cert", "renew", "--json"]);
+    let issued = |cluster: &ManualCluster| {
+        cluster.ask("/v1/certificates").unwrap()["certificates"][0]["issued"].as_u64()
+    };
+    let before = issued(&cluster);
+    let renewed = cluster.worker.riftmesh(&["cert", "renew", "--json"]);
     assert!(renewed.status.success(), "{renewed:?}");
-    assert!(issued(&mesh) > before);
+    assert!(issued(&cluster) > before);
 
-    let denied = mesh
+    let denied = cluster
         .worker
         .riftmesh(&["cert", "revoke", &node, "--reason", "mine"]);
     assert!(!denied.status.success());
@@ -195,69 +202,69 @@ fn a_machine_joins_with_a_token() {
             .unwrap()
             .contains("may not order")
     );
-    let denied = mesh.worker.riftmesh(&["token", "create"]);
+    let denied = cluster.worker.riftmesh(&["token", "create"]);
     assert!(!denied.status.success());
-    assert!(mesh.refused("not-permitted") > 0);
+    assert!(cluster.refused("not-permitted") > 0);
 
     let reason = "stolen from the rack";
-    let revoked = mesh.voters[0].riftmesh(&["cert", "revoke", &node, "--reason", reason]);
+    let revoked = cluster.voters[0].riftmesh(&["cert", "revoke", &node, "--reason", reason]);
     assert!(revoked.status.success(), "{revoked:?}");
-    mesh.wait("it is out", || {
-        let out = mesh.member()?["session"].is_null() && mesh.refused("revoked") > 0;
+    cluster.wait("the revoked worker is disconnected", || {
+        let out = cluster.member()?["session"].is_null() && cluster.refused("revoked") > 0;
         out.then_some(())
     });
-    mesh.wait("it is told", || {
-        mesh.worker.log().contains("revoked").then_some(())
+    cluster.wait("the worker sees the rejection", || {
+        cluster.worker.log().contains("revoked").then_some(())
     });
     let counted = r#"riftmesh_refused_total{reason="revoked"}"#;
     let counts = |voter: &Machine| voter.text("/metrics").unwrap().contains(counted);
-    assert!(mesh.voters.iter().any(counts));
+    assert!(cluster.voters.iter().any(counts));
 
     // A new token does not readmit a revoked node.
-    mesh.worker.kill();
+    cluster.worker.kill();
     fs::remove_file(&secret).unwrap();
-    let token = mesh.token(&["--expires", "1h"]);
+    let token = cluster.token(&["--expires", "1h"]);
     let reason = "this node was revoked";
-    mesh.turned_away(&mesh.worker, &token, Some("node-revoked"), reason);
+    cluster.assert_join_rejected_on(&cluster.worker, &token, Some("node-revoked"), reason);
 }
 
 /// Each kind of invalid token is rejected, and both the joining node and the operator see the reason.
 #[test]
-fn strangers_are_sent_away() {
-    let mut mesh = Mesh::start();
-    let seeds = mesh.seeds.clone();
-    let good = mesh.token(&["--expires", "1h"]);
+fn invalid_join_attempts_are_rejected() {
+    let mut cluster = ManualCluster::start();
+    let seeds = cluster.seeds.clone();
+    let good = cluster.token(&["--expires", "1h"]);
     let token: JoinToken = good.parse().unwrap();
     let like = |change: fn(&mut JoinToken)| {
         let mut other = token.clone();
         change(&mut other);
         other.to_text().to_string()
     };
-    mesh.sent_away("sesame", None, "not a join token");
-    mesh.sent_away(&good[..good.len() - 9], None, "damaged join token");
+    cluster.assert_join_rejected("sesame", None, "not a join token");
+    cluster.assert_join_rejected(&good[..good.len() - 9], None, "damaged join token");
     let unknown = like(|token| token.id = JoinTokenId(1));
-    mesh.sent_away(&unknown, Some("unknown-token"), "has no such join token");
+    cluster.assert_join_rejected(&unknown, Some("unknown-token"), "has no such join token");
     let guessed = like(|token| token.secret = TokenSecret::generate());
-    mesh.sent_away(
+    cluster.assert_join_rejected(
         &guessed,
         Some("wrong-secret"),
         "the secret of the join token is wrong",
     );
     // The token is never sent to voters that do not match its pinned cluster and CA.
     let elsewhere = like(|token| token.cluster = ClusterId([9; 16]));
-    mesh.sent_away(
+    cluster.assert_join_rejected(
         &elsewhere,
         None,
         "nobody there belongs to the token's cluster",
     );
     let pinned = like(|token| token.authority = BlobHash([9; 32]));
-    mesh.sent_away(&pinned, None, "nobody there belongs to the token's cluster");
+    cluster.assert_join_rejected(&pinned, None, "nobody there belongs to the token's cluster");
     let over = like(|token| token.expires = Millis(1));
-    mesh.sent_away(&over, None, "the join token has expired");
+    cluster.assert_join_rejected(&over, None, "the join token has expired");
 
-    let short = mesh.token(&["--expires", "1s"]);
-    mesh.wait("the short token is over", || {
-        let output = mesh.voters[0].riftmesh(&["token", "list"]);
+    let short = cluster.token(&["--expires", "1s"]);
+    cluster.wait("the short token has expired", || {
+        let output = cluster.voters[0].riftmesh(&["token", "list"]);
         String::from_utf8(output.stdout)
             .unwrap()
             .contains("expired")
@@ -266,44 +273,44 @@ fn strangers_are_sent_away() {
     // Change the expiry in the token's text, or the joining node would reject it before a voter does.
     let mut short: JoinToken = short.parse().unwrap();
     short.expires = Millis(u64::MAX >> 1);
-    mesh.sent_away(
+    cluster.assert_join_rejected(
         &short.to_text(),
         Some("token-expired"),
         "the join token has expired",
     );
 
-    let revoked = mesh.token(&[]);
+    let revoked = cluster.token(&[]);
     let id = revoked.parse::<JoinToken>().unwrap().id.to_string();
-    let output = mesh.voters[0].riftmesh(&["token", "revoke", &id]);
+    let output = cluster.voters[0].riftmesh(&["token", "revoke", &id]);
     assert!(output.status.success(), "{output:?}");
-    mesh.sent_away(
+    cluster.assert_join_rejected(
         &revoked,
         Some("token-revoked"),
         "the join token was revoked",
     );
 
-    mesh.worker
+    cluster
+        .worker
         .start(&seeds, &["--join", &good, "--slots", "0"]);
-    let came = mesh.worker.dir.join("data/node.credential");
-    mesh.wait("somebody joins", || came.exists().then_some(()));
-    mesh.sent_away(&good, Some("token-used-up"), "the join token is used up");
+    let came = cluster.worker.dir.join("data/node.credential");
+    cluster.wait("the worker joins", || came.exists().then_some(()));
+    cluster.assert_join_rejected(&good, Some("token-used-up"), "the join token is used up");
     // A known node id with a new key: the data directory has lost its credential.
-    mesh.worker.kill();
-    let kept = mesh.worker.dir.join("kept");
+    cluster.worker.kill();
+    let kept = cluster.worker.dir.join("kept");
     fs::rename(&came, &kept).unwrap();
-    let another = mesh.token(&["--expires", "1h"]);
+    let another = cluster.token(&["--expires", "1h"]);
     let reason = "another key is known under this node id";
-    mesh.turned_away(&mesh.worker, &another, Some("node-taken"), reason);
+    cluster.assert_join_rejected_on(&cluster.worker, &another, Some("node-taken"), reason);
     fs::rename(&kept, &came).unwrap();
     // A malformed request.
-    let before = mesh.refused("malformed");
+    let before = cluster.refused("malformed");
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let voter = mesh.voters[0].address().parse().unwrap();
-    let (cluster, authority) = (token.cluster, token.authority);
+    let voter = cluster.voters[0].address().parse().unwrap();
     let knocking = knock(
         voter,
-        cluster,
-        authority,
+        token.cluster,
+        token.authority,
         b"\x01\xff\xff".as_slice().into(),
         Duration::from_secs(5),
     );
@@ -312,44 +319,45 @@ fn strangers_are_sent_away() {
         String::from_utf8_lossy(&answer).contains("malformed request"),
         "{answer:?}"
     );
-    assert_eq!(mesh.refused("malformed"), before + 1);
+    assert_eq!(cluster.refused("malformed"), before + 1);
     // A voter needs the cluster's credential, and a node's credential cannot be copied to another node.
-    let said = mesh.intruder.refused(&seeds, &["--role", "voter"]);
+    let said = cluster.intruder.refused(&seeds, &["--role", "voter"]);
     assert!(
         said.contains("a voter needs the cluster's credential"),
         "{said}"
     );
-    let said = mesh.intruder.refused(&seeds, &[]);
+    let said = cluster.intruder.refused(&seeds, &[]);
     assert!(said.contains("holds no certificate"), "{said}");
-    fs::copy(came, mesh.intruder.dir.join("data/node.credential")).unwrap();
-    let said = mesh.intruder.refused(&seeds, &[]);
+    fs::copy(came, cluster.intruder.dir.join("data/node.credential")).unwrap();
+    let said = cluster.intruder.refused(&seeds, &[]);
     assert!(said.contains("cannot be copied"), "{said}");
 }
 
 /// Voters renew only certificates that the cluster issued. They refuse a node that issued its own with the cluster's
 /// credential and no longer has that credential.
 #[test]
-fn what_the_cluster_did_not_issue_is_not_renewed() {
-    let mut mesh = Mesh::start();
-    let (seeds, credential) = (mesh.seeds.clone(), mesh.credential.clone());
+fn self_issued_certificate_is_not_renewed() {
+    let mut cluster = ManualCluster::start();
+    let (seeds, credential) = (cluster.seeds.clone(), cluster.credential.clone());
     let trusted = ["--credential", &credential, "--role", "worker"];
-    mesh.worker
+    cluster
+        .worker
         .start(&seeds, &[&trusted[..], &["--slots", "0"]].concat());
-    mesh.wait("it certifies itself", || {
-        let renewed = mesh.worker.riftmesh(&["cert", "renew"]);
+    cluster.wait("the worker issues its own certificate", || {
+        let renewed = cluster.worker.riftmesh(&["cert", "renew"]);
         renewed.status.success().then_some(())
     });
-    mesh.worker.kill();
-    mesh.worker.start(&seeds, &["--slots", "0"]);
-    let before = mesh.refused("not-certified");
+    cluster.worker.kill();
+    cluster.worker.start(&seeds, &["--slots", "0"]);
+    let before = cluster.refused("not-certified");
     let reason = "the cluster has no record of a certificate of this node";
-    mesh.wait("it is told", || {
-        let denied = mesh.worker.riftmesh(&["cert", "renew"]);
+    cluster.wait("the worker sees the rejection", || {
+        let denied = cluster.worker.riftmesh(&["cert", "renew"]);
         assert!(!denied.status.success(), "it was certified: {denied:?}");
         let said = String::from_utf8(denied.stderr).unwrap();
         said.contains(reason).then_some(())
     });
-    assert!(mesh.refused("not-certified") > before);
-    let logs: Vec<_> = mesh.voters.iter().map(Machine::log).collect();
+    assert!(cluster.refused("not-certified") > before);
+    let logs: Vec<_> = cluster.voters.iter().map(Machine::log).collect();
     assert!(logs.iter().any(|log| log.contains(reason)), "{logs:?}");
 }

@@ -12,9 +12,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// A folder in which commands run.
-struct Desk(tempfile::TempDir);
+struct WorkDir(tempfile::TempDir);
 
-impl Desk {
+impl WorkDir {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -57,9 +57,9 @@ impl Desk {
 
 /// The whole local workflow, from an empty directory to plots.
 #[test]
-fn a_desk_is_enough() {
-    let desk = Desk::new();
-    let played = desk.json("selfplay hex8_2p --local --games 6 --simulations 4 --full-percent 100 --workers 2 --out runs/games");
+fn local_workflow_needs_no_cluster() {
+    let work_dir = WorkDir::new();
+    let played = work_dir.json("selfplay hex8_2p --local --games 6 --simulations 4 --full-percent 100 --workers 2 --out runs/games");
     assert_eq!(played["games"], 6);
     assert_eq!(played["stopped"], false);
     assert_eq!(played["segments"].as_array().unwrap().len(), 2);
@@ -69,25 +69,25 @@ fn a_desk_is_enough() {
         "the heuristic played"
     );
 
-    let inspected = desk.json("data inspect runs/games");
+    let inspected = work_dir.json("data inspect runs/games");
     let accepted = |file: &Value| file["accepted"].as_u64().unwrap();
     let accepted: u64 = inspected.as_array().unwrap().iter().map(accepted).sum();
-    assert_eq!(accepted, 6, "every game is another one: {inspected}");
-    let exported = desk.json("data export runs/games --out games.npz");
+    assert_eq!(accepted, 6, "all games are distinct: {inspected}");
+    let exported = work_dir.json("data export runs/games --out games.npz");
     assert_eq!(exported["rows"], played["rows"]);
 
-    let trained = desk.json("train runs/games --out runs/net --steps 4 --batch 32");
+    let trained = work_dir.json("train runs/games --out runs/net --steps 4 --batch 32");
     assert_eq!(trained["steps"], 4);
     assert_eq!(
         (&trained["device"], &trained["rate"]),
         (&"cpu".into(), &0.002.into())
     );
     assert_eq!(trained["gate"]["accepted"], 6);
-    let looked_at = desk.json("model inspect runs/net");
+    let looked_at = work_dir.json("model inspect runs/net");
     assert_eq!(looked_at["manifest"]["weights"], trained["model"]);
     assert_eq!(looked_at["unfit"], Value::Null);
     let more =
-        desk.json("train runs/games --parent runs/net --out runs/net-2 --steps 2 --batch 32 --window 1 --rate 0.001");
+        work_dir.json("train runs/games --parent runs/net --out runs/net-2 --steps 2 --batch 32 --window 1 --rate 0.001");
     assert_eq!(
         (&more["segments"], &more["window_segments"]),
         (&2.into(), &1.into())
@@ -98,20 +98,20 @@ fn a_desk_is_enough() {
     );
 
     let cup =
-        desk.json("tournament hex8_2p random heuristic runs/net-2@0 --games 4 --out runs/cup");
+        work_dir.json("tournament hex8_2p random heuristic runs/net-2@0 --games 4 --out runs/cup");
     assert_eq!(cup["matches"].as_array().unwrap().len(), 3);
     assert_eq!(cup["anchor"], "random");
-    let duel = desk.json("match hex8_2p heuristic random --games 10 --out runs/cup");
+    let duel = work_dir.json("match hex8_2p heuristic random --games 10 --out runs/cup");
     assert_eq!(
         duel["wins"].as_u64().unwrap() + duel["losses"].as_u64().unwrap(),
         10
     );
     // The same games again: the report below counts them once.
-    desk.json("match hex8_2p heuristic random --games 10 --out runs/cup");
+    work_dir.json("match hex8_2p heuristic random --games 10 --out runs/cup");
 
-    let three = desk.json("transfer runs/net-2 hex8_3p --out runs/net-3p");
+    let three = work_dir.json("transfer runs/net-2 hex8_3p --out runs/net-3p");
     assert_eq!(three["parent"], more["model"]);
-    let games = desk
+    let games = work_dir
         .json("selfplay hex8_3p --model runs/net-3p --games 1 --simulations 2 --out runs/games-3p");
     assert_eq!(games["games"], 1);
     let evaluator = &games["evaluator"];
@@ -119,12 +119,12 @@ fn a_desk_is_enough() {
     let busy = evaluator["busy"].as_f64().unwrap();
     assert!(busy > 0.0 && busy <= 1.0, "{evaluator}");
 
-    look_at_report(&desk);
+    check_report(&work_dir);
 }
 
 /// Expects six games, two training runs, and four matches, one of which was played twice.
-fn look_at_report(desk: &Desk) {
-    let report = desk.json("report runs");
+fn check_report(work_dir: &WorkDir) {
+    let report = work_dir.json("report runs");
     let two = &report["configurations"][0];
     assert_eq!(
         (&two["configuration"], &two["games"], &two["matches"]),
@@ -138,32 +138,32 @@ fn look_at_report(desk: &Desk) {
         .map(|kind| format!("{kind}-hex8_2p.svg"))
         .into();
     for kind in kinds {
-        let drawing = fs::read_to_string(desk.path("runs/report").join(&kind)).unwrap();
+        let drawing = fs::read_to_string(work_dir.path("runs/report").join(&kind)).unwrap();
         assert!(drawing.starts_with("<svg"), "{kind}");
     }
 }
 
 /// The same seed plays the same games. Games from different seeds are never treated as duplicates.
 #[test]
-fn a_run_is_its_seed() {
-    let desk = Desk::new();
+fn seed_determines_the_games() {
+    let work_dir = WorkDir::new();
     let play = |out: &str, seed: u32| {
         let line =
             format!("selfplay square8_2p --games 2 --simulations 2 --seed {seed} --out {out}");
-        let played = desk.json(&line);
-        fs::read(desk.path(played["segments"][0].as_str().unwrap())).unwrap()
+        let played = work_dir.json(&line);
+        fs::read(work_dir.path(played["segments"][0].as_str().unwrap())).unwrap()
     };
     let (first, again, other) = (play("a", 5), play("b", 5), play("c", 6));
     assert_eq!(first, again);
     assert_ne!(first, other);
-    let exported = desk.json("data export a c --out games.npz");
+    let exported = work_dir.json("data export a c --out games.npz");
     assert_eq!(
         (&exported["games"], &exported["rejected"]),
         (&4.into(), &serde_json::json!({}))
     );
-    let repeated = desk.json("data export a b --out games.npz");
+    let repeated = work_dir.json("data export a b --out games.npz");
     assert_eq!(repeated["rejected"]["duplicate"], 2);
-    let trained = desk.json("train a b --out net --steps 1 --batch 8");
+    let trained = work_dir.json("train a b --out net --steps 1 --batch 8");
     assert_eq!(trained["gate"]["rejected"]["duplicate"], 2);
     assert_eq!(
         trained["gate"]["samples"]["duplicate"]
@@ -178,13 +178,13 @@ fn a_run_is_its_seed() {
 /// needs `--replace`.
 #[test]
 fn a_network_is_not_replaced_by_accident() {
-    let desk = Desk::new();
-    desk.json("selfplay hex8_2p --games 3 --simulations 2 --full-percent 100 --out games");
-    let weights = || fs::read(desk.path("net/weights")).unwrap();
+    let work_dir = WorkDir::new();
+    work_dir.json("selfplay hex8_2p --games 3 --simulations 2 --full-percent 100 --out games");
+    let weights = || fs::read(work_dir.path("net/weights")).unwrap();
     let train = "train games --out net --batch 8 --steps 2";
-    let first = desk.json(train);
+    let first = work_dir.json(train);
     let network = weights();
-    let again = desk.json(train);
+    let again = work_dir.json(train);
     assert_eq!(
         (&again["model"], &again["steps"], &again["steps_earlier"]),
         (&first["model"], &2.into(), &2.into())
@@ -199,25 +199,25 @@ fn a_network_is_not_replaced_by_accident() {
         "train games --out net --batch 8 --steps 2 --parent net",
         "transfer net hex8_3p --out net",
     ] {
-        let said = desk.refusal(other);
+        let said = work_dir.refusal(other);
         assert!(
             said.contains("another --out, or add --replace"),
             "{other}: {said}"
         );
         assert!(weights() == network, "{other}");
     }
-    let longer = desk.json("train games --out net --batch 8 --steps 3 --replace");
+    let longer = work_dir.json("train games --out net --batch 8 --steps 3 --replace");
     assert_eq!(
         (&longer["steps"], &longer["steps_earlier"]),
         (&3.into(), &0.into())
     );
-    let on = desk.json("train games --out net --batch 8 --steps 2 --parent net --replace");
+    let on = work_dir.json("train games --out net --batch 8 --steps 2 --parent net --replace");
     assert_eq!(
         (&on["parent"], &on["steps_in_all"]),
         (&longer["model"], &5.into())
     );
-    let three = desk.json("transfer net hex8_3p --out net --replace");
-    let looked_at = desk.json("model inspect net");
+    let three = work_dir.json("transfer net hex8_3p --out net --replace");
+    let looked_at = work_dir.json("model inspect net");
     assert_eq!(looked_at["manifest"]["weights"], three["model"]);
     assert_eq!(looked_at["manifest"]["parent"], on["model"]);
 }
@@ -225,26 +225,26 @@ fn a_network_is_not_replaced_by_accident() {
 /// Ctrl-C keeps the completed games: the segment is closed properly, and the result is marked as stopped.
 #[test]
 fn an_interrupted_run_keeps_its_games() {
-    is_kept_after(&[Signal::INT]);
+    assert_games_kept_after(&[Signal::INT]);
 }
 
 /// SIGHUP, as from a lost SSH connection, acts like one Ctrl-C even if it arrives twice.
 #[test]
 fn a_run_whose_terminal_closes_keeps_its_games() {
-    is_kept_after(&[Signal::HUP, Signal::HUP]);
+    assert_games_kept_after(&[Signal::HUP, Signal::HUP]);
 }
 
-fn is_kept_after(signals: &[Signal]) {
-    let desk = Desk::new();
+fn assert_games_kept_after(signals: &[Signal]) {
+    let work_dir = WorkDir::new();
     let line = "selfplay hex8_2p --games 100000 --simulations 1 --out runs --json";
-    let child = desk
+    let child = work_dir
         .command(line)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let begin = Instant::now();
-    while !desk.has_game() {
+    while !work_dir.has_game() {
         assert!(
             begin.elapsed() < Duration::from_secs(120),
             "no game was played"
@@ -259,7 +259,7 @@ fn is_kept_after(signals: &[Signal]) {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let played: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(played["stopped"], true);
-    let segment = Segment::read(&desk.path(played["segments"][0].as_str().unwrap())).unwrap();
+    let segment = Segment::read(&work_dir.path(played["segments"][0].as_str().unwrap())).unwrap();
     assert_eq!(segment.torn_bytes, 0);
     assert_eq!(played["games"], segment.games.len());
     assert!(!segment.games.is_empty());
@@ -268,10 +268,10 @@ fn is_kept_after(signals: &[Signal]) {
 /// A second Ctrl-C aborts work that does not react to the first one. Here that work is reading a huge file.
 #[test]
 fn a_second_interrupt_ends_a_command_at_once() {
-    let desk = Desk::new();
-    let long = fs::File::create(desk.path("long")).unwrap();
+    let work_dir = WorkDir::new();
+    let long = fs::File::create(work_dir.path("long")).unwrap();
     long.set_len(64 << 30).unwrap();
-    let mut child = desk
+    let mut child = work_dir
         .command("train long --configuration hex8_2p --out net")
         .stderr(Stdio::piped())
         .spawn()
@@ -297,7 +297,7 @@ fn catches_interrupts(pid: u32) -> bool {
     caught >> (Signal::INT.as_raw() - 1) & 1 == 1
 }
 
-impl Desk {
+impl WorkDir {
     /// True if a segment that is being written contains a game.
     fn has_game(&self) -> bool {
         let folders = fs::read_dir(self.path("runs"))
@@ -315,11 +315,11 @@ impl Desk {
 
 /// `play --against` accepts the same players as `match`.
 #[test]
-fn a_person_plays_against_the_players_of_matches() {
-    let desk = Desk::new();
+fn play_accepts_match_players() {
+    let work_dir = WorkDir::new();
     for player in ["random", "heuristic", "untrained@2", "untrained@2,mcts"] {
         let line = format!("play hex8_2p --seat 2 --seed 1 --against {player}");
-        let output = desk.output(&line);
+        let output = work_dir.output(&line);
         let said = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success(), "{line}: {said}");
         assert!(said.contains("player 1 plays "), "{line}: {said}");
@@ -328,10 +328,10 @@ fn a_person_plays_against_the_players_of_matches() {
 
 /// Invalid arguments are reported before any output is created.
 #[test]
-fn wrong_wishes_are_refused_by_name() {
-    let desk = Desk::new();
+fn invalid_arguments_are_named_in_the_error() {
+    let work_dir = WorkDir::new();
     let says = |line: &str, text: &str| {
-        let said = desk.refusal(line);
+        let said = work_dir.refusal(line);
         assert!(said.contains(text), "{line}: {said}");
     };
     says("selfplay hex9_2p --out runs", "hex9_2p");
@@ -355,12 +355,12 @@ fn wrong_wishes_are_refused_by_name() {
         "no player is called `model`",
     );
     says("report nothing", "there is no folder nothing");
-    fs::create_dir(desk.path("empty")).unwrap();
+    fs::create_dir(work_dir.path("empty")).unwrap();
     says("report empty", "no segment, no manifest and no journal");
     says("data export empty --out games.npz", "no segment was found");
     says("model inspect empty", "there is no model at empty");
-    fs::write(desk.path("noise"), b"RMsh and then nothing of the kind").unwrap();
+    fs::write(work_dir.path("noise"), b"RMsh and then nothing of the kind").unwrap();
     says("data export noise --out games.npz", "none of 1 segments");
     says("model inspect noise", "is no manifest");
-    assert!(!Path::new(&desk.path("runs")).exists());
+    assert!(!Path::new(&work_dir.path("runs")).exists());
 }

@@ -12,9 +12,9 @@ use serde_json::Value;
 use crate::cluster::Process;
 
 /// The polling interval while waiting for a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for a node that is expected to exit.
-const REFUSED_WITHIN: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a plain text response.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
@@ -98,12 +98,12 @@ impl Machine {
             .unwrap();
         let begin = Instant::now();
         while node.try_wait().unwrap().is_none() {
-            if begin.elapsed() > REFUSED_WITHIN {
+            if begin.elapsed() > EXIT_TIMEOUT {
                 node.kill().unwrap();
                 let said = node.wait_with_output().unwrap().stderr;
-                panic!("it runs on: {}", String::from_utf8_lossy(&said));
+                panic!("the node did not exit: {}", String::from_utf8_lossy(&said));
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
         let Output { status, stderr, .. } = node.wait_with_output().unwrap();
         assert_eq!(status.code(), Some(1));
@@ -131,18 +131,18 @@ impl Machine {
     }
 
     /// Waits for the node to exit.
-    pub fn wait_for_end(&mut self) -> ExitStatus {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         let mut node = self.node.take().unwrap();
         let begin = Instant::now();
         loop {
             if let Some(status) = node.try_wait().unwrap() {
                 return status;
             }
-            if begin.elapsed() > REFUSED_WITHIN {
+            if begin.elapsed() > EXIT_TIMEOUT {
                 node.kill().unwrap();
-                panic!("it runs on: {}", self.log());
+                panic!("the node did not exit: {}", self.log());
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
@@ -206,11 +206,11 @@ impl Drop for Machine {
     }
 }
 
-/// Polls `look` until it returns a value. After two minutes, prints the machines' logs and panics.
-pub fn wait<T>(what: &str, machines: &[&Machine], mut look: impl FnMut() -> Option<T>) -> T {
+/// Polls `poll` until it returns a value. After two minutes, prints the machines' logs and panics.
+pub fn wait<T>(what: &str, machines: &[&Machine], mut poll: impl FnMut() -> Option<T>) -> T {
     let begin = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             eprintln!("{what}: after {:.1} s", begin.elapsed().as_secs_f64());
             return found;
         }
@@ -223,6 +223,6 @@ pub fn wait<T>(what: &str, machines: &[&Machine], mut look: impl FnMut() -> Opti
             }
             panic!("{what}: not within two minutes");
         }
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }

@@ -4,17 +4,17 @@
 
 mod cluster;
 mod exec;
-mod facts;
 mod http;
 mod join;
 mod local;
 mod machine;
+mod metadata;
 mod operating;
+mod output;
 mod queue;
 mod start;
 mod terminal;
 mod voters;
-mod words;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ use riftmesh_learning::segment::Segment;
 use serde_json::Value;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const MOMENT: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cluster keeps learning while its leader, a job process, a worker and finally all processes are killed. No game is
 /// counted twice, and shutdown is clean. This is one test because each step builds on the previous one.
@@ -52,12 +52,12 @@ fn a_cluster_learns_and_survives() {
     });
     counts_every_game_once(&cluster);
 
-    let before = Remembered::of(&cluster);
+    let before = DurableState::of(&cluster);
     cluster.kill_everything();
     cluster.start();
     cluster.wait(MINUTE, "leader after all were killed", || cluster.leader());
-    let after = cluster.wait(MOMENT, "state after all were killed", || {
-        cluster.progress().map(|_| Remembered::of(&cluster))
+    let after = cluster.wait(SHORT_TIMEOUT, "state after all were killed", || {
+        cluster.progress().map(|_| DurableState::of(&cluster))
     });
     after.assert_continues(&before);
     cluster.wait(2 * MINUTE, "games after all were killed", || {
@@ -65,7 +65,7 @@ fn a_cluster_learns_and_survives() {
     });
     counts_every_game_once(&cluster);
 
-    assert!(cluster.stop(), "up leaves with success");
+    assert!(cluster.stop(), "up exits successfully");
     assert!(cluster.everything().is_empty(), "nothing is left running");
 }
 
@@ -76,7 +76,7 @@ fn loses_its_leader(cluster: &Cluster) {
     let ids = ids(cluster);
     cluster.node(&old).expect("the leader's process").kill();
     let begin = Instant::now();
-    let (new, _) = cluster.wait(MOMENT, "a leader of a new term", || {
+    let (new, _) = cluster.wait(SHORT_TIMEOUT, "a leader of a new term", || {
         cluster.leader().filter(|(_, now)| *now > term)
     });
     eprintln!("{old} -> {new} in {:.1} s", begin.elapsed().as_secs_f64());
@@ -109,7 +109,7 @@ fn loses_a_job_process(cluster: &Cluster) {
         cluster.children("w1").first().copied()
     });
     victim.kill();
-    cluster.wait(MINUTE, "a loss on the books", || {
+    cluster.wait(MINUTE, "a loss is recorded", || {
         (losses() > before).then_some(())
     });
     let lost: Vec<_> = cluster
@@ -119,7 +119,7 @@ fn loses_a_job_process(cluster: &Cluster) {
         .collect();
     assert!(
         lost.iter().all(|job| job["failures"] == 0),
-        "a loss burns no attempt: {lost:?}"
+        "a loss is not a failed attempt: {lost:?}"
     );
     let id = lost[0]["id"].as_str().expect("an id").to_owned();
     cluster.wait(2 * MINUTE, "the job is done after all", || {
@@ -164,7 +164,7 @@ fn loses_its_worker(cluster: &Cluster) {
 
 /// Asserts that the cluster's game count equals the number of distinct games in the accepted segments.
 fn counts_every_game_once(cluster: &Cluster) {
-    let (games, jobs) = cluster.wait(MINUTE, "a ledger that stands still", || {
+    let (games, jobs) = cluster.wait(MINUTE, "a stable game count", || {
         let before = cluster.games();
         let jobs = cluster.jobs("&kind=selfplay&state=done");
         (cluster.games() == before && before > 0).then_some((before, jobs))
@@ -215,14 +215,14 @@ fn all_up(cluster: &Cluster) -> bool {
 }
 
 /// The state that must survive any crash.
-struct Remembered {
+struct DurableState {
     games: u64,
     champion: Value,
     verdicts: Vec<Value>,
     done: BTreeSet<String>,
 }
 
-impl Remembered {
+impl DurableState {
     fn of(cluster: &Cluster) -> Self {
         let progress = cluster.progress().expect("progress");
         let done = cluster.jobs("&state=done");

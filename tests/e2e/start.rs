@@ -39,7 +39,7 @@ fn nodes_find_each_other_by_name() {
 
 /// Joining can take a minute, but `docker stop` waits only ten seconds after SIGTERM.
 #[test]
-fn a_node_that_joins_can_be_ended() {
+fn joining_node_exits_promptly_on_sigterm() {
     let folder = tempfile::tempdir().unwrap();
     let port = free_ports(2);
     // A seed that never responds.
@@ -61,7 +61,7 @@ fn a_node_that_joins_can_be_ended() {
     });
     let begin = Instant::now();
     machine.terminate();
-    let status = machine.wait_for_end();
+    let status = machine.wait_for_exit();
     let took = begin.elapsed();
     assert!(status.success(), "{status}: {}", machine.log());
     assert!(took < Duration::from_secs(5), "{took:?}");

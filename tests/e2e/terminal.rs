@@ -6,9 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::words::node;
+use crate::output::node;
 
-const MOMENT: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
@@ -38,7 +38,7 @@ fn healthy() -> Option<i32> {
 
 /// Proxy variables are ignored, because a corporate proxy cannot reach this machine's local addresses.
 #[test]
-fn a_node_is_asked_without_a_proxy() {
+fn proxy_variables_are_ignored() {
     // A proxy that accepts connections and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = format!("http://{}", silent.local_addr().unwrap());
@@ -81,7 +81,7 @@ fn an_address_works_or_is_refused_at_once() {
 
 /// Otherwise `token create > /dev/full` would succeed and lose the token.
 #[test]
-fn what_cannot_be_written_is_an_error() {
+fn failed_write_to_stdout_is_an_error() {
     let address = node();
     for line in [
         &format!("leader --addr {address}"),
@@ -135,19 +135,19 @@ fn quiet_node() -> String {
 
 fn ends(mut child: Child, line: &str) -> Option<i32> {
     let begin = Instant::now();
-    while begin.elapsed() < MOMENT {
+    while begin.elapsed() < SHORT_TIMEOUT {
         if let Some(status) = child.try_wait().unwrap() {
             return status.code();
         }
         std::thread::park_timeout(Duration::from_millis(20));
     }
     child.kill().unwrap();
-    panic!("{line} runs on");
+    panic!("{line} did not exit");
 }
 
 /// A pipeline such as `events tail | head -1` must end even if no further event arrives.
 #[test]
-fn a_command_that_goes_on_ends_with_its_reader() {
+fn streaming_command_exits_when_its_pipe_closes() {
     let address = quiet_node();
     for (line, tells) in [
         ("events tail", true),
@@ -192,10 +192,10 @@ fn help_is_a_command() {
         ("help status", "status --help"),
         ("help job submit", "job submit --help"),
     ] {
-        let told = help(words);
-        assert_eq!(told.0, Some(0), "{words}");
-        assert!(told.1.contains("Usage: riftmesh"), "{words}: {}", told.1);
-        assert_eq!(told, help(same), "{words}");
+        let shown = help(words);
+        assert_eq!(shown.0, Some(0), "{words}");
+        assert!(shown.1.contains("Usage: riftmesh"), "{words}: {}", shown.1);
+        assert_eq!(shown, help(same), "{words}");
     }
     assert_eq!(help("help job sumbit").0, Some(64));
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::MINUTE;
 use crate::cluster::Cluster;
-use crate::join::Mesh;
+use crate::join::ManualCluster;
 
 /// Returns `Some` if `name` is the leader, and otherwise requests a transfer to it. Callers poll this, because
 /// leadership can move again on an overloaded machine.
@@ -22,14 +22,14 @@ fn leads(cluster: &Cluster, name: &str) -> Option<()> {
 /// Adds a fourth voter, removes the leader and saves a snapshot. Then inspects and force-recovers a stopped node's
 /// directory, and restores the snapshot into a new one.
 #[test]
-fn voters_come_and_go() {
+fn voters_are_added_removed_and_recovered() {
     let mut cluster = Cluster::new();
     cluster.start();
     // Remove the node that the client tries first.
     let leader = "v1".to_owned();
-    cluster.wait(MINUTE, "it leads", || leads(&cluster, &leader));
+    cluster.wait(MINUTE, "v1 leads", || leads(&cluster, &leader));
     // Only the leader knows the lag, so a follower has to ask it.
-    cluster.wait(MINUTE, "a follower tells how far each voter is", || {
+    cluster.wait(MINUTE, "a follower reports each voter's lag", || {
         let quorum = cluster.ask_voter("v2", "/v1/quorum")?.answer;
         let mut voters = quorum["voters"].as_array()?.iter();
         voters.all(|voter| voter["lag"].is_u64()).then_some(())
@@ -44,20 +44,20 @@ fn voters_come_and_go() {
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
     assert!(said(&refused).contains("--role voter"), "{refused:?}");
 
-    works(&cluster.riftmesh(&["raft", "add-voter", "v4"]));
+    assert_success(&cluster.riftmesh(&["raft", "add-voter", "v4"]));
     cluster.wait(MINUTE, "four voters", || {
         (voters(&cluster).len() == 4).then_some(())
     });
-    cluster.wait(MINUTE, "the one that leaves leads", || {
+    cluster.wait(MINUTE, "the voter to remove leads", || {
         leads(&cluster, &leader)
     });
-    works(&cluster.riftmesh(&["raft", "remove-voter", &leader]));
+    assert_success(&cluster.riftmesh(&["raft", "remove-voter", &leader]));
     // The removed voter now forwards queries to the remaining voters.
-    let told = cluster.wait(MINUTE, "who has left answers by the others", || {
-        let told = cluster.ask_voter(&leader, "/v1/leader")?;
-        (told.mode == ReadMode::Linearizable).then_some(told)
+    let response = cluster.wait(MINUTE, "the removed voter forwards queries", || {
+        let response = cluster.ask_voter(&leader, "/v1/leader")?;
+        (response.mode == ReadMode::Linearizable).then_some(response)
     });
-    assert_ne!(told.name, leader, "{told:?}");
+    assert_ne!(response.name, leader, "{response:?}");
     cluster.wait(MINUTE, "a leader among those that stay", || {
         cluster.leader().filter(|(name, _)| *name != leader)
     });
@@ -69,21 +69,21 @@ fn voters_come_and_go() {
 
     let file = cluster.data().with_file_name("backup.snapshot");
     let file = file.to_str().unwrap();
-    works(&cluster.riftmesh(&["snapshot", "save", file]));
+    assert_success(&cluster.riftmesh(&["snapshot", "save", file]));
     let again = cluster.riftmesh(&["snapshot", "save", file]);
     assert_eq!(again.status.code(), Some(1), "a backup is not overwritten");
-    works(&cluster.riftmesh(&["snapshot", "inspect", file]));
+    assert_success(&cluster.riftmesh(&["snapshot", "inspect", file]));
 
     // Snapshots are per voter, and the directory that is inspected below needs one.
     let own = cluster.added_address();
-    works(&cluster.riftmesh(&["raft", "snapshot", "--addr", &own]));
+    assert_success(&cluster.riftmesh(&["raft", "snapshot", "--addr", &own]));
     let directory = cluster.data().join("nodes/v4");
     let directory = directory.to_str().unwrap();
     let running = cluster.riftmesh(&["inspect", "log", directory]);
     assert_eq!(running.status.code(), Some(1), "{running:?}");
     cluster.kill_everything();
     for what in ["log", "state", "snapshot"] {
-        works(&cluster.riftmesh(&["inspect", what, directory]));
+        assert_success(&cluster.riftmesh(&["inspect", what, directory]));
     }
     let recover = ["recover", directory, "--peers", "127.0.0.1:1", "--json"];
     let shown = cluster.riftmesh(&recover);
@@ -95,7 +95,7 @@ fn voters_come_and_go() {
     let shown: Value = serde_json::from_slice(&shown.stdout).unwrap();
     assert_eq!(shown["holdings"]["epoch"], 0);
     assert_eq!(shown["holdings"]["voters"].as_object().unwrap().len(), 3);
-    let done = works(&cluster.riftmesh(&[&recover[..], &["--yes"]].concat()));
+    let done = assert_success(&cluster.riftmesh(&[&recover[..], &["--yes"]].concat()));
     let done: Value = serde_json::from_str(&done).unwrap();
     assert!(done["holdings"]["epoch"].as_u64() > Some(0), "{done}");
     assert_eq!(done["holdings"]["voters"].as_object().unwrap().len(), 1);
@@ -111,7 +111,7 @@ fn voters_come_and_go() {
         "--listen",
         "127.0.0.1:1",
     ];
-    works(&cluster.riftmesh(&restore));
+    assert_success(&cluster.riftmesh(&restore));
     let twice = cluster.riftmesh(&restore);
     assert_eq!(twice.status.code(), Some(1), "{twice:?}");
     assert!(said(&twice).contains("not empty"), "{twice:?}");
@@ -120,32 +120,32 @@ fn voters_come_and_go() {
 /// A voter that lost its disk refuses to bootstrap again. The commands that its error suggests must work.
 #[test]
 fn a_voter_that_lost_its_disk_is_replaced() {
-    let mut mesh = Mesh::start();
-    let (seeds, credential) = (mesh.seeds.clone(), mesh.credential.clone());
-    let lost = mesh.voters.len() - 1;
-    mesh.voters[lost].kill();
-    let data = mesh.voters[lost].dir.join("data");
+    let mut cluster = ManualCluster::start();
+    let (seeds, credential) = (cluster.seeds.clone(), cluster.credential.clone());
+    let lost = cluster.voters.len() - 1;
+    cluster.voters[lost].kill();
+    let data = cluster.voters[lost].dir.join("data");
     std::fs::remove_dir_all(&data).unwrap();
 
     let again = ["--credential", &credential, "--bootstrap-expect", "3"];
-    let said = mesh.voters[lost].refused(&seeds, &again);
+    let said = cluster.voters[lost].refused(&seeds, &again);
     assert!(said.contains("lost its disk"), "{said}");
     let order = |verb: &str| {
         let words = said.split('`').find(|words| words.contains(verb));
         let words: Vec<&str> = words.expect(verb).split(' ').skip(1).collect();
         words
     };
-    mesh.voters[lost].start(&seeds, &["--credential", &credential]);
+    cluster.voters[lost].start(&seeds, &["--credential", &credential]);
     for verb in ["remove-voter", "add-voter"] {
         let words = order(verb);
-        mesh.wait(verb, || {
-            let output = mesh.voters[0].riftmesh(&words);
+        cluster.wait(verb, || {
+            let output = cluster.voters[0].riftmesh(&words);
             output.status.success().then_some(())
         });
     }
     let new = order("add-voter").pop().expect("an id").to_owned();
-    mesh.wait("three voters with the new one", || {
-        let quorum = mesh.voters[0].ask("/v1/quorum")?;
+    cluster.wait("three voters with the new one", || {
+        let quorum = cluster.voters[0].ask("/v1/quorum")?;
         let voters = quorum["voters"].as_array()?;
         let added = voters.iter().any(|voter| voter["node"] == new.as_str());
         (voters.len() == 3 && added).then_some(())
@@ -155,33 +155,38 @@ fn a_voter_that_lost_its_disk_is_replaced() {
 /// The autopilot replaces a dead voter with a standby node.
 #[test]
 fn a_dead_voter_is_replaced_without_an_operator() {
-    let mut mesh = Mesh::start();
-    let (seeds, credential) = (mesh.seeds.clone(), mesh.credential.clone());
-    works(&mesh.voters[0].riftmesh(&["config", "set", "autopilot.replace-after", "3s"]));
-    mesh.late.start(&seeds, &["--credential", &credential]);
-    mesh.wait("the fourth node stands by", || {
-        let members = mesh.ask("/v1/members")?;
+    let mut cluster = ManualCluster::start();
+    let (seeds, credential) = (cluster.seeds.clone(), cluster.credential.clone());
+    assert_success(&cluster.voters[0].riftmesh(&[
+        "config",
+        "set",
+        "autopilot.replace-after",
+        "3s",
+    ]));
+    cluster.late.start(&seeds, &["--credential", &credential]);
+    cluster.wait("the fourth node stands by", || {
+        let members = cluster.ask("/v1/members")?;
         let mut members = members.as_array()?.iter();
         members.find(|member| member["name"] == "late" && member["state"] == "up")?;
         Some(())
     });
-    let names = |mesh: &Mesh| {
-        let quorum = mesh.ask("/v1/quorum")?;
+    let names = |cluster: &ManualCluster| {
+        let quorum = cluster.ask("/v1/quorum")?;
         quorum["confirmed"].as_bool()?.then_some(())?;
         let voters = quorum["voters"].as_array()?;
         let mut names: Vec<_> = voters.iter().filter_map(|v| v["name"].as_str()).collect();
         names.sort_unstable();
         Some(names.join(" "))
     };
-    mesh.wait("nothing is done early", || {
-        names(&mesh).filter(|names| names == "v0 v1 v2")
+    cluster.wait("nothing is done early", || {
+        names(&cluster).filter(|names| names == "v0 v1 v2")
     });
-    mesh.voters[2].kill();
-    mesh.wait("it votes in place of the dead one", || {
-        names(&mesh).filter(|names| names == "late v0 v1")
+    cluster.voters[2].kill();
+    cluster.wait("the standby replaces the dead voter", || {
+        names(&cluster).filter(|names| names == "late v0 v1")
     });
-    mesh.wait("the leader tells what was done", || {
-        let mut voters = mesh.voters[..2].iter().chain([&mesh.late]);
+    cluster.wait("the leader reports the replacement", || {
+        let mut voters = cluster.voters[..2].iter().chain([&cluster.late]);
         voters.find(|voter| {
             let answer = voter.ask("/v1/raft").unwrap_or_default();
             let last = answer["autopilot"]["last"].as_str().unwrap_or_default();
@@ -189,36 +194,36 @@ fn a_dead_voter_is_replaced_without_an_operator() {
         })?;
         Some(())
     });
-    reads_are_as_old_as_they_may_be(&mut mesh);
+    check_read_consistency_modes(&mut cluster);
 }
 
 /// Without a quorum, a voter serves stale reads and reads within their bound, and refuses stricter reads.
-fn reads_are_as_old_as_they_may_be(mesh: &mut Mesh) {
-    let read = |mesh: &Mesh, how: &str| {
+fn check_read_consistency_modes(cluster: &mut ManualCluster) {
+    let read = |cluster: &ManualCluster, how: &str| {
         let path = format!("/v1/jobs?limit=1&read={how}");
-        mesh.wait(how, || mesh.voters[0].reply(&path))
+        cluster.wait(how, || cluster.voters[0].reply(&path))
     };
-    mesh.wait("a quorum answers", || {
-        let (_, text) = read(mesh, "linearizable");
+    cluster.wait("a quorum answers", || {
+        let (_, text) = read(cluster, "linearizable");
         text.contains(r#""mode":"linearizable""#).then_some(())
     });
-    let (status, said) = read(mesh, "bounded");
+    let (status, said) = read(cluster, "bounded");
     assert!(status == 400 && said.contains("MILLISECONDS"), "{said}");
-    mesh.voters[1].kill();
-    mesh.late.kill();
+    cluster.voters[1].kill();
+    cluster.late.kill();
     for (how, mode) in [("bounded:3600000", "bounded"), ("stale", "stale")] {
-        let (status, text) = read(mesh, how);
+        let (status, text) = read(cluster, how);
         let mode = format!(r#""mode":"{mode}""#);
         assert!(status == 200 && text.contains(&mode), "{how}: {text}");
     }
     for how in ["bounded:1", "linearizable"] {
-        let (status, said) = read(mesh, how);
+        let (status, said) = read(cluster, how);
         assert!(status == 503 && said.contains("no quorum"), "{how}: {said}");
     }
 }
 
 /// Asserts success and returns stdout.
-fn works(output: &Output) -> String {
+fn assert_success(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -16,8 +16,8 @@ const GAMES: &str = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":
 /// One voter and two workers.
 struct Group {
     voter: Machine,
-    ill: Machine,
-    well: Machine,
+    faulty: Machine,
+    healthy: Machine,
     options: Vec<String>,
     _folder: tempfile::TempDir,
 }
@@ -40,16 +40,16 @@ impl Group {
         let mut options: Vec<_> = options.map(str::to_owned).to_vec();
         options.push(credential);
         Self {
-            ill: machine("ill", 1),
-            well: machine("well", 2),
+            faulty: machine("ill", 1),
+            healthy: machine("well", 2),
             voter,
             options,
             _folder: folder,
         }
     }
 
-    fn wait<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
-        wait(what, &[&self.voter, &self.ill, &self.well], look)
+    fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+        wait(what, &[&self.voter, &self.faulty, &self.healthy], poll)
     }
 
     /// Starts a worker and waits until it has a session.
@@ -94,12 +94,12 @@ fn a_deleted_program_costs_no_attempt() {
     let built = Path::new(env!("CARGO_BIN_EXE_riftmesh"));
     let program = built.with_file_name(format!("riftmesh-deleted-{}", std::process::id()));
     fs::hard_link(built, &program).unwrap();
-    group.ill.program.clone_from(&program);
-    group.start_worker(|group| &mut group.ill, &[]);
+    group.faulty.program.clone_from(&program);
+    group.start_worker(|group| &mut group.faulty, &[]);
     fs::remove_file(&program).unwrap();
     let first = group.submit(MATCH);
     group.wait_until_done(&first);
-    group.start_worker(|group| &mut group.well, &[]);
+    group.start_worker(|group| &mut group.healthy, &[]);
     let more: Vec<_> = (0..4).map(|_| group.submit(MATCH)).collect();
     for id in [first].iter().chain(&more) {
         let job = group.wait_until_done(id);
@@ -115,20 +115,20 @@ fn a_deleted_program_costs_no_attempt() {
 #[test]
 fn a_hung_job_is_done_by_another_worker() {
     let mut group = Group::start();
-    group.start_worker(|group| &mut group.ill, &["--job-silence", "10s"]);
+    group.start_worker(|group| &mut group.faulty, &["--job-silence", "10s"]);
     let id = group.submit(GAMES);
     group.wait("the job makes games", || {
         let job = group.job(&id)?;
         let done = job["progress"][0].as_u64()?;
         (done > 0 && job["state"].get("leased").is_some()).then_some(())
     });
-    let jobs = group.ill.jobs();
+    let jobs = group.faulty.jobs();
     assert_eq!(jobs.len(), 1);
     jobs[0].freeze();
-    group.start_worker(|group| &mut group.well, &[]);
+    group.start_worker(|group| &mut group.healthy, &[]);
     let job = group.wait_until_done(&id);
     assert_eq!(job["failures"], 0, "{job}");
-    let said = group.ill.log();
+    let said = group.faulty.log();
     assert!(said.contains("has shown no progress for"), "{said}");
-    assert!(group.ill.jobs().is_empty());
+    assert!(group.faulty.jobs().is_empty());
 }

@@ -32,7 +32,7 @@ const DIALS_AT_ONCE: usize = 16;
 const BLOB_BYTES: usize = 64 << 20;
 const BLOB_RUNS: usize = 5;
 /// The duration of the idle measurement.
-const REST: Duration = Duration::from_secs(20);
+const IDLE_TIME: Duration = Duration::from_secs(20);
 /// The number of members that join and are then killed, one at a time.
 const TRIALS: u64 = 10;
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -64,9 +64,9 @@ fn main() -> Outcome {
 }
 
 /// A handler that serves one blob and refuses all calls.
-struct Holder(PathBuf);
+struct BlobServer(PathBuf);
 
-impl Handler for Holder {
+impl Handler for BlobServer {
     fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async { Err(Refused("nobody answers here".to_owned())) })
     }
@@ -79,7 +79,7 @@ impl Handler for Holder {
 fn bind(credential: &NodeCredential, file: PathBuf) -> Outcome<Arc<QuicLink>> {
     let address = (Ipv4Addr::LOCALHOST, 0).into();
     let link = QuicLink::bind(address, credential, QuicSettings::default())?;
-    link.serve(Arc::new(Holder(file)));
+    link.serve(Arc::new(BlobServer(file)));
     Ok(link)
 }
 
@@ -105,7 +105,7 @@ async fn handshakes() -> Outcome {
         }
     }
     let rate = DIALS as f64 / begin.elapsed().as_secs_f64();
-    say(&format!(
+    print_json(&format!(
         "\"experiment\":\"handshakes\",\"count\":{DIALS},\"at_once\":{DIALS_AT_ONCE},\"per_second\":{rate:.0}"
     ))
 }
@@ -163,7 +163,7 @@ async fn compare(folder: &std::path::Path) -> Outcome {
     }
     quic.sort_by(f64::total_cmp);
     tcp.sort_by(f64::total_cmp);
-    say(&format!(
+    print_json(&format!(
         "\"experiment\":\"blob\",\"bytes\":{BLOB_BYTES},\"runs\":{BLOB_RUNS},\"quic_mb_per_second\":{:.0},\
          \"tcp_tls_mb_per_second\":{:.0}",
         quic[BLOB_RUNS / 2],
@@ -284,13 +284,13 @@ async fn mesh(count: u64) -> Outcome {
     let rested = begin.elapsed();
     // After two probe rounds, all connections are open and the gossip about the joins has ended.
     let rounds = 2 * count * MembershipSettings::default().probe_every.0;
-    tokio::time::sleep(REST.max(Duration::from_millis(rounds))).await;
+    tokio::time::sleep(IDLE_TIME.max(Duration::from_millis(rounds))).await;
     let (bytes, processor, begin) = (members.bytes_sent(), processor_seconds()?, Instant::now());
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_TIME).await;
     let span = begin.elapsed().as_secs_f64() * count as f64;
     let bytes = (members.bytes_sent() - bytes) as f64 / span;
     let processor = (processor_seconds()? - processor) / span * 1e3;
-    say(&format!(
+    print_json(&format!(
         "\"experiment\":\"mesh at rest\",\"members\":{count},\"formed_ms\":{},\"rested_ms\":{},\"udp_bytes_per_second_per_member\":{bytes:.0},\
          \"processor_ms_per_second_per_member\":{processor:.2}",
         formed.as_millis(),
@@ -315,7 +315,7 @@ async fn mesh(count: u64) -> Outcome {
     ] {
         times.sort_unstable();
         let millis = |at: usize| times[at.min(times.len() - 1)].as_millis();
-        say(&format!(
+        print_json(&format!(
             "\"experiment\":\"{what}\",\"members\":{count},\"trials\":{TRIALS},\"p50_ms\":{},\"p90_ms\":{},\"max_ms\":{}",
             millis(times.len() / 2),
             millis(times.len() * 9 / 10),
@@ -336,7 +336,7 @@ fn processor_seconds() -> Outcome<f64> {
     Ok((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
 }
 
-fn say(figures: &str) -> Outcome {
+fn print_json(figures: &str) -> Outcome {
     writeln!(stdout(), "{{{figures}}}")?;
     Ok(())
 }

@@ -16,8 +16,8 @@ use riftmesh_membership::MembershipSettings;
 use riftmesh_tests::mesh::World;
 use riftmesh_tests::mesh::lifeguard::{Accuracy, Slowness, accuracy};
 use riftmesh_tests::mesh::plain::PlainWorld;
-use riftmesh_tests::mesh::reclaims::{Fleet, a_busy_time};
-use riftmesh_tests::mesh::trials::{self, Detection, End, Pauses};
+use riftmesh_tests::mesh::reclaims::{Fleet, run_pauses_and_kills};
+use riftmesh_tests::mesh::trials::{self, Detection, FailureMode, Pauses};
 
 const MEMBERS: u64 = 36;
 const SEEDS: u64 = 5;
@@ -63,7 +63,10 @@ fn main() -> Outcome {
 
 /// Measures the detection of 50 killed processes and 50 silent hosts in a small mesh with 2 % packet loss.
 fn ends() -> Outcome {
-    for (end, name) in [(End::Killed, "killed"), (End::Silent, "silent")] {
+    for (end, name) in [
+        (FailureMode::Killed, "killed"),
+        (FailureMode::Silent, "silent"),
+    ] {
         let mut seen = Vec::new();
         for seed in 0..SEEDS {
             let mut world = trials::formed(seed, MEMBERS, 0.02);
@@ -127,11 +130,11 @@ fn day(hours: u64) -> Outcome {
     let mut world = trials::formed(1, NODES, 0.05);
     let mut fleet = Fleet::new(&world, 1, NODES);
     let (day, kill_every) = (Millis::from_secs(hours * 3_600), Millis::from_secs(1_800));
-    a_busy_time(&mut world, &mut fleet, 1, plan, day, kill_every);
+    run_pauses_and_kills(&mut world, &mut fleet, 1, plan, day, kill_every);
     let record = fleet.record();
     let waits = |end| quantiles(record.waits(end).iter().map(|wait| wait.0).collect());
     let ([killed, _, killed_max], [silent, _, silent_max]) =
-        (waits(End::Killed), waits(End::Silent));
+        (waits(FailureMode::Killed), waits(FailureMode::Silent));
     writeln!(
         stdout(),
         "{{\"experiment\":\"day\",\"nodes\":{NODES},\"loss\":{},\"hours\":{hours},\"pauses\":{},\"shortest_ms\":{},\
@@ -155,7 +158,7 @@ fn frozen(name: &str, nodes: u64, loss: f64, plan: Pauses, count: u64) -> Outcom
     let mut world = trials::formed(1, nodes, loss);
     let begin = world.now;
     trials::pauses(&mut world, 1, nodes, plan, count);
-    let wrong = trials::given_up(&world).len();
+    let wrong = trials::down_verdicts(&world).len();
     writeln!(
         stdout(),
         "{{\"experiment\":\"{name}\",\"nodes\":{nodes},\"loss\":{loss},\"hours\":{:.1},\"pauses\":{count},\
@@ -213,7 +216,7 @@ fn report_slow(name: &str, nodes: u32, slow: Slowness, found: Accuracy) -> Outco
         slow.pause.0,
         slow.gap.0,
         found.wrong,
-        found.among_well,
+        found.among_healthy,
         millis(found.first),
         millis(found.all),
     )?;
@@ -242,22 +245,28 @@ fn idle(sizes: &[u64]) -> Outcome {
     for &nodes in sizes {
         let mut world = trials::formed(1, nodes, 0.0);
         world.run(Millis::from_secs(60));
-        rest_and_end(&mut world, nodes)?;
+        measure_idle_and_failure(&mut world, nodes)?;
     }
     Ok(())
 }
 
 /// Like [`idle`], but starts from a formed mesh, because simulating this many joins is too expensive.
 fn huge(nodes: u64) -> Outcome {
-    rest_and_end(&mut trials::acquainted(1, nodes), nodes)
+    measure_idle_and_failure(&mut trials::acquainted(1, nodes), nodes)
 }
 
-fn rest_and_end(world: &mut World, nodes: u64) -> Outcome {
+fn measure_idle_and_failure(world: &mut World, nodes: u64) -> Outcome {
     let idle = trials::idle_bytes_per_second(world, nodes, Millis::from_secs(60));
     writeln!(
         stdout(),
         "{{\"experiment\":\"idle\",\"nodes\":{nodes},\"bytes_per_second_per_node\":{idle}}}"
     )?;
-    let seen = [trials::detection(world, nodes / 2, 1, End::Silent, LIMIT)];
+    let seen = [trials::detection(
+        world,
+        nodes / 2,
+        1,
+        FailureMode::Silent,
+        LIMIT,
+    )];
     report_ends("silent", nodes, &seen)
 }

@@ -113,11 +113,11 @@ impl Attacker {
         let sent = match kind {
             Kind::Random => {
                 let packet = self.bytes(PACKET_BYTES_MAX);
-                self.strange(&packet, address).await
+                self.send_unauthenticated(&packet, address).await
             }
             Kind::Mutated => {
                 let packet = self.mutated();
-                self.strange(&packet, address).await
+                self.send_unauthenticated(&packet, address).await
             }
             Kind::Gossip => {
                 let payload = self.bytes(1_100);
@@ -140,7 +140,7 @@ impl Attacker {
     }
 
     /// Sends from the unauthenticated socket. Errors are ignored, because they amount to packet loss.
-    async fn strange(&self, packet: &[u8], to: SocketAddr) -> bool {
+    async fn send_unauthenticated(&self, packet: &[u8], to: SocketAddr) -> bool {
         self.stranger.send_to(packet, to).await.ok();
         true
     }
@@ -151,8 +151,8 @@ impl Attacker {
         let (mut send, mut recv) = connection.open_bi().await.ok()?;
         let body = self.bytes(200);
         let kind = self.rng.random_range(0..STREAM_KINDS);
-        let is_line = is_plain && kind == RELAY;
-        let mut frame = vec![if is_line { 0 } else { kind }];
+        let avoid_relay = is_plain && kind == RELAY;
+        let mut frame = vec![if avoid_relay { 0 } else { kind }];
         let length = match self.rng.random_range(0..4) {
             0 => self.rng.random(),
             1 => self.rng.random_range(0..1_000),
@@ -232,22 +232,22 @@ async fn record(members: &LiveMembers, name: &str) -> Result<Vec<Bytes>, Box<dyn
     let honest = endpoint.connect(address, name)?;
     tokio::pin!(honest);
     let (mut recorded, mut packet) = (Vec::new(), [0; 2_048]);
-    let mut standing = None;
+    let mut established = None;
     while recorded.len() < RECORDED_MAX {
         tokio::select! {
-            connection = &mut honest, if standing.is_none() => {
+            connection = &mut honest, if established.is_none() => {
                 let connection = connection?;
                 for _ in 0..RECORDED_MAX {
                     connection.send_datagram(Bytes::new())?;
                 }
-                standing = Some(connection);
+                established = Some(connection);
             }
             length = front.recv(&mut packet) => {
                 let length = length?;
                 recorded.push(Bytes::copy_from_slice(&packet[..length]));
                 back.send(&packet[..length]).await?;
             }
-            () = tokio::time::sleep(std::time::Duration::from_secs(1)), if standing.is_some() => break,
+            () = tokio::time::sleep(std::time::Duration::from_secs(1)), if established.is_some() => break,
         }
     }
     answers.abort();

@@ -29,7 +29,7 @@ const SEED: u64 = 1;
 /// The number of messages between two health checks.
 const ROUND: u64 = 2_000;
 /// Longer than gossip needs to spread a false down verdict.
-const REST: Duration = Duration::from_secs(4);
+const SETTLE_TIME: Duration = Duration::from_secs(4);
 /// The maximum memory growth of the process, including the sender.
 const GROWTH_KIB_MAX: u64 = 256 << 10;
 
@@ -81,7 +81,7 @@ async fn run(count: u64) -> Result<(), Box<dyn Error>> {
         }
     }
     // Give the mesh time to detect a member that the junk has broken.
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     check(&members)?;
     members.settle().await?;
     let kinds = Kind::ALL.map(|kind| format!("{} {kind}", attacker.count(kind)));

@@ -9,8 +9,8 @@
 )]
 
 mod entropy;
-mod hunt;
 mod many;
+mod mutants;
 mod one;
 
 use std::process::ExitCode;
@@ -92,7 +92,7 @@ struct SoakArguments {
 }
 
 fn seeds(text: &str) -> Result<(u64, u64), String> {
-    let bad = || format!("`{text}` is no range of seeds; write it as 0..1000");
+    let bad = || format!("`{text}` is not a range of seeds; write it as 0..1000");
     let (from, to) = text.split_once("..").ok_or_else(bad)?;
     match (from.parse(), to.parse()) {
         (Ok(from), Ok(to)) if from < to => Ok((from, to)),
@@ -122,7 +122,7 @@ fn plant(mutant: Option<Mutant>) {
 fn plant(_: Option<Mutant>) {}
 
 fn length(text: &str) -> Result<Duration, String> {
-    let bad = || format!("`{text}` is no length of time; write 90s, 30m or 1h");
+    let bad = || format!("`{text}` is not a duration; write 90s, 30m or 1h");
     let at = text.len().checked_sub(1).ok_or_else(bad)?;
     let (number, unit) = text.split_at_checked(at).ok_or_else(bad)?;
     let seconds = match unit {
@@ -167,7 +167,7 @@ fn main() -> ExitCode {
             plant(run.mutant);
             one::play(Scenario::Copied, run.seed, run.trace)
         }
-        Command::Mutants => hunt::all(),
+        Command::Mutants => mutants::all(),
         Command::Soak(soak) => many::soak(&Soak {
             job: Job::Run,
             seeds: soak.seeds,

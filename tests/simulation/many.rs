@@ -14,7 +14,7 @@ use crate::REPLAY;
 /// The maximum number of failures to print.
 const SHOWN: usize = 10;
 /// The interval between progress lines when stderr is not a terminal.
-const TELL_EVERY: Duration = Duration::from_secs(15);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The scenario to run with each seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl fmt::Display for Summary {
         if let (Some(median), Some(last)) = (after.get(after.len() / 2), after.last()) {
             write!(
                 f,
-                "; well again after {median} ms, at most {last} ms (simulated)"
+                "; recovered after {median} ms, at most {last} ms (simulated)"
             )?;
         }
         for (seed, why) in self.failures.iter().take(SHOWN) {
@@ -112,16 +112,16 @@ impl fmt::Display for Summary {
 }
 
 /// Shared by the threads that run processes.
-struct Board {
+struct Shared {
     next: u64,
     summary: Summary,
-    told: Instant,
+    last_report: Instant,
 }
 
 /// Runs seeds until the range or the time is used up.
 pub fn soak(soak: &Soak) -> Summary {
     let began = Instant::now();
-    let board = Mutex::new(Board {
+    let shared = Mutex::new(Shared {
         next: soak.seeds.0,
         summary: Summary {
             job: soak.job,
@@ -131,58 +131,58 @@ pub fn soak(soak: &Soak) -> Summary {
             after: Vec::new(),
             failures: Vec::new(),
         },
-        told: began,
+        last_report: began,
     });
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..soak.jobs.unwrap_or(cores).max(1) {
-            scope.spawn(|| work(soak, &board, began));
+            scope.spawn(|| work(soak, &shared, began));
         }
     });
-    let mut summary = lock(&board).summary.clone();
+    let mut summary = lock(&shared).summary.clone();
     summary.took = began.elapsed();
     summary.failures.sort();
     summary
 }
 
-fn lock(board: &Mutex<Board>) -> MutexGuard<'_, Board> {
-    board.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn work(soak: &Soak, board: &Mutex<Board>, began: Instant) {
+fn work(soak: &Soak, shared: &Mutex<Shared>, began: Instant) {
     while began.elapsed() < soak.time {
         let seed = {
-            let mut board = lock(board);
-            let found = soak.first && !board.summary.failures.is_empty();
-            if found || board.next >= soak.seeds.1 {
+            let mut shared = lock(shared);
+            let found = soak.first && !shared.summary.failures.is_empty();
+            if found || shared.next >= soak.seeds.1 {
                 return;
             }
-            board.next += 1;
-            board.next - 1
+            shared.next += 1;
+            shared.next - 1
         };
         let outcome = run_seed(soak, seed);
-        let mut board = lock(board);
-        board.summary.seeds += 1;
+        let mut shared = lock(shared);
+        shared.summary.seeds += 1;
         match outcome {
-            Ok(after) => board.summary.after.extend(after),
-            Err(why) => board.summary.failures.push((seed, why)),
+            Ok(after) => shared.summary.after.extend(after),
+            Err(why) => shared.summary.failures.push((seed, why)),
         }
-        tell(&mut board, began);
+        report_progress(&mut shared, began);
     }
 }
 
-fn tell(board: &mut Board, began: Instant) {
+fn report_progress(shared: &mut Shared, began: Instant) {
     let line = format!(
         "{} of {} seeds, {} failed, {} s",
-        board.summary.seeds,
-        board.summary.asked,
-        board.summary.failures.len(),
+        shared.summary.seeds,
+        shared.summary.asked,
+        shared.summary.failures.len(),
         began.elapsed().as_secs()
     );
     if stderr().is_terminal() {
         eprint!("\r{line}\x1b[K");
-    } else if board.told.elapsed() >= TELL_EVERY {
-        board.told = Instant::now();
+    } else if shared.last_report.elapsed() >= PROGRESS_INTERVAL {
+        shared.last_report = Instant::now();
         eprintln!("{line}");
     }
 }
@@ -196,12 +196,12 @@ fn run_seed(soak: &Soak, seed: u64) -> Result<Option<u64>, String> {
     Ok(first.after)
 }
 
-struct Told {
+struct SeedOutput {
     trace: String,
     after: Option<u64>,
 }
 
-fn run_process(soak: &Soak, seed: u64) -> Result<Told, String> {
+fn run_process(soak: &Soak, seed: u64) -> Result<SeedOutput, String> {
     let program = std::env::current_exe().map_err(|e| format!("this program's path: {e}"))?;
     let output = Command::new(program)
         .args([soak.job.verb(), "--seed", &seed.to_string()])
@@ -224,8 +224,8 @@ fn run_process(soak: &Soak, seed: u64) -> Result<Told, String> {
         let why = after("breach ").unwrap_or_else(|| format!("{}: {last:?}", output.status));
         return Err(why);
     }
-    Ok(Told {
-        trace: after("trace ").ok_or("the process told no trace")?,
+    Ok(SeedOutput {
+        trace: after("trace ").ok_or("the process printed no trace")?,
         after: after("after ").and_then(|text| text.strip_suffix(" ms")?.parse().ok()),
     })
 }

@@ -10,10 +10,10 @@ use riftmesh_tests::simulation::{self, Plan};
 use crate::entropy;
 
 /// The real time after which a run counts as hung.
-const HANG: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs `work` on paused time with the entropy of `seed`, and aborts the process when it hangs.
-fn alone<T>(seed: u64, work: impl Future<Output = T>) -> T {
+fn run_deterministic<T>(seed: u64, work: impl Future<Output = T>) -> T {
     entropy::plant(seed);
     // A real node exits when a task panics. Without this hook, the other tasks would keep running.
     let print = std::panic::take_hook();
@@ -23,8 +23,8 @@ fn alone<T>(seed: u64, work: impl Future<Output = T>) -> T {
     }));
     let (done, wait) = sync_channel::<()>(1);
     std::thread::spawn(move || {
-        if wait.recv_timeout(HANG) == Err(RecvTimeoutError::Timeout) {
-            eprintln!("seed {seed} hangs: {HANG:?} have passed");
+        if wait.recv_timeout(HANG_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            eprintln!("seed {seed} hangs: {HANG_TIMEOUT:?} have passed");
             std::process::abort();
         }
     });
@@ -44,7 +44,7 @@ fn alone<T>(seed: u64, work: impl Future<Output = T>) -> T {
 /// Runs the random-fault simulation and prints its report. Returns true if it passed.
 pub fn run(seed: u64, trace: bool) -> bool {
     let plan = Plan::of(seed);
-    let report = alone(seed, simulation::run(plan));
+    let report = run_deterministic(seed, simulation::run(plan));
     if trace {
         println!("{}", report.text);
     }
@@ -52,9 +52,9 @@ pub fn run(seed: u64, trace: bool) -> bool {
     println!("faults {:?}", report.faults);
     let (submitted, granted, completed, reads) = report.counts;
     println!(
-        "{} entries, {} reigns, {submitted} submitted, {granted} granted, {completed} completed, {reads} read, {} \
+        "{} entries, {} leaders, {submitted} submitted, {granted} granted, {completed} completed, {reads} read, {} \
          sessions expired, healed after {:?}",
-        report.committed, report.reigns, report.expired, report.healed_after
+        report.committed, report.leaders, report.expired, report.healed_after
     );
     println!("trace {}", report.trace);
     for breach in report.breaches.iter().take(20) {
@@ -62,14 +62,14 @@ pub fn run(seed: u64, trace: bool) -> bool {
     }
     let has_served = submitted.min(granted).min(completed).min(reads) > 0;
     if !has_served {
-        println!("breach nobody was served");
+        println!("breach a kind of request never succeeded");
     }
     report.breaches.is_empty() && has_served
 }
 
 /// Runs a fixed scenario and prints its result. Returns true if it passed.
 pub fn play(scenario: Scenario, seed: u64, trace: bool) -> bool {
-    let outcome = alone(seed, scenarios::play(scenario, seed));
+    let outcome = run_deterministic(seed, scenarios::play(scenario, seed));
     if trace {
         println!("{}", outcome.text);
     }

@@ -16,9 +16,9 @@ use crate::faults::Faults;
 use crate::voters::{Voters, address};
 
 /// The timeout of one step of a membership change.
-const ORDER_WITHIN: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between autopilot rounds.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Unrealistically short delays, so that voters are often replaced before they restart.
 const POLICY: AutopilotPolicy = AutopilotPolicy {
     voters: None,
@@ -31,7 +31,7 @@ impl Faults {
     pub async fn autopilot(self: Arc<Self>) {
         let mut silences = Silences::default();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let Some(leader) = self.voters().leader() else {
                 continue;
             };
@@ -41,7 +41,7 @@ impl Faults {
             let step = next_step(&POLICY, &status, &facts, &silences, Instant::now());
             if let AutopilotStep::Order(order, reason) = step {
                 let seen = status.members_index;
-                let outcome = leader.change_members(order, seen, ORDER_WITHIN).await;
+                let outcome = leader.change_members(order, seen, CHANGE_TIMEOUT).await;
                 self.fire("autopilot", &format!("{reason}: {outcome:?}"));
             }
         }
@@ -50,7 +50,7 @@ impl Faults {
     /// Adds a standby node, then permanently stops a random voter.
     pub async fn loss(self: Arc<Self>, mut rng: StdRng) {
         if let Err(error) = self.voters().add_machine().await {
-            return self.broke(error);
+            return self.record_failure(error);
         }
         sleep(Duration::from_millis(rng.random_range(500..6_000))).await;
         let voting = self.voters().leader().map(|leader| leader.status().members);

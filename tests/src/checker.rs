@@ -4,7 +4,7 @@
 //! covers logs, votes and quorums. The oracle covers the meaning of commands.
 //!
 //! openraft identifies a leader by term *and* node id, so a term can have several leaders, with a higher node id
-//! superseding a lower one. [`Reign`] therefore takes the place of the Raft paper's term.
+//! superseding a lower one. [`LeaderId`] therefore takes the place of the Raft paper's term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,45 +12,47 @@ use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_raft::lines::{LogLine, VoteLine};
 use riftmesh_raft::{RaftRole, RaftStatus};
 
-use crate::disk::LogPicture;
+use crate::disk::LogView;
 
 /// Identifies a leader by its term and its node id.
-pub type Reign = (Term, NodeId);
+pub type LeaderId = (Term, NodeId);
 
 /// A violation of a Raft invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SafetyBreach {
     /// Election safety: a node leads with the same leader id again after a restart, or with another node's leader id.
     #[error(
-        "election safety: {node} leads {reign:?} in its life {life}, life {earlier} did before"
+        "election safety: {node} leads {leader_id:?} in generation {generation}, as it did in generation {earlier}"
     )]
     LedAgain {
         /// The leading node.
         node: NodeId,
         /// The leader id that it uses.
-        reign: Reign,
+        leader_id: LeaderId,
         /// The node's restart counter.
-        life: u64,
+        generation: u64,
         /// The restart counter when this leader id was first seen.
         earlier: u64,
     },
     /// Log matching: two entries with the same index and leader id differ, or their predecessors do.
-    #[error("log matching: {node} holds another entry {index} of {reign:?} than was seen before")]
+    #[error(
+        "log matching: {node} holds another entry {index} of {leader_id:?} than was seen before"
+    )]
     Mismatch {
         /// The node with the conflicting entry.
         node: NodeId,
         /// The entry's index.
         index: LogIndex,
         /// The leader that wrote the entry.
-        reign: Reign,
+        leader_id: LeaderId,
     },
     /// Leader completeness: a new leader lacks an entry that was committed before.
-    #[error("leader completeness: {node} leads {reign:?} without the committed entry {index}")]
+    #[error("leader completeness: {node} leads {leader_id:?} without the committed entry {index}")]
     Incomplete {
         /// The new leader.
         node: NodeId,
         /// Its leader id.
-        reign: Reign,
+        leader_id: LeaderId,
         /// The index of the missing entry.
         index: LogIndex,
     },
@@ -74,7 +76,7 @@ pub enum SafetyBreach {
     },
     /// A monotonic value decreased.
     #[error("{what} of {node} fell from {before} to {after}")]
-    Fell {
+    Decreased {
         /// Term, vote, commit, applied or snapshot index.
         what: &'static str,
         /// The affected node.
@@ -96,7 +98,7 @@ pub enum SafetyBreach {
     },
     /// A node violates `purged <= snapshot <= applied <= committed`.
     #[error("{node} has {what}")]
-    Disorder {
+    IndexOrder {
         /// The affected node.
         node: NodeId,
         /// The four indexes, as text.
@@ -113,23 +115,23 @@ pub enum SafetyBreach {
 }
 
 /// The state of one voter at one tick.
-pub struct Sight<'a> {
+pub struct Observation<'a> {
     /// The voter's id.
     pub node: NodeId,
     /// The voter's restart counter.
-    pub life: u64,
+    pub generation: u64,
     /// The status that the voter reports. `None` while it is down.
     pub status: Option<RaftStatus>,
     /// The log as the voter sees it, including unsynced writes.
-    pub accepted: &'a LogPicture,
+    pub accepted: &'a LogView,
     /// The log that would survive a crash.
-    pub durable: &'a LogPicture,
+    pub durable: &'a LogView,
 }
 
 /// The values last observed on a voter.
 #[derive(Debug, Default)]
-struct Memory {
-    life: u64,
+struct LastSeen {
+    generation: u64,
     term: Term,
     committed: u64,
     applied: u64,
@@ -143,47 +145,47 @@ struct Memory {
 #[derive(Debug)]
 struct Committed {
     /// The leader that wrote the entry.
-    author: Reign,
+    author: LeaderId,
     hash: BlobHash,
     /// The earliest leader under which the entry was observed as committed. A later leader than the author may commit
     /// it, and leaders elected before that need not have it.
-    seen_in: Reign,
+    seen_in: LeaderId,
 }
 
 /// Accumulates observations of the voters, and the violations found in them.
 #[derive(Debug, Default)]
 pub struct Checker {
-    reigns: BTreeMap<Reign, u64>,
+    leaders: BTreeMap<LeaderId, u64>,
     /// Maps an index and a leader id to the entry's hash and the previous entry's leader id.
-    entries: BTreeMap<(u64, Reign), (BlobHash, Option<Reign>)>,
+    entries: BTreeMap<(u64, LeaderId), (BlobHash, Option<LeaderId>)>,
     committed: BTreeMap<u64, Committed>,
     /// Committed sets of voters, by the index that set them.
     voters: BTreeMap<u64, Vec<BTreeSet<NodeId>>>,
-    memories: BTreeMap<NodeId, Memory>,
+    memories: BTreeMap<NodeId, LastSeen>,
     breaches: Vec<SafetyBreach>,
 }
 
-fn reign(line: &LogLine) -> Reign {
+fn leader_id(line: &LogLine) -> LeaderId {
     (line.term, line.leader)
 }
 
 impl Checker {
-    /// Checks one tick. `sights` must cover all voters, including those that are down.
-    pub fn look(&mut self, sights: &[Sight<'_>]) {
-        for sight in sights {
-            self.compare_log(sight);
-            self.check_vote(sight);
-            if let Some(status) = &sight.status {
-                self.check_growth(sight, status);
-                self.check_commits(sight, status);
+    /// Checks one tick. `observations` must cover all voters, including those that are down.
+    pub fn check_tick(&mut self, observations: &[Observation<'_>]) {
+        for observation in observations {
+            self.compare_log(observation);
+            self.check_vote(observation);
+            if let Some(status) = &observation.status {
+                self.check_growth(observation, status);
+                self.check_commits(observation, status);
             }
         }
-        for sight in sights {
-            if let Some(status) = &sight.status {
-                self.check_leader(sight, status);
+        for observation in observations {
+            if let Some(status) = &observation.status {
+                self.check_leader(observation, status);
             }
         }
-        self.check_quorum(sights);
+        self.check_quorum(observations);
     }
 
     /// Records that Raft stopped on `node` with a fatal error.
@@ -204,67 +206,70 @@ impl Checker {
     }
 
     /// Returns the number of distinct leader ids seen.
-    pub fn reigns(&self) -> usize {
-        self.reigns.len()
+    pub fn leaders(&self) -> usize {
+        self.leaders.len()
     }
 
-    fn memory(&mut self, sight: &Sight<'_>) -> &mut Memory {
-        self.memories.entry(sight.node).or_default()
+    fn memory(&mut self, observation: &Observation<'_>) -> &mut LastSeen {
+        self.memories.entry(observation.node).or_default()
     }
 
     /// Checks log matching for the entries that are new since the last tick.
-    fn compare_log(&mut self, sight: &Sight<'_>) {
-        let lines = &sight.accepted.lines;
+    fn compare_log(&mut self, observation: &Observation<'_>) {
+        let lines = &observation.accepted.lines;
         let unchanged = self
-            .memory(sight)
+            .memory(observation)
             .compared
             .filter(|(index, hash)| lines.get(index).is_some_and(|line| line.hash == *hash));
         let from = unchanged.map_or(0, |(index, _)| index);
         let mut before: Option<&LogLine> = None;
         for (&index, line) in lines.range(from..) {
-            let follows = before.map(reign);
+            let follows = before.map(leader_id);
             before = Some(line);
             let known = self
                 .entries
-                .entry((index, reign(line)))
+                .entry((index, leader_id(line)))
                 .or_insert((line.hash, follows));
             known.1 = known.1.or(follows);
             if known.0 != line.hash || follows.is_some_and(|follows| known.1 != Some(follows)) {
                 self.breaches.push(SafetyBreach::Mismatch {
-                    node: sight.node,
+                    node: observation.node,
                     index: LogIndex(index),
-                    reign: reign(line),
+                    leader_id: leader_id(line),
                 });
             }
         }
-        self.memory(sight).compared = lines
+        self.memory(observation).compared = lines
             .last_key_value()
             .map(|(index, line)| (*index, line.hash));
     }
 
-    fn check_vote(&mut self, sight: &Sight<'_>) {
-        let (before, after) = (self.memory(sight).vote, sight.durable.vote);
+    fn check_vote(&mut self, observation: &Observation<'_>) {
+        let (before, after) = (self.memory(observation).vote, observation.durable.vote);
         if before > after {
-            self.fell(
+            self.decreased(
                 "the durable vote",
-                sight.node,
+                observation.node,
                 format!("{before:?}"),
                 format!("{after:?}"),
             );
         }
-        self.memory(sight).vote = after;
-        let term = sight.status.as_ref().map_or(Term(0), |status| status.term);
+        self.memory(observation).vote = after;
+        let term = observation
+            .status
+            .as_ref()
+            .map_or(Term(0), |status| status.term);
         if term > after.map_or(Term(0), |vote| vote.term) {
             self.breaches.push(SafetyBreach::VoteNotDurable {
-                node: sight.node,
+                node: observation.node,
                 term,
                 durable: after,
             });
         }
     }
 
-    fn fell(&mut self, what: &'static str, node: NodeId, before: String, after: String) {
-        self.breaches.push(SafetyBreach::Fell {
+    fn decreased(&mut self, what: &'static str, node: NodeId, before: String, after: String) {
+        self.breaches.push(SafetyBreach::Decreased {
             what,
             node,
             before,
@@ -273,25 +278,25 @@ impl Checker {
     }
 
     /// Checks that the term and the indexes never decrease between restarts, and that the indexes are consistent.
-    fn check_growth(&mut self, sight: &Sight<'_>, status: &RaftStatus) {
+    fn check_growth(&mut self, observation: &Observation<'_>, status: &RaftStatus) {
         let value = |index: Option<LogIndex>| index.map_or(0, |index| index.0);
-        let now = Memory {
-            life: sight.life,
+        let now = LastSeen {
+            generation: observation.generation,
             term: status.term,
             committed: value(status.committed),
             applied: value(status.applied),
             snapshot: value(status.snapshot),
-            ..Memory::default()
+            ..LastSeen::default()
         };
-        let memory = self.memory(sight);
+        let memory = self.memory(observation);
         let before = [
             memory.term.0,
             memory.committed,
             memory.applied,
             memory.snapshot,
         ];
-        let same_life = memory.life == now.life;
-        (memory.life, memory.term) = (now.life, now.term);
+        let same_generation = memory.generation == now.generation;
+        (memory.generation, memory.term) = (now.generation, now.term);
         (memory.committed, memory.applied) = (now.committed, now.applied);
         memory.snapshot = now.snapshot;
         let after = [now.term.0, now.committed, now.applied, now.snapshot];
@@ -302,8 +307,13 @@ impl Checker {
             "the snapshot index",
         ];
         for (what, (before, after)) in names.into_iter().zip(before.into_iter().zip(after)) {
-            if same_life && before > after {
-                self.fell(what, sight.node, before.to_string(), after.to_string());
+            if same_generation && before > after {
+                self.decreased(
+                    what,
+                    observation.node,
+                    before.to_string(),
+                    after.to_string(),
+                );
             }
         }
         let purged = value(status.purged);
@@ -312,15 +322,15 @@ impl Checker {
                 "purged {purged}, snapshot {}, applied {}, committed {}",
                 now.snapshot, now.applied, now.committed
             );
-            self.breaches.push(SafetyBreach::Disorder {
-                node: sight.node,
+            self.breaches.push(SafetyBreach::IndexOrder {
+                node: observation.node,
                 what,
             });
         }
     }
 
     /// Checks that this voter's committed entries match those seen on other voters.
-    fn check_commits(&mut self, sight: &Sight<'_>, status: &RaftStatus) {
+    fn check_commits(&mut self, observation: &Observation<'_>, status: &RaftStatus) {
         let Some(committed) = status.committed else {
             return;
         };
@@ -329,16 +339,16 @@ impl Checker {
         let seen_in = (status.term, status.leader.unwrap_or(NodeId(u64::MAX)));
         // Earlier entries were compared when they were new, and log matching covers the rest.
         let from = self.committed().min(committed.0);
-        for (&index, line) in sight.accepted.lines.range(from..=committed.0) {
+        for (&index, line) in observation.accepted.lines.range(from..=committed.0) {
             let known = self.committed.entry(index).or_insert_with(|| Committed {
-                author: reign(line),
+                author: leader_id(line),
                 hash: line.hash,
                 seen_in,
             });
             known.seen_in = known.seen_in.min(seen_in);
-            if (known.author, known.hash) != (reign(line), line.hash) {
+            if (known.author, known.hash) != (leader_id(line), line.hash) {
                 self.breaches.push(SafetyBreach::Changed {
-                    node: sight.node,
+                    node: observation.node,
                     index: LogIndex(index),
                 });
             }
@@ -349,29 +359,30 @@ impl Checker {
     }
 
     /// Checks election safety and leader completeness.
-    fn check_leader(&mut self, sight: &Sight<'_>, status: &RaftStatus) {
+    fn check_leader(&mut self, observation: &Observation<'_>, status: &RaftStatus) {
         if status.role != RaftRole::Leader {
             return;
         }
-        let reign = (status.term, status.leader.unwrap_or(sight.node));
-        let (node, life) = (sight.node, sight.life);
-        let earlier = *self.reigns.entry(reign).or_insert(life);
-        if earlier != life || reign.1 != node {
+        let leader_id = (status.term, status.leader.unwrap_or(observation.node));
+        let (node, generation) = (observation.node, observation.generation);
+        let earlier = *self.leaders.entry(leader_id).or_insert(generation);
+        if earlier != generation || leader_id.1 != node {
             self.breaches.push(SafetyBreach::LedAgain {
                 node,
-                reign,
-                life,
+                leader_id,
+                generation,
                 earlier,
             });
         }
         let mut newest_first = self.committed.iter().rev();
-        let Some((&index, older)) = newest_first.find(|(_, entry)| entry.seen_in < reign) else {
+        let Some((&index, older)) = newest_first.find(|(_, entry)| entry.seen_in < leader_id)
+        else {
             return;
         };
-        if !has(sight.accepted, index, older.hash) {
+        if !has(observation.accepted, index, older.hash) {
             self.breaches.push(SafetyBreach::Incomplete {
                 node,
-                reign,
+                leader_id,
                 index: LogIndex(index),
             });
         }
@@ -379,15 +390,15 @@ impl Checker {
 
     /// Checks that the newest committed entry is durable on a majority of each required voter set. During a membership
     /// change, either the old or the new membership may have committed it.
-    fn check_quorum(&mut self, sights: &[Sight<'_>]) {
+    fn check_quorum(&mut self, observations: &[Observation<'_>]) {
         let Some((&index, &Committed { hash, .. })) = self.committed.last_key_value() else {
             return;
         };
-        let holds = |sight: &&Sight<'_>| has(sight.durable, index, hash);
-        let holders: Vec<NodeId> = sights
+        let holds = |observation: &&Observation<'_>| has(observation.durable, index, hash);
+        let holders: Vec<NodeId> = observations
             .iter()
             .filter(holds)
-            .map(|sight| sight.node)
+            .map(|observation| observation.node)
             .collect();
         let majority = |set: &BTreeSet<NodeId>| {
             2 * set.iter().filter(|node| holders.contains(node)).count() > set.len()
@@ -397,9 +408,9 @@ impl Checker {
             .range(..=index)
             .next_back()
             .map(|(_, sets)| sets);
-        let later = sights
+        let later = observations
             .iter()
-            .flat_map(|sight| sight.accepted.lines.range(index + 1..));
+            .flat_map(|observation| observation.accepted.lines.range(index + 1..));
         let later = later.filter_map(|(_, line)| line.voters.as_ref());
         if !then
             .into_iter()
@@ -415,6 +426,6 @@ impl Checker {
 }
 
 /// True if the log has the entry, or has purged it after a snapshot.
-fn has(log: &LogPicture, index: u64, hash: BlobHash) -> bool {
+fn has(log: &LogView, index: u64, hash: BlobHash) -> bool {
     index <= log.purged || log.lines.get(&index).is_some_and(|line| line.hash == hash)
 }

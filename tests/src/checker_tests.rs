@@ -4,12 +4,12 @@ use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_raft::lines::{LogLine, VoteLine};
 use riftmesh_raft::{RaftRole, RaftStatus};
 
-use crate::checker::{Checker, Reign, SafetyBreach, Sight};
-use crate::disk::LogPicture;
+use crate::checker::{Checker, LeaderId, Observation, SafetyBreach};
+use crate::disk::LogView;
 
 /// Returns a log with one entry from each of these leaders.
-fn log(reigns: &[Reign]) -> LogPicture {
-    let lines = (1..).zip(reigns).map(|(index, &(term, leader))| {
+fn log(leaders: &[LeaderId]) -> LogView {
+    let lines = (1..).zip(leaders).map(|(index, &(term, leader))| {
         let hash = BlobHash::of(format!("{index} {term} {leader}").as_bytes());
         let line = LogLine {
             index: LogIndex(index),
@@ -21,7 +21,7 @@ fn log(reigns: &[Reign]) -> LogPicture {
         };
         (index, line)
     });
-    LogPicture {
+    LogView {
         lines: lines.collect(),
         purged: 0,
         vote: Some(VoteLine {
@@ -32,18 +32,18 @@ fn log(reigns: &[Reign]) -> LogPicture {
     }
 }
 
-/// Returns the status of a voter whose leader is `reign` and whose commit index is `committed`.
-fn status(node: u64, reign: Reign, committed: u64) -> RaftStatus {
+/// Returns the status of a voter whose leader is `leader_id` and whose commit index is `committed`.
+fn status(node: u64, leader_id: LeaderId, committed: u64) -> RaftStatus {
     let index = Some(LogIndex(committed));
     RaftStatus {
         node: NodeId(node),
-        role: match reign.1 == NodeId(node) {
+        role: match leader_id.1 == NodeId(node) {
             true => RaftRole::Leader,
             false => RaftRole::Follower,
         },
         epoch: 0,
-        term: reign.0,
-        leader: Some(reign.1),
+        term: leader_id.0,
+        leader: Some(leader_id.1),
         quorum_ack_age: None,
         has_quorum: false,
         initialised: true,
@@ -62,13 +62,13 @@ fn status(node: u64, reign: Reign, committed: u64) -> RaftStatus {
 }
 
 /// Shows these voters to a checker one at a time, and returns the leader completeness violations.
-fn incomplete(voters: &[(u64, Reign, u64, &LogPicture)]) -> Vec<SafetyBreach> {
+fn incomplete(voters: &[(u64, LeaderId, u64, &LogView)]) -> Vec<SafetyBreach> {
     let mut checker = Checker::default();
-    for &(node, reign, committed, log) in voters {
-        checker.look(&[Sight {
+    for &(node, leader_id, committed, log) in voters {
+        checker.check_tick(&[Observation {
             node: NodeId(node),
-            life: 1,
-            status: Some(status(node, reign, committed)),
+            generation: 1,
+            status: Some(status(node, leader_id, committed)),
             accepted: log,
             durable: log,
         }]);
@@ -78,26 +78,26 @@ fn incomplete(voters: &[(u64, Reign, u64, &LogPicture)]) -> Vec<SafetyBreach> {
     found.filter(is_wanted).cloned().collect()
 }
 
-const FIRST: Reign = (Term(2), NodeId(1));
-const LOWER: Reign = (Term(3), NodeId(2));
-const HIGHER: Reign = (Term(3), NodeId(5));
+const FIRST: LeaderId = (Term(2), NodeId(1));
+const LOWER: LeaderId = (Term(3), NodeId(2));
+const HIGHER: LeaderId = (Term(3), NodeId(5));
 
 /// Two nodes are elected in one term, the lower id first. The higher id then commits an entry of the previous leader,
 /// which the lower id was not required to have.
 #[test]
-fn who_was_elected_before_need_not_know() {
+fn earlier_leader_may_lack_a_later_commit() {
     let (long, short) = (log(&[FIRST, FIRST]), log(&[FIRST]));
     let seen = [(5, HIGHER, 2, &long), (2, LOWER, 1, &short)];
     assert_eq!(incomplete(&seen), []);
 }
 
 #[test]
-fn who_is_elected_later_has_to_know() {
+fn later_leader_must_have_committed_entries() {
     let (long, short) = (log(&[FIRST, FIRST]), log(&[FIRST]));
     let seen = [(2, LOWER, 2, &long), (5, HIGHER, 1, &short)];
     let breach = SafetyBreach::Incomplete {
         node: NodeId(5),
-        reign: HIGHER,
+        leader_id: HIGHER,
         index: LogIndex(2),
     };
     assert_eq!(incomplete(&seen), [breach]);

@@ -16,7 +16,7 @@ use crate::oracle::Oracle;
 use crate::worker::Worker;
 
 /// The time after which a command is resent or abandoned.
-const ANSWER_WITHIN: Millis = Millis(800);
+const REPLY_TIMEOUT: Millis = Millis(800);
 
 /// A client's action in one tick.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,9 +30,15 @@ pub enum ClientStep {
 }
 
 #[derive(Debug, Clone)]
-enum Duty {
-    Work { worker: Worker, told_alive: Millis },
-    Submit { left: bool, next_marker: u64 },
+enum ClientRole {
+    Work {
+        worker: Worker,
+        last_keepalive: Millis,
+    },
+    Submit {
+        left: bool,
+        next_marker: u64,
+    },
     Operate(Operator),
 }
 
@@ -51,24 +57,24 @@ pub struct SimulatedClient {
     seq: u64,
     pending: Option<Pending>,
     asleep_until: Millis,
-    rest_until: Millis,
-    duty: Duty,
+    idle_until: Millis,
+    role: ClientRole,
 }
 
 impl SimulatedClient {
     /// Creates a worker on `node`.
     pub fn worker(node: NodeId, seed: Seed) -> Self {
-        let duty = Duty::Work {
+        let role = ClientRole::Work {
             worker: Worker::on(node),
-            told_alive: Millis(0),
+            last_keepalive: Millis(0),
         };
-        Self::new(seed.derive("worker", node.0), duty)
+        Self::new(seed.derive("worker", node.0), role)
     }
 
     /// Creates the operator, which drains and undrains `workers`.
     pub fn operator(workers: Vec<NodeId>, seed: Seed) -> Self {
-        let duty = Duty::Operate(Operator::of(workers));
-        Self::new(seed.derive("operator", 0), duty)
+        let role = ClientRole::Operate(Operator::of(workers));
+        Self::new(seed.derive("operator", 0), role)
     }
 
     /// The `number`-th submitter.
@@ -76,14 +82,14 @@ impl SimulatedClient {
         let next_marker = number * 1_000_000;
         Self::new(
             seed.derive("submitter", number),
-            Duty::Submit {
+            ClientRole::Submit {
                 left: true,
                 next_marker,
             },
         )
     }
 
-    fn new(seed: Seed, duty: Duty) -> Self {
+    fn new(seed: Seed, role: ClientRole) -> Self {
         let mut rng = StdRng::seed_from_u64(seed.0);
         Self {
             number: rng.random(),
@@ -91,17 +97,17 @@ impl SimulatedClient {
             seq: 0,
             pending: None,
             asleep_until: Millis(0),
-            rest_until: Millis(0),
-            duty,
+            idle_until: Millis(0),
+            role,
         }
     }
 
     /// Stops new work: a submitter submits no more jobs, and the operator only undoes its current drain.
     pub fn stop_submitting(&mut self) {
-        match &mut self.duty {
-            Duty::Submit { left, .. } => *left = false,
-            Duty::Operate(operator) => operator.calm(),
-            Duty::Work { .. } => {}
+        match &mut self.role {
+            ClientRole::Submit { left, .. } => *left = false,
+            ClientRole::Operate(operator) => operator.wind_down(),
+            ClientRole::Work { .. } => {}
         }
     }
 
@@ -113,19 +119,19 @@ impl SimulatedClient {
     /// The process is killed and started again: it forgets its session, its jobs and its client number.
     pub fn restart(&mut self) {
         self.take_new_number();
-        if let Duty::Work { worker, .. } = &mut self.duty {
+        if let ClientRole::Work { worker, .. } = &mut self.role {
             worker.restart();
         }
     }
 
     /// True if this client is a worker.
     pub fn is_worker(&self) -> bool {
-        matches!(self.duty, Duty::Work { .. })
+        matches!(self.role, ClientRole::Work { .. })
     }
 
     /// True if this client is a worker that believes that it owns `session`.
     pub fn believes_in(&self, session: SessionId) -> bool {
-        matches!(&self.duty, Duty::Work { worker, .. } if worker.session() == Some(session))
+        matches!(&self.role, ClientRole::Work { worker, .. } if worker.session() == Some(session))
     }
 
     /// Abandons the pending command. A worker that abandons a claim also abandons its session, because an unknown grant
@@ -136,7 +142,7 @@ impl SimulatedClient {
             .take()
             .is_some_and(|p| matches!(p.command.body, Body::Claim { .. }));
         self.take_new_number();
-        if let (true, Duty::Work { worker, .. }) = (claimed, &mut self.duty) {
+        if let (true, ClientRole::Work { worker, .. }) = (claimed, &mut self.role) {
             worker.leave_session();
         }
     }
@@ -152,18 +158,21 @@ impl SimulatedClient {
         if now < self.asleep_until {
             return ClientStep::Idle;
         }
-        if let Duty::Work { worker, told_alive } = &mut self.duty
+        if let ClientRole::Work {
+            worker,
+            last_keepalive,
+        } = &mut self.role
             && let Some(session) = worker.session()
-            && now.since(*told_alive) >= KEEPALIVE_EVERY
+            && now.since(*last_keepalive) >= KEEPALIVE_EVERY
         {
-            *told_alive = now;
+            *last_keepalive = now;
             return ClientStep::KeepAlive(session);
         }
         if let Some(pending) = &mut self.pending {
-            if now.since(pending.sent) < ANSWER_WITHIN {
+            if now.since(pending.sent) < REPLY_TIMEOUT {
                 return ClientStep::Idle;
             }
-            let gives_up = !matches!(self.duty, Duty::Operate(_));
+            let gives_up = !matches!(self.role, ClientRole::Operate(_));
             if chaos && gives_up && self.rng.random_bool(0.1) {
                 self.give_up();
                 return ClientStep::Idle;
@@ -171,7 +180,7 @@ impl SimulatedClient {
             pending.sent = now;
             return ClientStep::Send(pending.command.clone());
         }
-        if now < self.rest_until {
+        if now < self.idle_until {
             return ClientStep::Idle;
         }
         self.next_command(now, oracle)
@@ -197,22 +206,22 @@ impl SimulatedClient {
     }
 
     fn next_command(&mut self, now: Millis, oracle: &mut Oracle) -> Option<Body> {
-        match &mut self.duty {
-            Duty::Submit { left: false, .. } => None,
-            Duty::Submit { next_marker, .. } => {
+        match &mut self.role {
+            ClientRole::Submit { left: false, .. } => None,
+            ClientRole::Submit { next_marker, .. } => {
                 *next_marker += 1;
                 oracle.sending(*next_marker);
-                self.rest_until = now + Millis(self.rng.random_range(0..4_000));
+                self.idle_until = now + Millis(self.rng.random_range(0..4_000));
                 Some(jobs::submission(*next_marker, &mut self.rng))
             }
-            Duty::Operate(operator) => {
-                self.rest_until = now + Millis(self.rng.random_range(1_000..15_000));
+            ClientRole::Operate(operator) => {
+                self.idle_until = now + Millis(self.rng.random_range(1_000..15_000));
                 operator.next_command(&mut self.rng, oracle)
             }
-            Duty::Work { worker, .. } => {
+            ClientRole::Work { worker, .. } => {
                 let body = worker.next_command(now);
                 if matches!(body, Some(Body::Claim { .. })) {
-                    self.rest_until = now + Millis(self.rng.random_range(100..1_000));
+                    self.idle_until = now + Millis(self.rng.random_range(100..1_000));
                 }
                 body
             }
@@ -234,25 +243,28 @@ impl SimulatedClient {
         let Some(pending) = self.pending.take() else {
             return;
         };
-        match &mut self.duty {
-            Duty::Submit { .. } => {
+        match &mut self.role {
+            ClientRole::Submit { .. } => {
                 if let Reply::Submitted { jobs } = reply {
                     let marker = marker_of(&pending.command.body);
                     jobs.into_iter()
                         .for_each(|job| oracle.submitted(marker, job));
                 }
             }
-            Duty::Operate(operator) => {
+            ClientRole::Operate(operator) => {
                 operator.take(&pending.command.body, index, &reply, oracle);
             }
-            Duty::Work { worker, told_alive } => {
+            ClientRole::Work {
+                worker,
+                last_keepalive,
+            } => {
                 if matches!(reply, Reply::Session { .. }) {
-                    *told_alive = now;
+                    *last_keepalive = now;
                 }
-                let minutes = Millis(self.rng.random_range(200..6_000));
+                let run_time = Millis(self.rng.random_range(200..6_000));
                 worker.take(
                     now,
-                    now + minutes,
+                    now + run_time,
                     &pending.command.body,
                     index,
                     reply,

@@ -18,7 +18,7 @@ use crate::voters::Voters;
 /// One of the two processes with the same node id must stop within this time.
 const NOTICED_MAX: Duration = Duration::from_secs(3);
 /// The duration of the partition: long enough for each side to elect a leader.
-const PARTED: Duration = Duration::from_secs(5);
+const PARTITION_TIME: Duration = Duration::from_secs(5);
 /// The timeout of a write.
 const WRITE_MAX: Duration = Duration::from_millis(300);
 /// The time after healing by which there must be one leader with all acknowledged writes.
@@ -46,11 +46,11 @@ pub(crate) async fn part(voters: &Voters, seed: Seed) -> Result<Duration, String
     }
     let noticed = begin.elapsed();
     watch(voters, Duration::from_millis(rng.random_range(0..2_000))).await;
-    let acknowledged = write_while_parted(voters, original, copy).await;
+    let acknowledged = write_during_partition(voters, original, copy).await;
     watch(voters, HEALED).await;
     let leader = voters
         .leader()
-        .ok_or("nobody leads after the network has healed")?;
+        .ok_or("no leader after the network has healed")?;
     let is_lost = |key: &&String| leader.read(|_, state| state.setting(key).is_none());
     let lost = acknowledged.iter().filter(is_lost).count();
     if lost > 0 || acknowledged.is_empty() {
@@ -76,16 +76,16 @@ fn ended(voters: &Voters, machines: [u64; 2]) -> usize {
 }
 
 /// Partitions the network and writes to every leader. Returns the keys of the acknowledged writes.
-async fn write_while_parted(voters: &Voters, original: u64, copy: u64) -> Vec<String> {
+async fn write_during_partition(voters: &Voters, original: u64, copy: u64) -> Vec<String> {
     let others: Vec<u64> = (1..=3).filter(|voter| *voter != original).collect();
     let (here, there) = ([original, others[0]], [copy, others[1]]);
     for (one, other) in here.iter().flat_map(|one| there.map(|other| (*one, other))) {
         voters.network.cut(NodeId(one), NodeId(other));
         voters.network.cut(NodeId(other), NodeId(one));
     }
-    voters.note(&format!("{here:?} and {there:?} are parted"));
+    voters.note(&format!("{here:?} and {there:?} are partitioned"));
     let (begin, mut acknowledged) = (Instant::now(), Vec::new());
-    while begin.elapsed() < PARTED {
+    while begin.elapsed() < PARTITION_TIME {
         for machine in voters.running() {
             let key = format!("{machine}.{}", begin.elapsed().as_millis());
             let node = voters.node(machine).filter(|node| node.status().leads());

@@ -28,7 +28,7 @@ const HEALTHY: RangeInclusive<Duration> = Duration::from_micros(300)..=Duration:
 
 /// The decoded contents of a log, for the checker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LogPicture {
+pub struct LogView {
     /// The entries by index.
     pub lines: BTreeMap<u64, LogLine>,
     /// The last index that was purged, zero for none.
@@ -37,7 +37,7 @@ pub struct LogPicture {
     pub vote: Option<VoteLine>,
 }
 
-impl LogPicture {
+impl LogView {
     fn apply(&mut self, op: &LogOp) -> Result<(), StorageError> {
         let unreadable = |e: riftmesh_base::DecodeError| StorageError::Misuse(e.to_string());
         match op {
@@ -71,14 +71,14 @@ struct Waiting {
 
 struct Content {
     /// The voter's restart counter.
-    life: u64,
+    generation: u64,
     rng: StdRng,
     speed: RangeInclusive<Duration>,
     /// Writes that were submitted but are not durable yet, in order.
     waiting: Vec<Waiting>,
     /// The log as the voter sees it: the durable part plus the queued writes.
-    accepted: Arc<LogPicture>,
-    durable: Arc<LogPicture>,
+    accepted: Arc<LogView>,
+    durable: Arc<LogView>,
 }
 
 /// One voter's disk. Clones share it.
@@ -101,7 +101,7 @@ impl SimulatedDisk {
             snapshots: Arc::default(),
             lives: LifeRecord::default(),
             content: Mutex::new(Content {
-                life: 0,
+                generation: 0,
                 rng: StdRng::seed_from_u64(seed.0),
                 speed: HEALTHY,
                 waiting: Vec::new(),
@@ -126,7 +126,7 @@ impl SimulatedDisk {
             snapshots: Arc::new(snapshots),
             lives: self.0.lives.copy(),
             content: Mutex::new(Content {
-                life: 0,
+                generation: 0,
                 rng: StdRng::seed_from_u64(seed.0),
                 speed: HEALTHY,
                 waiting: Vec::new(),
@@ -139,14 +139,14 @@ impl SimulatedDisk {
 
     /// Starts the writer task and returns the storage for a starting voter.
     pub fn mount(&self) -> RaftStore {
-        let life = self.content().life;
-        tokio::spawn(self.clone().work(life));
+        let generation = self.content().generation;
+        tokio::spawn(self.clone().work(generation));
         RaftStore {
             log: self.0.log.clone(),
             snapshots: self.0.snapshots.clone(),
             disk: Disk::Simulated(Arc::new(Mounted {
                 disk: self.clone(),
-                life,
+                generation,
             })),
             epoch: Epoch::default(),
             amnesia: Amnesia::default(),
@@ -157,7 +157,7 @@ impl SimulatedDisk {
     /// Simulates a power cut. A random prefix of the queued writes survives, and none of them is acknowledged.
     pub fn crash(&self) {
         let mut content = self.content();
-        content.life += 1;
+        content.generation += 1;
         let waiting = std::mem::take(&mut content.waiting);
         let kept = content.rng.random_range(0..=waiting.len());
         for request in &waiting[..kept] {
@@ -173,18 +173,18 @@ impl SimulatedDisk {
     }
 
     /// Returns the log as the voter sees it, and the log that would survive a crash.
-    pub fn pictures(&self) -> (Arc<LogPicture>, Arc<LogPicture>) {
+    pub fn log_views(&self) -> (Arc<LogView>, Arc<LogView>) {
         let content = self.content();
         (content.accepted.clone(), content.durable.clone())
     }
 
     /// Syncs queued writes in batches until the next crash.
-    async fn work(self, life: u64) {
+    async fn work(self, generation: u64) {
         loop {
             let woken = self.0.wake.notified();
             let (delay, requests) = {
                 let mut content = self.content();
-                if content.life != life {
+                if content.generation != generation {
                     // The wake-up may have been meant for the next generation's writer, so pass it on.
                     self.0.wake.notify_one();
                     return;
@@ -199,7 +199,7 @@ impl SimulatedDisk {
             sleep(delay).await;
             let written: Vec<Waiting> = {
                 let mut content = self.content();
-                if content.life != life {
+                if content.generation != generation {
                     continue;
                 }
                 let written: Vec<Waiting> = content.waiting.drain(..requests).collect();
@@ -242,13 +242,13 @@ impl SimulatedDisk {
 /// A handle to the disk that is valid until the next crash.
 struct Mounted {
     disk: SimulatedDisk,
-    life: u64,
+    generation: u64,
 }
 
 impl LogQueue for Mounted {
     fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
         let mut content = self.disk.content();
-        if content.life != self.life {
+        if content.generation != self.generation {
             return;
         }
         let accepted = Arc::make_mut(&mut content.accepted);

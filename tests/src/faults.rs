@@ -17,10 +17,10 @@ use crate::users::Users;
 use crate::voters::{FormError, Voters, address, lock};
 
 /// The timeout of one step of a membership change.
-const ORDER_WITHIN: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The kinds of network partition.
-const CUTS: [&str; 10] = [
+const PARTITIONS: [&str; 10] = [
     "isolate-leader",
     "isolate-one",
     "deaf",
@@ -33,9 +33,9 @@ const CUTS: [&str; 10] = [
     "flap",
 ];
 /// Network faults other than partitions.
-const WEATHER: [&str; 2] = ["loss", "delay"];
+const LINK_FAULTS: [&str; 2] = ["loss", "delay"];
 /// Faults of individual nodes.
-const MISHAPS: [&str; 8] = [
+const NODE_FAULTS: [&str; 8] = [
     "crash-leader",
     "crash-one",
     "crash-some",
@@ -80,7 +80,7 @@ impl Faults {
     }
 
     /// Records that a node failed to start.
-    pub(crate) fn broke(&self, error: FormError) {
+    pub(crate) fn record_failure(&self, error: FormError) {
         lock(&self.failure).get_or_insert(error);
     }
 
@@ -109,7 +109,7 @@ impl Faults {
         while self.users.is_chaos() {
             sleep(millis(&mut rng, 100..1_500)).await;
             if rng.random_bool(0.75) {
-                let kind = *CUTS.choose(&mut rng).unwrap_or(&CUTS[0]);
+                let kind = *PARTITIONS.choose(&mut rng).unwrap_or(&PARTITIONS[0]);
                 let cuts = self.shape(kind, &mut rng);
                 self.fire(kind, &format!("{cuts:?}"));
                 let toggles = if kind == "flap" {
@@ -127,13 +127,13 @@ impl Faults {
                     sleep(millis(&mut rng, 10..100)).await;
                 }
             } else {
-                self.weather(&mut rng).await;
+                self.degrade_links(&mut rng).await;
             }
         }
     }
 
-    async fn weather(&self, rng: &mut StdRng) {
-        let kind = *WEATHER.choose(rng).unwrap_or(&WEATHER[0]);
+    async fn degrade_links(&self, rng: &mut StdRng) {
+        let kind = *LINK_FAULTS.choose(rng).unwrap_or(&LINK_FAULTS[0]);
         self.fire(kind, "");
         let network = &self.voters().network;
         if kind == "loss" {
@@ -196,7 +196,7 @@ impl Faults {
     pub async fn machines(self: Arc<Self>, mut rng: StdRng) {
         while self.users.is_chaos() {
             sleep(millis(&mut rng, 200..2_500)).await;
-            let kind = *MISHAPS.choose(&mut rng).unwrap_or(&MISHAPS[0]);
+            let kind = *NODE_FAULTS.choose(&mut rng).unwrap_or(&NODE_FAULTS[0]);
             let one = vec![self.victim(kind.ends_with("leader"), &mut rng)];
             let mut all = self.voters().numbers();
             all.shuffle(&mut rng);
@@ -243,7 +243,7 @@ impl Faults {
             return;
         }
         if let Err(error) = voters.start(number).await {
-            self.broke(error);
+            self.record_failure(error);
         }
     }
 
@@ -294,7 +294,7 @@ impl Faults {
             Some(number) => number,
             None => match voters.add_machine().await {
                 Ok(number) => number,
-                Err(error) => return self.broke(error),
+                Err(error) => return self.record_failure(error),
             },
         };
         let (node, address) = (NodeId(number), address(number).to_string());
@@ -316,7 +316,7 @@ impl Faults {
         while self.users.is_chaos() {
             if let Some(leader) = self.voters().leader() {
                 match leader
-                    .change_members(order.clone(), None, ORDER_WITHIN)
+                    .change_members(order.clone(), None, CHANGE_TIMEOUT)
                     .await
                 {
                     Ok(MemberProgress::Done(_)) => return Ok(()),
@@ -326,7 +326,7 @@ impl Faults {
             }
             sleep(Duration::from_millis(500)).await;
         }
-        Err("not before the end".to_owned())
+        Err("the fault phase ended first".to_owned())
     }
 
     /// Heals all links, and restores all nodes and disks.

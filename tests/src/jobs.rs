@@ -25,9 +25,9 @@ pub fn configuration() -> ConfigurationName {
 
 /// Returns a submission of one job whose payload is the unique number `marker`. Priority, tenant and preemptibility are
 /// random. A preemptible job is refused until the cluster's level supports it.
-pub fn submission(marker: u64, dice: &mut StdRng) -> Body {
+pub fn submission(marker: u64, rng: &mut StdRng) -> Body {
     let spec = JobSpec {
-        priority: [50, 100, 200][dice.random_range(0..3)],
+        priority: [50, 100, 200][rng.random_range(0..3)],
         retry: RetryPolicy {
             attempts_max: 3,
             backoff: Millis(100),
@@ -36,10 +36,10 @@ pub fn submission(marker: u64, dice: &mut StdRng) -> Body {
         ..JobSpec::plain(JobKind::Selfplay, configuration(), marker.to_string())
     };
     let terms = Terms {
-        tenant: ["", "ana"][dice.random_range(0..2)].to_owned(),
+        tenant: ["", "ana"][rng.random_range(0..2)].to_owned(),
         ..Terms::default()
     };
-    match dice.random_range(0..10) {
+    match rng.random_range(0..10) {
         0..=3 => Body::Submit { jobs: vec![spec] },
         4..=5 => Body::SubmitWith {
             jobs: vec![JobRequest { spec, terms }],

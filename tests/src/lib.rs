@@ -20,7 +20,7 @@ pub mod log_world;
 pub mod mesh;
 pub mod operator;
 pub mod oracle;
-pub mod retelling;
+pub mod replay;
 pub mod scenarios;
 pub mod simulation;
 pub mod subject;

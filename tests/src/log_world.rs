@@ -15,7 +15,7 @@ use riftmesh_statemachine::{Batch, Body, Command, Loss, Reply, State};
 
 use crate::client::{ClientStep, SimulatedClient};
 use crate::oracle::{Breach, Oracle};
-use crate::subject::{Flaw, Subject};
+use crate::subject::{Flaw, SimulatedReplica};
 
 const TICK: Millis = Millis(20);
 const REPLICAS: u64 = 3;
@@ -78,7 +78,7 @@ pub fn run(plan: LogPlan) -> WorldReport {
     world.report()
 }
 
-enum Mail {
+enum Message {
     Request {
         client: usize,
         command: Command,
@@ -98,8 +98,8 @@ struct LogWorld {
     rng: StdRng,
     now: Millis,
     chaos: bool,
-    mail: BTreeMap<(Millis, u64), Mail>,
-    mail_sent: u64,
+    in_flight: BTreeMap<(Millis, u64), Message>,
+    messages_sent: u64,
     /// Commands that the leader has received but not yet appended.
     inbox: Vec<(usize, Command)>,
     /// The time of each session's last keepalive. It is lost when the leader changes.
@@ -108,7 +108,7 @@ struct LogWorld {
     log: Vec<Batch>,
     /// Kinds of commands that were applied.
     kinds: HashSet<Discriminant<Body>>,
-    replicas: Vec<Subject>,
+    replicas: Vec<SimulatedReplica>,
     clients: Vec<SimulatedClient>,
     oracle: Oracle,
     zombies: usize,
@@ -124,14 +124,16 @@ impl LogWorld {
             rng: StdRng::seed_from_u64(plan.seed.derive("world", 0).0),
             now: Millis(0),
             chaos: true,
-            mail: BTreeMap::new(),
-            mail_sent: 0,
+            in_flight: BTreeMap::new(),
+            messages_sent: 0,
             inbox: Vec::new(),
             heard: BTreeMap::new(),
             leader: 0,
             log: Vec::new(),
             kinds: HashSet::new(),
-            replicas: (0..REPLICAS).map(|n| Subject::new(plan.flaw, n)).collect(),
+            replicas: (0..REPLICAS)
+                .map(|n| SimulatedReplica::new(plan.flaw, n))
+                .collect(),
             clients: workers.chain(submitters).chain([operator]).collect(),
             oracle: Oracle::default(),
             zombies: 0,
@@ -147,7 +149,7 @@ impl LogWorld {
     }
 
     fn is_settled(&self) -> bool {
-        self.mail.is_empty() && self.oracle.is_settled(self.replicas[self.leader].state())
+        self.in_flight.is_empty() && self.oracle.is_settled(self.replicas[self.leader].state())
     }
 
     fn tick(&mut self) {
@@ -163,41 +165,41 @@ impl LogWorld {
             let step = self.clients[client].step(self.now, self.chaos, &mut self.oracle);
             match step {
                 ClientStep::Idle => {}
-                ClientStep::Send(command) => self.post(Mail::Request { client, command }),
-                ClientStep::KeepAlive(session) => self.post(Mail::KeepAlive { session }),
+                ClientStep::Send(command) => self.post(Message::Request { client, command }),
+                ClientStep::KeepAlive(session) => self.post(Message::KeepAlive { session }),
             }
         }
     }
 
     /// Sends a message with a random delay. During the fault phase, it may be lost or duplicated.
-    fn post(&mut self, mail: Mail) {
+    fn post(&mut self, message: Message) {
         if self.chaos && self.rng.random_bool(0.08) {
             return;
         }
         let due = self.now + Millis(self.rng.random_range(1..120));
-        if let Mail::Request { client, command } = &mail
+        if let Message::Request { client, command } = &message
             && self.chaos
             && self.rng.random_bool(0.05)
         {
-            let again = Mail::Request {
+            let again = Message::Request {
                 client: *client,
                 command: command.clone(),
             };
             let late = due + Millis(self.rng.random_range(0..5_000));
-            self.mail.insert((late, self.mail_sent), again);
-            self.mail_sent += 1;
+            self.in_flight.insert((late, self.messages_sent), again);
+            self.messages_sent += 1;
         }
-        self.mail.insert((due, self.mail_sent), mail);
-        self.mail_sent += 1;
+        self.in_flight.insert((due, self.messages_sent), message);
+        self.messages_sent += 1;
     }
 
     fn deliver(&mut self) {
-        while let Some(entry) = self.mail.first_entry()
+        while let Some(entry) = self.in_flight.first_entry()
             && entry.key().0 <= self.now
         {
             match entry.remove() {
-                Mail::Request { client, command } => self.inbox.push((client, command)),
-                Mail::Reply {
+                Message::Request { client, command } => self.inbox.push((client, command)),
+                Message::Reply {
                     client,
                     seq,
                     index,
@@ -205,7 +207,7 @@ impl LogWorld {
                 } => {
                     self.clients[client].take(self.now, seq, index, reply, &mut self.oracle);
                 }
-                Mail::KeepAlive { session } => {
+                Message::KeepAlive { session } => {
                     self.heard.insert(session, self.now);
                 }
             }
@@ -251,7 +253,7 @@ impl LogWorld {
             // No state has this hash, so the oracle reports a divergence.
             _ => self.oracle.replica_at(had.applied(), BlobHash([0; 32])),
         }
-        self.see(number);
+        self.check_replica(number);
     }
 
     /// Proposes the expiry of sessions that have timed out, as the real leader does.
@@ -297,7 +299,7 @@ impl LogWorld {
         for ((client, command), reply) in inbox.into_iter().zip(replies) {
             self.note(&format!("{index} {client} {:?} {reply:?}", command.body));
             if let Some(origin) = command.origin {
-                self.post(Mail::Reply {
+                self.post(Message::Reply {
                     client,
                     seq: origin.seq,
                     index,
@@ -341,14 +343,14 @@ impl LogWorld {
         // Hashing and checking invariants are expensive. Do both only for every 16th entry, and after the first command
         // of each kind.
         if news || next.is_multiple_of(16) {
-            self.see(number);
+            self.check_replica(number);
         }
         replies
     }
 
-    fn see(&mut self, number: usize) {
+    fn check_replica(&mut self, number: usize) {
         let state = self.replicas[number].state();
-        self.oracle.stands(state);
+        self.oracle.check_invariants(state);
         self.oracle.replica_at(state.applied(), state.hash());
     }
 
@@ -360,7 +362,7 @@ impl LogWorld {
     fn report(mut self) -> WorldReport {
         for number in 0..self.replicas.len() {
             self.catch_up(number);
-            self.see(number);
+            self.check_replica(number);
         }
         WorldReport {
             breaches: self.oracle.judge(self.replicas[self.leader].state()),

@@ -22,11 +22,11 @@ fn replay(test: &str, seed: u64) -> String {
 /// All guarantees hold under lost, late and duplicated messages, leader changes, restarts, and paused and killed
 /// workers. Every submitted job completes once the faults end.
 #[test]
-fn promises_are_kept_behind_a_log() {
+fn guarantees_hold_behind_a_simulated_log() {
     let (mut zombies, mut resumed) = (0, 0);
     for seed in seeds() {
         let report = run(LogPlan::new(seed, Flaw::None));
-        let hint = replay("promises_are_kept_behind_a_log", seed);
+        let hint = replay("guarantees_hold_behind_a_simulated_log", seed);
         assert_eq!(report.breaches, [], "seed {seed}; {hint}");
         let (submitted, granted, completed) = report.counts;
         assert!(
@@ -36,7 +36,7 @@ fn promises_are_kept_behind_a_log() {
         zombies += report.zombies;
         resumed += report.resumed;
     }
-    assert!(resumed > 0, "no job went on from a checkpoint");
+    assert!(resumed > 0, "no job resumed from a checkpoint");
     assert!(
         zombies > 0,
         "no worker outlived its session, so the fence was not tested"

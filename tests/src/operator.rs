@@ -19,7 +19,7 @@ pub struct Operator {
     admitted: bool,
     level: u32,
     drained: Option<NodeId>,
-    leaves_alone: bool,
+    winding_down: bool,
 }
 
 impl Operator {
@@ -30,13 +30,13 @@ impl Operator {
             admitted: false,
             level: 1,
             drained: None,
-            leaves_alone: false,
+            winding_down: false,
         }
     }
 
     /// From now on, the operator only undoes its current drain.
-    pub fn calm(&mut self) {
-        self.leaves_alone = true;
+    pub fn wind_down(&mut self) {
+        self.winding_down = true;
     }
 
     /// Returns the next command to send, if any.
@@ -45,7 +45,7 @@ impl Operator {
             oracle.undraining(node);
             return Some(Body::DrainNode { node, drain: false });
         }
-        if self.leaves_alone {
+        if self.winding_down {
             return None;
         }
         if !self.admitted {

@@ -79,7 +79,7 @@ pub enum Breach {
     },
     /// A job was granted under an older token than one that was granted before.
     #[error("{job} was granted under {later} after {earlier}")]
-    TokenFell {
+    TokenDecreased {
         /// The granted job.
         job: JobId,
         /// Granted by an earlier entry.
@@ -142,12 +142,12 @@ pub enum Breach {
         violation: Violation,
     },
     /// The log replay stopped early, so the invariants were checked for only part of the log.
-    #[error("the log was retold up to entry {told}, the replicas stand at {stand}")]
-    NotRetold {
+    #[error("the log was replayed up to entry {replayed}, but the replicas are at {applied}")]
+    ReplayIncomplete {
         /// The last replayed entry.
-        told: LogIndex,
+        replayed: LogIndex,
         /// The replicas' applied index.
-        stand: LogIndex,
+        applied: LogIndex,
     },
 }
 
@@ -168,7 +168,7 @@ pub struct Oracle {
     resumed: usize,
     hashes: BTreeMap<LogIndex, BlobHash>,
     /// The highest index at which the state's invariants were checked.
-    ruled: LogIndex,
+    checked_through: LogIndex,
     /// The highest index acknowledged to any client.
     acknowledged: LogIndex,
     reads: usize,
@@ -289,12 +289,12 @@ impl Oracle {
     }
 
     /// Checks the state's invariants, unless this index or a later one was already checked.
-    pub fn stands(&mut self, state: &State) {
+    pub fn check_invariants(&mut self, state: &State) {
         let index = state.applied();
-        if index <= self.ruled {
+        if index <= self.checked_through {
             return;
         }
-        self.ruled = index;
+        self.checked_through = index;
         if let Err(violations) = state.validate() {
             let broken = violations.into_iter();
             let broken = broken.map(|violation| Breach::Invariant { index, violation });
@@ -303,13 +303,14 @@ impl Oracle {
     }
 
     /// Checks that replaying the log produced the replicas' final state.
-    pub fn retold(&mut self, told: &State, replicas: &State) {
-        let (told_to, stand) = (told.applied(), replicas.applied());
-        if told_to < stand {
-            let told = told_to;
-            self.breaches.push(Breach::NotRetold { told, stand });
-        } else if told_to == stand && told != replicas {
-            self.breaches.push(Breach::Diverged { index: stand });
+    pub fn check_replay(&mut self, replayed: &State, replicas: &State) {
+        let (replayed_to, applied) = (replayed.applied(), replicas.applied());
+        if replayed_to < applied {
+            let replayed = replayed_to;
+            self.breaches
+                .push(Breach::ReplayIncomplete { replayed, applied });
+        } else if replayed_to == applied && replayed != replicas {
+            self.breaches.push(Breach::Diverged { index: applied });
         }
     }
 
@@ -388,7 +389,7 @@ impl Oracle {
                 // A repeated reply carries the old token under a later index.
                 let repeat = LogIndex(token.0 >> 16) < index;
                 if token < highest && !repeat {
-                    breaches.push(Breach::TokenFell {
+                    breaches.push(Breach::TokenDecreased {
                         job,
                         earlier: highest,
                         later: token,

@@ -24,7 +24,7 @@ const KEPT: u64 = 60;
 /// The expected hash of the log after each write, starting with the empty log. Each is recorded before its write
 /// begins.
 #[derive(Debug, Default)]
-struct Story {
+struct WriteHistory {
     after: Vec<BlobHash>,
     acknowledged: usize,
 }
@@ -62,11 +62,11 @@ fn draw(rng: &mut StdRng, model: &MemoryLog) -> Vec<LogOp> {
     }
 }
 
-fn locked(story: &Mutex<Story>) -> MutexGuard<'_, Story> {
-    story.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked(history: &Mutex<WriteHistory>) -> MutexGuard<'_, WriteHistory> {
+    history.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn write(log: &SledLog, seed: u64, story: &Mutex<Story>, cuts: &AtomicUsize) {
+fn write(log: &SledLog, seed: u64, history: &Mutex<WriteHistory>, cuts: &AtomicUsize) {
     let (rng, model) = (&mut StdRng::seed_from_u64(seed), MemoryLog::default());
     let is_over = |written| {
         let enough = cuts.load(Ordering::Relaxed) >= CUTS_MIN || written >= 20 * WRITES;
@@ -75,16 +75,16 @@ fn write(log: &SledLog, seed: u64, story: &Mutex<Story>, cuts: &AtomicUsize) {
     for _ in (0..).take_while(|written| !is_over(*written)) {
         let ops = draw(rng, &model);
         model.write(&ops).unwrap();
-        locked(story).after.push(content(&model));
+        locked(history).after.push(content(&model));
         log.write(&ops).unwrap();
-        locked(story).acknowledged += 1;
+        locked(history).acknowledged += 1;
     }
 }
 
 /// Power cuts at arbitrary moments lose some or all unsynced sectors. The log must still open and contain every
 /// acknowledged write, and a write in progress must be atomic.
 #[test]
-fn sled_outlives_power_cuts() {
+fn sled_survives_power_cuts() {
     if let Some(why) = missing() {
         eprintln!("SKIPPED: no disk that can lose its power: {why}");
         return;
@@ -92,22 +92,22 @@ fn sled_outlives_power_cuts() {
     let (live, left) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let disk = ForgetfulDisk::mount(live.path(), Volume::new(DISK_BYTES)).unwrap();
     let log = SledLog::open(&live.path().join("log")).unwrap();
-    let story = Mutex::new(Story {
+    let history = Mutex::new(WriteHistory {
         after: vec![content(&log)],
         acknowledged: 0,
     });
     let (dice, made) = (&mut StdRng::seed_from_u64(1), AtomicUsize::new(0));
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write(&log, 1, &story, &made));
+        let writer = scope.spawn(|| write(&log, 1, &history, &made));
         while !writer.is_finished() {
             let cuts = made.load(Ordering::Relaxed);
-            let acknowledged = locked(&story).acknowledged;
+            let acknowledged = locked(&history).acknowledged;
             let mut volume = disk.copy();
-            let begun = locked(&story).after.len();
+            let begun = locked(&history).after.len();
             let loss = [SectorLoss::All, SectorLoss::Some][cuts % 2];
             let lost = volume.lose_power(loss, dice);
             let held = held_by(volume, left.path());
-            let after = locked(&story).after.clone();
+            let after = locked(&history).after.clone();
             let found = after[acknowledged..begun].contains(&held);
             let instead = after.iter().position(|hash| *hash == held);
             assert!(

@@ -13,14 +13,14 @@ use crate::users::Users;
 use crate::voters::{Voters, lock};
 
 /// A connected majority must serve clients again within this time.
-const FREED_MAX: Duration = Duration::from_secs(3);
+const FAILOVER_MAX: Duration = Duration::from_secs(3);
 /// The time for which a follower is isolated.
-const AWAY: Duration = Duration::from_secs(4);
+const ISOLATION_TIME: Duration = Duration::from_secs(4);
 /// A reconnected voter must catch up within this time, even if the leader started to send it a snapshot while it was
 /// isolated.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// The leader must not change for this long after a voter reconnects.
-const CALM: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// A voter counts as caught up when it lags by at most this many entries.
 const BEHIND_MAX: u64 = 50;
 
@@ -76,7 +76,7 @@ pub async fn play(scenario: Scenario, seed: u64) -> ScenarioReport {
     let result = match scenario {
         Scenario::Bridge => cut_to_one_link(&voters).await,
         Scenario::Deaf => deafen(&voters).await,
-        Scenario::Comeback => come_back(&voters).await,
+        Scenario::Comeback => isolate_and_reconnect(&voters).await,
         Scenario::Copied => copies::part(&voters, Seed(seed)).await,
     };
     users.end();
@@ -94,14 +94,14 @@ pub(crate) async fn watch(voters: &Voters, long: Duration) {
     let until = Instant::now() + long;
     while Instant::now() < until {
         sleep(TICK).await;
-        voters.look();
+        voters.check_tick();
     }
 }
 
 /// Waits for the group to settle and returns its leader.
 async fn settle(voters: &Voters) -> Result<u64, String> {
     watch(voters, Duration::from_secs(3)).await;
-    let leader = voters.leader().ok_or("nobody leads after 3 s")?;
+    let leader = voters.leader().ok_or("no leader after 3 s")?;
     Ok(leader.node().0)
 }
 
@@ -125,7 +125,7 @@ async fn cut_to_one_link(voters: &Voters) -> Result<Duration, String> {
         }
     }
     voters.note(&format!("bridge {bridge} of leader {leader}"));
-    freed_from(leader, voters).await
+    measure_failover(leader, voters).await
 }
 
 async fn deafen(voters: &Voters) -> Result<Duration, String> {
@@ -133,18 +133,18 @@ async fn deafen(voters: &Voters) -> Result<Duration, String> {
     for from in (1..=5).filter(|from| *from != leader) {
         voters.network.cut(NodeId(from), NodeId(leader));
     }
-    voters.note(&format!("{leader} leads and hears nobody"));
-    freed_from(leader, voters).await
+    voters.note(&format!("{leader} leads and receives nothing"));
+    measure_failover(leader, voters).await
 }
 
 /// Measures the time until another voter leads and serves clients.
-async fn freed_from(leader: u64, voters: &Voters) -> Result<Duration, String> {
-    voters.look();
+async fn measure_failover(leader: u64, voters: &Voters) -> Result<Duration, String> {
+    voters.check_tick();
     let cut = Instant::now();
     let before = lock(&voters.checker).committed();
-    while cut.elapsed() < FREED_MAX {
+    while cut.elapsed() < FAILOVER_MAX {
         sleep(TICK).await;
-        voters.look();
+        voters.check_tick();
         let freed = voters.leader().filter(|node| node.node().0 != leader);
         // Require client commands to commit, not only the new leader's initial entry.
         if freed.is_some() && lock(&voters.checker).committed() > before + 2 {
@@ -152,21 +152,21 @@ async fn freed_from(leader: u64, voters: &Voters) -> Result<Duration, String> {
         }
     }
     Err(format!(
-        "the majority did not serve again within {FREED_MAX:?}"
+        "the majority did not serve again within {FAILOVER_MAX:?}"
     ))
 }
 
-async fn come_back(voters: &Voters) -> Result<Duration, String> {
+async fn isolate_and_reconnect(voters: &Voters) -> Result<Duration, String> {
     let leader = settle(voters).await?;
-    let reign = || {
+    let leader_id = || {
         let leader = voters.leader()?;
         Some((leader.node(), leader.status().term))
     };
-    let before = reign();
+    let before = leader_id();
     let away = 1 + leader % 5;
     voters.network.isolate(NodeId(away));
     voters.note(&format!("{away} is away"));
-    watch(voters, AWAY).await;
+    watch(voters, ISOLATION_TIME).await;
     voters.network.heal_all();
     voters.note(&format!("{away} is back"));
     let back = Instant::now();
@@ -174,9 +174,9 @@ async fn come_back(voters: &Voters) -> Result<Duration, String> {
         .node(away)
         .ok_or("the voter that came back is down")?;
     let mut caught_up = None;
-    while back.elapsed() < CALM {
+    while back.elapsed() < SETTLE_TIME {
         watch(voters, TICK).await;
-        let after = reign();
+        let after = leader_id();
         if after.is_some() && after != before {
             return Err(format!(
                 "{away} came back and the leader changed: {before:?}, {after:?}"
@@ -192,5 +192,5 @@ async fn come_back(voters: &Voters) -> Result<Duration, String> {
             ));
         }
     }
-    unless_broken(voters, caught_up.unwrap_or(CALM))
+    unless_broken(voters, caught_up.unwrap_or(SETTLE_TIME))
 }

@@ -62,7 +62,7 @@ pub struct SimulationReport {
     /// Submissions, grants, completions and linearizable reads that were acknowledged.
     pub counts: (usize, usize, usize, usize),
     /// The number of distinct leader ids seen.
-    pub reigns: usize,
+    pub leaders: usize,
     /// The number of expired sessions.
     pub expired: usize,
     /// The newest entry committed.
@@ -98,12 +98,12 @@ pub async fn run(plan: Plan) -> SimulationReport {
     }
     while voters.elapsed() < plan.chaos {
         sleep(TICK).await;
-        voters.look();
+        voters.check_tick();
     }
-    users.calm();
+    users.wind_down();
     while !breaking.is_empty() {
         sleep(TICK).await;
-        voters.look();
+        voters.check_tick();
         while breaking.try_join_next().is_some() {}
     }
     faults.end().await;
@@ -140,7 +140,7 @@ async fn heal(voters: &Voters) -> Option<State> {
     let deadline = Instant::now() + HEAL_MAX;
     while Instant::now() < deadline {
         sleep(TICK).await;
-        voters.look();
+        voters.check_tick();
         if let Some(state) = voters.settled() {
             voters.compare();
             return Some(state);
@@ -157,7 +157,7 @@ fn report(
 ) -> SimulationReport {
     let voters = &users.voters;
     if let Some(state) = state {
-        lock(&voters.oracle).retold(lock(&voters.retelling).state(), state);
+        lock(&voters.oracle).check_replay(lock(&voters.replay).state(), state);
     }
     let oracle = lock(&voters.oracle).clone();
     let mut breaches: Vec<String> = {
@@ -165,9 +165,7 @@ fn report(
         checker.breaches().iter().map(ToString::to_string).collect()
     };
     if let Some(error) = faults.failure() {
-        breaches.push(format!(
-            "a machine did not start on what its disk held: {error}"
-        ));
+        breaches.push(format!("a voter could not restart from its disk: {error}"));
     }
     match state {
         Some(state) => breaches.extend(oracle.judge(state).iter().map(ToString::to_string)),
@@ -183,7 +181,7 @@ fn report(
     SimulationReport {
         breaches,
         counts: (submitted, granted, completed, oracle.reads()),
-        reigns: checker.reigns(),
+        leaders: checker.leaders(),
         expired: users.expired(),
         committed: checker.committed(),
         faults: faults.fired(),
@@ -197,7 +195,7 @@ fn failed(breach: String) -> SimulationReport {
     SimulationReport {
         breaches: vec![breach],
         counts: (0, 0, 0, 0),
-        reigns: 0,
+        leaders: 0,
         expired: 0,
         committed: 0,
         faults: BTreeMap::new(),

@@ -23,14 +23,14 @@ pub enum Flaw {
 
 /// One replica of the state machine.
 #[derive(Debug, Clone)]
-pub struct Subject {
+pub struct SimulatedReplica {
     state: State,
     flaw: Flaw,
     /// The replica's index, which is also its clock skew under [`Flaw::LocalClock`].
     number: u64,
 }
 
-impl Subject {
+impl SimulatedReplica {
     /// Creates a replica with an empty state.
     pub fn new(flaw: Flaw, number: u64) -> Self {
         Self {

@@ -17,7 +17,7 @@ use crate::client::{ClientStep, SimulatedClient};
 use crate::voters::{Voters, lock};
 
 /// The timeout of one request.
-const ANSWER_WITHIN: Duration = Duration::from_millis(400);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(400);
 /// The maximum number of attempts per proposal.
 const TRIES: usize = 5;
 
@@ -49,7 +49,7 @@ impl Users {
     }
 
     /// Ends the fault phase: no more jobs are submitted, and no more replies are dropped.
-    pub fn calm(&self) {
+    pub fn wind_down(&self) {
         self.chaos.store(false, Ordering::Relaxed);
     }
 
@@ -68,7 +68,7 @@ impl Users {
     }
 
     /// Returns a random running node.
-    fn anybody(&self, rng: &mut StdRng) -> Option<u64> {
+    fn random_node(&self, rng: &mut StdRng) -> Option<u64> {
         let running = self.voters.running();
         running
             .get(rng.random_range(0..running.len().max(1)))
@@ -81,7 +81,7 @@ impl Users {
         for _ in 0..TRIES {
             let number = match target.take() {
                 Some(number) => number,
-                None => self.anybody(rng)?,
+                None => self.random_node(rng)?,
             };
             sleep(Duration::from_micros(rng.random_range(200..3_000))).await;
             match self.ask(number, command).await {
@@ -107,9 +107,9 @@ impl Users {
         command: &Command,
     ) -> Option<Result<(LogIndex, Reply), ProposeError>> {
         let (node, gate) = (self.voters.node(number)?, self.voters.gate(number)?);
-        timeout(ANSWER_WITHIN, gate.pass()).await.ok()?;
-        let outcome = node.propose(command.clone(), ANSWER_WITHIN).await;
-        match timeout(ANSWER_WITHIN, gate.pass()).await {
+        timeout(REPLY_TIMEOUT, gate.pass()).await.ok()?;
+        let outcome = node.propose(command.clone(), REPLY_TIMEOUT).await;
+        match timeout(REPLY_TIMEOUT, gate.pass()).await {
             Ok(()) => Some(outcome),
             Err(_) => Some(Err(ProposeError::Unknown(
                 "the answer is held back".to_owned(),
@@ -154,13 +154,13 @@ impl Users {
         while !self.is_over() {
             sleep(Duration::from_millis(rng.random_range(5..60))).await;
             let Some(node) = self
-                .anybody(&mut rng)
+                .random_node(&mut rng)
                 .and_then(|number| self.voters.node(number))
             else {
                 continue;
             };
             let expected = lock(&self.voters.oracle).must_be_seen();
-            if node.linearizable(ANSWER_WITHIN).await.is_ok() {
+            if node.linearizable(REPLY_TIMEOUT).await.is_ok() {
                 let seen = node.read(|index, _| index);
                 self.voters
                     .note(&format!("read at {seen} on {}", node.node()));
@@ -171,14 +171,14 @@ impl Users {
 
     /// Expires sessions that have timed out, as the real leader does. A new leader gives every session a full timeout.
     pub async fn reap(self: Arc<Self>, mut rng: StdRng) {
-        let mut reign: Option<(NodeId, Term)> = None;
+        let mut leader_id: Option<(NodeId, Term)> = None;
         while !self.is_over() {
             sleep(Duration::from_millis(100)).await;
             let Some(leader) = self.voters.leader() else {
                 continue;
             };
             let now = (leader.node(), leader.status().term);
-            if reign.replace(now) != Some(now) {
+            if leader_id.replace(now) != Some(now) {
                 lock(&self.heard).clear();
             }
             for session in self.silent(&leader) {

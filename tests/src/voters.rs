@@ -21,11 +21,11 @@ use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link, Peer, Refused};
 use tokio::time::Instant;
 
-use crate::checker::{Checker, Sight};
-use crate::disk::{LogPicture, SimulatedDisk};
+use crate::checker::{Checker, Observation};
+use crate::disk::{LogView, SimulatedDisk};
 use crate::gate::{Gate, GatedLink};
 use crate::oracle::Oracle;
-use crate::retelling::Retelling;
+use crate::replay::LogReplay;
 use crate::trace::Trace;
 
 /// The ratio of world time to the runtime's clock, which drives elections and disks.
@@ -73,7 +73,7 @@ struct Machine {
     disk: SimulatedDisk,
     gate: Gate,
     /// The restart counter.
-    life: u64,
+    generation: u64,
     up: Option<(RaftNode, Arc<Serve>)>,
     /// True if the machine was removed permanently.
     retired: bool,
@@ -87,7 +87,7 @@ impl Machine {
             node,
             disk,
             gate: Gate::default(),
-            life: 0,
+            generation: 0,
             up: None,
             retired: false,
             compared: LogIndex(0),
@@ -96,11 +96,11 @@ impl Machine {
 }
 
 /// A voter at one tick: its id, its restart counter, its status, and its accepted and durable logs.
-type Picture = (
+type VoterSample = (
     NodeId,
     u64,
     Option<RaftStatus>,
-    (Arc<LogPicture>, Arc<LogPicture>),
+    (Arc<LogView>, Arc<LogView>),
 );
 
 /// The simulated voters, with their disks, their network and their checkers.
@@ -112,13 +112,13 @@ pub struct Voters {
     /// Checks Raft's invariants.
     pub checker: Mutex<Checker>,
     /// Replays the committed log.
-    pub retelling: Mutex<Retelling>,
+    pub replay: Mutex<LogReplay>,
     /// The event log of the run.
     pub trace: Mutex<Trace>,
     seed: Seed,
     timings: RaftTimings,
     machines: Mutex<BTreeMap<u64, Machine>>,
-    looks: AtomicU64,
+    ticks: AtomicU64,
     started: Instant,
 }
 
@@ -159,12 +159,12 @@ impl Voters {
             network: MemoryNetwork::new(seed.derive("network", 0)),
             oracle: Mutex::default(),
             checker: Mutex::default(),
-            retelling: Mutex::default(),
+            replay: Mutex::default(),
             trace: Mutex::default(),
             seed,
             timings: timings(seed),
             machines: Mutex::default(),
-            looks: AtomicU64::default(),
+            ticks: AtomicU64::default(),
             started: Instant::now(),
         });
         for _ in 0..count {
@@ -216,7 +216,7 @@ impl Voters {
             let Some(machine) = machines.get_mut(&number) else {
                 return Ok(());
             };
-            machine.life += 1;
+            machine.generation += 1;
             (machine.node, machine.disk.mount(), machine.gate.clone())
         };
         let link = self
@@ -264,9 +264,9 @@ impl Voters {
         if let Some(machine) = lock(&self.machines).get_mut(&number)
             && machine.up.is_none()
         {
-            let life = machine.life;
+            let generation = machine.generation;
             machine.disk =
-                SimulatedDisk::new(self.seed.derive("disk", number).derive("life", life));
+                SimulatedDisk::new(self.seed.derive("disk", number).derive("life", generation));
         }
     }
 
@@ -350,9 +350,9 @@ impl Voters {
     }
 
     /// Checks every voter's log and status, and periodically compares their states.
-    pub fn look(&self) {
+    pub fn check_tick(&self) {
         if self
-            .looks
+            .ticks
             .fetch_add(1, Ordering::Relaxed)
             .is_multiple_of(COMPARE_EVERY)
         {
@@ -360,7 +360,7 @@ impl Voters {
         }
         let mut machines = lock(&self.machines);
         let mut trace = lock(&self.trace);
-        let mut pictures = Vec::new();
+        let mut log_views = Vec::new();
         let originals = machines
             .iter_mut()
             .filter(|(number, machine)| machine.node.0 == **number);
@@ -371,24 +371,24 @@ impl Voters {
                 lock(&self.checker).died(NodeId(number), reason);
             }
             trace.status(self.started.elapsed(), number, status.as_ref());
-            pictures.push((
+            log_views.push((
                 NodeId(number),
-                machine.life,
+                machine.generation,
                 status,
-                machine.disk.pictures(),
+                machine.disk.log_views(),
             ));
         }
-        self.retell(&pictures);
-        let sights = pictures
-            .iter()
-            .map(|(node, life, status, (accepted, durable))| Sight {
+        self.advance_replay(&log_views);
+        let observations = log_views.iter().map(
+            |(node, generation, status, (accepted, durable))| Observation {
                 node: *node,
-                life: *life,
+                generation: *generation,
                 status: status.clone(),
                 accepted,
                 durable,
-            });
-        lock(&self.checker).look(&sights.collect::<Vec<_>>());
+            },
+        );
+        lock(&self.checker).check_tick(&observations.collect::<Vec<_>>());
     }
 
     /// Compares each state that has advanced with other replicas' states at the same index.
@@ -405,12 +405,12 @@ impl Voters {
     }
 
     /// Advances the log replay to the highest commit index that any voter knows.
-    fn retell(&self, pictures: &[Picture]) {
-        let (mut retelling, mut oracle) = (lock(&self.retelling), lock(&self.oracle));
-        for (_, _, status, (accepted, _)) in pictures {
+    fn advance_replay(&self, log_views: &[VoterSample]) {
+        let (mut replay, mut oracle) = (lock(&self.replay), lock(&self.oracle));
+        for (_, _, status, (accepted, _)) in log_views {
             let committed = status.as_ref().and_then(|status| status.committed);
             if let Some(committed) = committed {
-                retelling.go_on(accepted, committed, &mut oracle);
+                replay.advance(accepted, committed, &mut oracle);
             }
         }
     }

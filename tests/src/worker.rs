@@ -31,7 +31,7 @@ struct Running {
     /// The progress at the last checkpoint.
     saved: u64,
     /// True if the job is being preempted.
-    gives_way: bool,
+    preempted: bool,
 }
 
 impl Worker {
@@ -71,7 +71,7 @@ impl Worker {
         let Some(session) = self.session else {
             return Some(jobs::opening(self.node, self.generation));
         };
-        if let Some(over) = self.running.iter().find(|running| running.gives_way) {
+        if let Some(over) = self.running.iter().find(|running| running.preempted) {
             return Some(Body::Release {
                 job: over.job,
                 token: over.token,
@@ -168,7 +168,7 @@ impl Worker {
                 finished_at,
                 save_at: now + SAVE_EVERY,
                 saved: from.unwrap_or(0),
-                gives_way: false,
+                preempted: false,
             });
         }
     }
@@ -181,8 +181,8 @@ impl Worker {
         reply: &Reply,
         oracle: &mut Oracle,
     ) {
-        let gives_way = matches!(reply, Reply::Yield { .. });
-        if gives_way || *reply == Reply::Done {
+        let preempted = matches!(reply, Reply::Yield { .. });
+        if preempted || *reply == Reply::Done {
             oracle.saved(job, token, checkpoint.done);
         }
         if matches!(reply, Reply::Refused(Refusal::Fenced { .. })) {
@@ -192,7 +192,7 @@ impl Worker {
         if let Some(running) = running.find(|known| (known.job, known.token) == (job, token)) {
             running.saved = checkpoint.done;
             running.save_at = now + SAVE_EVERY;
-            running.gives_way = gives_way;
+            running.preempted = preempted;
         }
     }
 

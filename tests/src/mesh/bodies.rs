@@ -33,7 +33,7 @@ fn knows_all(world: &World, observer: u64, said: impl IntoIterator<Item = (u64, 
 }
 
 /// Returns an idle mesh in which every member has every body.
-fn told(seed: u64, nodes: u64, loss: f64) -> World {
+fn formed_with_bodies(seed: u64, nodes: u64, loss: f64) -> World {
     let mut world = formed(seed, nodes, loss);
     for node in 1..=nodes {
         publish(&mut world, node, 0);
@@ -42,36 +42,36 @@ fn told(seed: u64, nodes: u64, loss: f64) -> World {
         let all = |observer| knows_all(world, observer, (1..=nodes).map(|node| (node, 0)));
         (1..=nodes).all(all)
     };
-    let took = world.run_until(Millis::from_secs(60), "all of all", everything);
-    println!("{nodes} nodes know what all say after {took}");
+    let took = world.run_until(Millis::from_secs(60), "all bodies everywhere", everything);
+    println!("{nodes} nodes have all bodies after {took}");
     world
 }
 
 /// Under packet loss, a new body reaches all members in time: in a small mesh, where all fetch from its author, and in
 /// a large one, where most fetch from each other. A node that joins later gets all bodies.
 #[test]
-fn news_is_everywhere_in_time() {
+fn new_body_reaches_all_members_in_time() {
     for nodes in [36, 200] {
-        let mut world = told(21, nodes, 0.05);
+        let mut world = formed_with_bodies(21, nodes, 0.05);
         publish(&mut world, 7, 1);
         let everywhere = |world: &World| (1..=nodes).all(|observer| knows(world, observer, 7, 1));
         let took = world.run_until(WITHIN, "news", everywhere);
-        println!("{nodes} nodes: news of one is everywhere after {took}");
+        println!("{nodes} nodes: a new body is everywhere after {took}");
 
         world.start(nodes + 1, 1, address(nodes + 1));
-        let is_told = |world: &World| {
+        let has_all_bodies = |world: &World| {
             let said = (1..=nodes).map(|node| (node, u64::from(node == 7)));
             knows_all(world, nodes + 1, said)
         };
-        let took = world.run_until(Millis::from_secs(15), "a newcomer", is_told);
-        println!("{nodes} nodes: a newcomer knows what all say after {took}");
+        let took = world.run_until(Millis::from_secs(15), "a newcomer", has_all_bodies);
+        println!("{nodes} nodes: a newcomer has all bodies after {took}");
     }
 }
 
 /// A node behind a relay publishes and receives bodies like any other.
 #[test]
-fn a_hidden_node_takes_part() {
-    let mut world = told(22, 8, 0.0);
+fn relayed_node_exchanges_bodies() {
+    let mut world = formed_with_bodies(22, 8, 0.0);
     world.start_hidden(9, 1);
     publish(&mut world, 9, 1);
     let both =
@@ -81,8 +81,8 @@ fn a_hidden_node_takes_part() {
 
 /// A member that cannot reach a body's author gets the body from other members.
 #[test]
-fn a_one_way_cut_keeps_nobody_from_knowing() {
-    let mut world = told(23, 12, 0.0);
+fn body_spreads_around_a_one_way_cut() {
+    let mut world = formed_with_bodies(23, 12, 0.0);
     world.cut.insert((NodeId(3), NodeId(7)));
     publish(&mut world, 7, 1);
     world.run_until(WITHIN, "news around a cut", |world| knows(world, 3, 7, 1));
@@ -90,14 +90,14 @@ fn a_one_way_cut_keeps_nobody_from_knowing() {
 
 /// Unchanged bodies cause almost no traffic, and the traffic per change is bounded.
 #[test]
-fn silence_costs_nothing() {
+fn body_traffic_is_bounded() {
     const MINUTE: Millis = Millis::from_secs(60);
     let nodes = 100;
     let per_node = |bytes: u64| bytes / nodes / 60;
     let mut quiet = formed(24, nodes, 0.0);
     quiet.bytes = 0;
     quiet.run(MINUTE);
-    let mut world = told(24, nodes, 0.0);
+    let mut world = formed_with_bodies(24, nodes, 0.0);
     world.run(Millis::from_secs(10));
     world.bytes = 0;
     world.run(MINUTE);

@@ -20,7 +20,7 @@ pub struct DownVerdict {
 }
 
 /// A mesh under a virtual clock.
-pub trait Field {
+pub trait SimulatedMesh {
     /// Returns the virtual time.
     fn now(&self) -> Millis;
     /// Advances the simulation by `length`.
@@ -33,7 +33,7 @@ pub trait Field {
     fn take_verdicts(&mut self) -> Vec<DownVerdict>;
 }
 
-impl Field for World {
+impl SimulatedMesh for World {
     fn now(&self) -> Millis {
         self.now
     }
@@ -83,7 +83,7 @@ pub struct Accuracy {
     /// The number of down verdicts about live members, counted per observer: the paper's FP.
     pub wrong: usize,
     /// The number of those verdicts by healthy members about healthy members: the paper's FP-.
-    pub among_well: usize,
+    pub among_healthy: usize,
     /// The time from killing a healthy member to the first down verdict about it.
     pub first: Option<Millis>,
     /// The time until all healthy members have declared it down.
@@ -94,31 +94,31 @@ pub struct Accuracy {
 const NOTICE_MAX: Millis = Millis::from_secs(120);
 
 /// Pauses the members 1 to `slow.members` repeatedly, then kills the last member and measures its detection.
-pub fn accuracy(field: &mut impl Field, nodes: u64, slow: Slowness) -> Accuracy {
-    field.take_verdicts();
-    let end = field.now() + slow.span;
-    while field.now() < end {
+pub fn accuracy(mesh: &mut impl SimulatedMesh, nodes: u64, slow: Slowness) -> Accuracy {
+    mesh.take_verdicts();
+    let end = mesh.now() + slow.span;
+    while mesh.now() < end {
         for node in 1..=slow.members {
-            field.pause(node, slow.pause);
+            mesh.pause(node, slow.pause);
         }
-        field.run(slow.pause + slow.gap);
+        mesh.run(slow.pause + slow.gap);
     }
     // Let pending suspicions resolve.
-    field.run(Millis::from_secs(60));
-    let wrong = field.take_verdicts();
+    mesh.run(Millis::from_secs(60));
+    let wrong = mesh.take_verdicts();
     let is_well = |node: NodeId| node.0 > slow.members;
-    let among_well = wrong
+    let among_healthy = wrong
         .iter()
         .filter(|v| is_well(v.by) && is_well(v.about))
         .count();
-    let killed = field.now();
-    field.kill(nodes);
+    let killed = mesh.now();
+    mesh.kill(nodes);
     let well: BTreeSet<_> = (slow.members + 1..nodes).map(NodeId).collect();
     let (mut first, mut aware) = (None, BTreeSet::new());
     let mut all = None;
-    while all.is_none() && field.now().since(killed) < NOTICE_MAX {
-        field.run(Millis(50));
-        let news = field.take_verdicts();
+    while all.is_none() && mesh.now().since(killed) < NOTICE_MAX {
+        mesh.run(Millis(50));
+        let news = mesh.take_verdicts();
         for verdict in news.iter().filter(|v| v.about == NodeId(nodes)) {
             let after = verdict.at.since(killed);
             first.get_or_insert(after);
@@ -130,7 +130,7 @@ pub fn accuracy(field: &mut impl Field, nodes: u64, slow: Slowness) -> Accuracy 
     }
     Accuracy {
         wrong: wrong.len(),
-        among_well,
+        among_healthy,
         first,
         all,
     }
@@ -147,7 +147,7 @@ mod tests {
     /// Repeated pauses below the tolerance cause no false verdicts with our agent. They do with plain foca, which shows
     /// that the experiment can detect them. Both detect a real failure.
     #[test]
-    fn slow_members_are_not_given_up() {
+    fn slow_members_are_not_declared_down() {
         let slow = Slowness {
             members: 4,
             pause: Millis::from_secs(14),
@@ -155,7 +155,7 @@ mod tests {
             span: Millis::from_secs(120),
         };
         let ours = accuracy(&mut trials::formed(1, NODES, 0.0), NODES, slow);
-        assert_eq!((ours.wrong, ours.among_well), (0, 0));
+        assert_eq!((ours.wrong, ours.among_healthy), (0, 0));
         let plain = accuracy(&mut PlainWorld::formed(1, 24, 0.0), NODES, slow);
         assert!(plain.wrong > 0, "{plain:?}");
         assert!(

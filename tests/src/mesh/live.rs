@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use super::metadata;
 
 /// The timeout of every wait. It is long because 200 members open 40,000 connections.
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of seed addresses that a joining member gets.
 const SEEDS: usize = 3;
 
@@ -45,7 +45,7 @@ pub enum LiveError {
     #[error(transparent)]
     Start(#[from] StartError),
     /// A wait timed out.
-    #[error("{observer} does not see {what} within {PATIENCE:?}")]
+    #[error("{observer} does not see {what} within {WAIT_TIMEOUT:?}")]
     Late {
         /// The member whose view did not meet the condition.
         observer: NodeId,
@@ -57,7 +57,7 @@ pub enum LiveError {
 struct LiveMember {
     link: Arc<QuicLink>,
     membership: Membership,
-    door: Arc<Door>,
+    handler: Arc<MeshHandler>,
     /// `None` only during `drop`.
     runtime: Option<Runtime>,
 }
@@ -78,12 +78,12 @@ pub struct LiveMembers {
 
 /// Passes incoming calls and datagrams to the membership.
 #[derive(Default)]
-struct Door {
+struct MeshHandler {
     membership: OnceLock<Membership>,
     calls: AtomicU64,
 }
 
-impl Handler for Door {
+impl Handler for MeshHandler {
     fn call(
         &self,
         from: Peer,
@@ -111,9 +111,9 @@ impl Handler for Door {
 }
 
 /// A generation counter without storage, for nodes that never restart.
-struct Once;
+struct NoRestarts;
 
-impl Generations for Once {
+impl Generations for NoRestarts {
     fn advance(&mut self, floor: u64) -> io::Result<u64> {
         Ok(floor.max(1))
     }
@@ -145,29 +145,29 @@ impl LiveMembers {
             .enable_all()
             .build()?;
         let seeds: Vec<_> = self.addresses().into_iter().take(SEEDS).collect();
-        let (link, membership, door) = {
+        let (link, membership, handler) = {
             let _inside = runtime.enter();
             let address = (Ipv4Addr::LOCALHOST, 0).into();
             let link = QuicLink::bind(address, &self.credential(node)?, QuicSettings::default())?;
-            let door = Arc::new(Door::default());
+            let handler = Arc::new(MeshHandler::default());
             let membership = Membership::start(
                 MembershipSettings::default(),
                 Arc::clone(&link) as SharedLink,
                 node,
                 link.local_address(),
-                Once,
+                NoRestarts,
                 metadata(node.0),
                 seeds,
             )?;
             // Cannot fail, because the cell was just created.
-            door.membership.set(membership.clone()).ok();
-            link.serve(Arc::clone(&door) as Arc<dyn Handler>);
-            (link, membership, door)
+            handler.membership.set(membership.clone()).ok();
+            link.serve(Arc::clone(&handler) as Arc<dyn Handler>);
+            (link, membership, handler)
         };
         let member = LiveMember {
             link,
             membership,
-            door,
+            handler,
             runtime: Some(runtime),
         };
         self.members.insert(node, member);
@@ -230,7 +230,7 @@ impl LiveMembers {
     ) -> Result<(), LiveError> {
         for (observer, member) in &self.members {
             let mut views = member.membership.subscribe();
-            let seen = timeout(PATIENCE, views.wait_for(|view| is_so(view))).await;
+            let seen = timeout(WAIT_TIMEOUT, views.wait_for(|view| is_so(view))).await;
             if !matches!(seen, Ok(Ok(_))) {
                 return Err(LiveError::Late {
                     observer: *observer,
@@ -277,7 +277,7 @@ impl LiveMembers {
     pub fn calls(&self) -> u64 {
         let members = self.members.values();
         members
-            .map(|member| member.door.calls.load(Ordering::Relaxed))
+            .map(|member| member.handler.calls.load(Ordering::Relaxed))
             .sum()
     }
 

@@ -4,8 +4,8 @@ pub mod lifeguard;
 pub mod live;
 pub mod plain;
 pub mod reclaims;
-mod standings;
 pub mod trials;
+mod view_table;
 mod world;
 
 pub use world::{World, address, metadata};

@@ -15,16 +15,16 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_base::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::lifeguard::{DownVerdict, Field};
+use super::lifeguard::{DownVerdict, SimulatedMesh};
 
 /// A node id and a generation. A node that was declared down returns with the next generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Life {
+struct PlainIdentity {
     node: u64,
     number: u64,
 }
 
-impl Identity for Life {
+impl Identity for PlainIdentity {
     type Addr = u64;
 
     fn renew(&self) -> Option<Self> {
@@ -43,11 +43,11 @@ impl Identity for Life {
     }
 }
 
-type Core = Foca<Life, PostcardCodec, StdRng, NoCustomBroadcast>;
+type Core = Foca<PlainIdentity, PostcardCodec, StdRng, NoCustomBroadcast>;
 
 enum Delivery {
     Datagram(Bytes),
-    Timer(Timer<Life>),
+    Timer(Timer<PlainIdentity>),
 }
 
 /// A scheduled delivery, ordered by `due`: the time and a unique sequence number.
@@ -94,20 +94,20 @@ impl PlainWorld {
     /// Panics if `count` is 0.
     #[expect(
         clippy::expect_used,
-        reason = "a mesh of nobody is a mistake of the experiment"
+        reason = "an empty mesh is a bug in the experiment"
     )]
     pub fn formed(seed: u64, count: u32, loss: f64) -> Self {
         let config = Config::new_lan(NonZeroU32::new(count).expect("at least one node"));
         let mut rng = StdRng::seed_from_u64(seed);
-        let lives: Vec<_> = (1..=u64::from(count))
-            .map(|node| Life { node, number: 1 })
+        let identities: Vec<_> = (1..=u64::from(count))
+            .map(|node| PlainIdentity { node, number: 1 })
             .collect();
-        let mut cores: BTreeMap<_, _> = lives
+        let mut cores: BTreeMap<_, _> = identities
             .iter()
-            .map(|life| {
+            .map(|identity| {
                 let dice = StdRng::seed_from_u64(rng.random());
-                let core = Core::new(*life, config.clone(), dice, PostcardCodec);
-                (life.node, core)
+                let core = Core::new(*identity, config.clone(), dice, PostcardCodec);
+                (identity.node, core)
             })
             .collect();
         let mut world = Self {
@@ -123,9 +123,13 @@ impl PlainWorld {
         };
         for (node, core) in &mut cores {
             let mut runtime = AccumulatingRuntime::new();
-            let others = lives.iter().filter(|life| life.node != *node);
-            core.apply_many(others.map(|life| Member::alive(*life)), false, &mut runtime)
-                .expect("foca takes members");
+            let others = identities.iter().filter(|identity| identity.node != *node);
+            core.apply_many(
+                others.map(|identity| Member::alive(*identity)),
+                false,
+                &mut runtime,
+            )
+            .expect("foca takes members");
             // Stagger the nodes' timers.
             let jitter = Millis(world.rng.random_range(0..1_000));
             while let Some((after, timer)) = runtime.to_schedule() {
@@ -170,7 +174,7 @@ impl PlainWorld {
         self.perform(node, runtime);
     }
 
-    fn perform(&mut self, node: u64, mut runtime: AccumulatingRuntime<Life>) {
+    fn perform(&mut self, node: u64, mut runtime: AccumulatingRuntime<PlainIdentity>) {
         while let Some((to, payload)) = runtime.to_send() {
             if !self.rng.random_bool(self.loss) {
                 let latency = Millis(self.rng.random_range(1..=5));
@@ -181,18 +185,18 @@ impl PlainWorld {
             self.push(after.into(), node, Delivery::Timer(timer));
         }
         while let Some(notification) = runtime.to_notify() {
-            if let OwnedNotification::MemberDown(life) = notification {
+            if let OwnedNotification::MemberDown(identity) = notification {
                 self.verdicts.push(DownVerdict {
                     at: self.now,
                     by: NodeId(node),
-                    about: NodeId(life.node),
+                    about: NodeId(identity.node),
                 });
             }
         }
     }
 }
 
-impl Field for PlainWorld {
+impl SimulatedMesh for PlainWorld {
     fn now(&self) -> Millis {
         self.now
     }

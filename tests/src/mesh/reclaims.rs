@@ -19,7 +19,7 @@ use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::{Body, State};
 
 use self::rule::{OpenSessionFact, SessionWatch};
-use super::trials::{End, Pauses};
+use super::trials::{FailureMode, Pauses};
 use super::world::{World, address};
 use crate::jobs::configuration;
 
@@ -37,7 +37,7 @@ const ELECTION: Millis = Millis(1_000);
 /// The retransmission delay of a keepalive whose packet was lost.
 const RESENT: Millis = Millis(300);
 /// A worker that was killed is started again after this time.
-const AWAY: Millis = Millis::from_secs(90);
+const RESTART_DELAY: Millis = Millis::from_secs(90);
 
 /// A job that was taken back from a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Reclaim {
 #[derive(Debug, Clone, Copy)]
 struct Ended {
     at: Millis,
-    how: End,
+    how: FailureMode,
 }
 
 /// A running worker process.
@@ -68,7 +68,7 @@ struct Working {
 #[derive(Debug, Default)]
 pub struct FleetRecord {
     /// The reclaimed jobs in order, each with the kind of its worker's failure.
-    pub reclaims: Vec<(Reclaim, Option<End>)>,
+    pub reclaims: Vec<(Reclaim, Option<FailureMode>)>,
     /// The number of workers that were killed.
     pub kills: usize,
     /// The number of down verdicts about live processes.
@@ -85,7 +85,7 @@ impl FleetRecord {
     }
 
     /// Returns the times from a failure of this kind until the job was ready again, shortest first.
-    pub fn waits(&self, end: End) -> Vec<Millis> {
+    pub fn waits(&self, end: FailureMode) -> Vec<Millis> {
         let taken = self.reclaims.iter().filter(|(_, how)| *how == Some(end));
         let mut waits: Vec<_> = taken.filter_map(|(taken, _)| taken.after).collect();
         waits.sort_unstable();
@@ -155,51 +155,54 @@ impl Fleet {
         let end = world.now + length;
         while world.now < end {
             world.run(ROUND.min(end.since(world.now)));
-            self.come_back(world);
-            self.hold_office(world);
-            self.listen(world);
+            self.restart_workers(world);
+            self.replace_frozen_leader(world);
+            self.deliver_keepalives(world);
             self.take_back(world);
             self.work(world);
-            self.judge(world);
+            self.count_false_verdicts(world);
         }
     }
 
     /// Kills a random worker that is not frozen, and schedules its restart.
-    pub fn kill(&mut self, world: &mut World, how: End) {
+    pub fn kill(&mut self, world: &mut World, how: FailureMode) {
         let awake = self
             .workers
             .iter()
             .filter(|(node, _)| !world.is_paused(**node));
-        let awake: Vec<_> = awake.map(|(node, life)| (*node, life.generation)).collect();
+        let awake: Vec<_> = awake
+            .map(|(node, process)| (*node, process.generation))
+            .collect();
         if awake.is_empty() {
             return;
         }
         let (node, generation) = awake[self.rng.random_range(0..awake.len())];
-        world.hosts_answer = how == End::Killed;
+        world.hosts_report_closed_ports = how == FailureMode::Killed;
         world.kill(node);
         self.workers.remove(&node);
         let at = world.now;
         self.ended.insert((node, generation), Ended { at, how });
-        self.returns.insert((at + AWAY, node, generation + 1));
+        self.returns
+            .insert((at + RESTART_DELAY, node, generation + 1));
         self.record.kills += 1;
     }
 
-    fn come_back(&mut self, world: &mut World) {
+    fn restart_workers(&mut self, world: &mut World) {
         while let Some(&(due, node, generation)) = self.returns.first()
             && due <= world.now
         {
             self.returns.pop_first();
             world.start(node, generation, address(node));
-            let life = Working {
+            let process = Working {
                 generation,
                 session: None,
                 heard_next: world.now,
             };
-            self.workers.insert(node, life);
+            self.workers.insert(node, process);
         }
     }
 
-    fn hold_office(&mut self, world: &World) {
+    fn replace_frozen_leader(&mut self, world: &World) {
         if !world.is_paused(self.leader) {
             self.awake = world.now;
         } else if world.now.since(self.awake) > ELECTION
@@ -213,22 +216,22 @@ impl Fleet {
     }
 
     /// Delivers the keepalives that are due, unless the leader or the sender is frozen.
-    fn listen(&mut self, world: &World) {
+    fn deliver_keepalives(&mut self, world: &World) {
         if world.is_paused(self.leader) {
             return;
         }
-        for (node, life) in &mut self.workers {
-            let Some(session) = life.session else {
+        for (node, process) in &mut self.workers {
+            let Some(session) = process.session else {
                 continue;
             };
-            if world.is_paused(*node) || world.now < life.heard_next {
+            if world.is_paused(*node) || world.now < process.heard_next {
                 continue;
             }
             if self.rng.random_bool(world.loss) {
-                life.heard_next = world.now + RESENT;
+                process.heard_next = world.now + RESENT;
             } else {
                 self.watch.heard(session, world.now);
-                life.heard_next = world.now + KEEPALIVE_EVERY;
+                process.heard_next = world.now + KEEPALIVE_EVERY;
             }
         }
     }
@@ -239,22 +242,22 @@ impl Fleet {
         }
         let facts = self.state.sessions().map(|session| {
             let (node, generation) = (session.node.0, session.generation);
-            let down = world.counts_out(self.leader, node, generation);
+            let down = world.sees_as_gone(self.leader, node, generation);
             let runs = world.is_running(node, generation);
             OpenSessionFact {
                 session: session.id,
                 down,
-                refused: down && !runs && world.hosts_answer,
+                refused: down && !runs && world.hosts_report_closed_ports,
             }
         });
         let facts: Vec<_> = facts.collect();
         for (session, reason) in self.watch.expire(&facts, world.now) {
             let opened = self.state.sessions().find(|open| open.id == session);
-            let life = opened.map(|open| (open.node.0, open.generation));
+            let process = opened.map(|open| (open.node.0, open.generation));
             let (_, effects) = self.apply(world.now, Body::ExpireSession { session, reason });
             let lost = effects.iter();
             let lost = lost.filter(|effect| matches!(effect, Effect::JobLost { .. }));
-            let Some((node, generation)) = life else {
+            let Some((node, generation)) = process else {
                 continue;
             };
             for _ in lost {
@@ -276,8 +279,10 @@ impl Fleet {
         let idle = self
             .workers
             .iter()
-            .filter(|(_, life)| life.session.is_none());
-        let idle: Vec<_> = idle.map(|(node, life)| (*node, life.generation)).collect();
+            .filter(|(_, process)| process.session.is_none());
+        let idle: Vec<_> = idle
+            .map(|(node, process)| (*node, process.generation))
+            .collect();
         for (node, generation) in idle.into_iter().filter(|(node, _)| !world.is_paused(*node)) {
             let open = Body::OpenSession {
                 node: NodeId(node),
@@ -295,15 +300,15 @@ impl Fleet {
                 jobs_max: 1,
             };
             self.apply(world.now, claim);
-            if let Some(life) = self.workers.get_mut(&node) {
-                life.session = Some(session);
-                life.heard_next = world.now;
+            if let Some(process) = self.workers.get_mut(&node) {
+                process.session = Some(session);
+                process.heard_next = world.now;
             }
         }
     }
 
     /// Counts false down verdicts and discards all events, because a simulated day has millions.
-    fn judge(&mut self, world: &mut World) {
+    fn count_false_verdicts(&mut self, world: &mut World) {
         for (_, _, event) in std::mem::take(&mut world.events) {
             if let MeshEvent::Changed {
                 node,
@@ -326,7 +331,7 @@ impl Fleet {
 
 /// Freezes random members according to `plan` for `length`. Every `kill_every`, a worker dies, alternating between a
 /// killed process and a silent host.
-pub fn a_busy_time(
+pub fn run_pauses_and_kills(
     world: &mut World,
     fleet: &mut Fleet,
     seed: u64,
@@ -344,13 +349,13 @@ pub fn a_busy_time(
         world.pause(node, Millis(pause));
         fleet.run(world, plan.every);
         if world.now >= next_kill {
-            let how = [End::Killed, End::Silent][fleet.record.kills % 2];
+            let how = [FailureMode::Killed, FailureMode::Silent][fleet.record.kills % 2];
             fleet.kill(world, how);
             next_kill += kill_every;
         }
     }
     // Leave time to detect the last failure.
-    fleet.run(world, AWAY);
+    fleet.run(world, RESTART_DELAY);
 }
 
 #[cfg(test)]

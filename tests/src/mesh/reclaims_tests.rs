@@ -16,7 +16,7 @@ fn half_an_hour(settings: MembershipSettings, plan: Pauses) -> FleetRecord {
     let mut world = trials::formed_with(settings, 1, NODES, 0.05);
     let mut fleet = Fleet::new(&world, 1, NODES);
     let (length, kill_every) = (Millis::from_secs(1_800), Millis::from_secs(240));
-    a_busy_time(&mut world, &mut fleet, 1, plan, length, kill_every);
+    run_pauses_and_kills(&mut world, &mut fleet, 1, plan, length, kill_every);
     let reserved = fleet.state.sessions().count();
     assert_eq!(
         reserved as u64,
@@ -29,13 +29,16 @@ fn half_an_hour(settings: MembershipSettings, plan: Pauses) -> FleetRecord {
 /// No live worker loses a job, even if it or the leader freezes for the full pause tolerance. Every killed worker loses
 /// its job quickly.
 #[test]
-fn only_the_dead_lose_their_jobs() {
+fn only_dead_workers_lose_their_jobs() {
     let record = half_an_hour(MembershipSettings::default(), PLAN);
     assert_eq!((record.false_reclaims(), record.false_verdicts), (0, 0));
     assert!(record.terms > 0, "no leader was ever frozen");
     assert!(record.kills >= 6, "{record:?}");
     assert_eq!(record.reclaims.len(), record.kills, "{record:?}");
-    let (killed, silent) = (record.waits(End::Killed), record.waits(End::Silent));
+    let (killed, silent) = (
+        record.waits(FailureMode::Killed),
+        record.waits(FailureMode::Silent),
+    );
     assert!(
         *killed.last().unwrap() <= Millis::from_secs(8),
         "{killed:?}"
@@ -66,15 +69,15 @@ fn false_reclaims_are_found() {
 
 /// A provider takes back 40 of 100 machines at once, and their hosts are silent.
 #[test]
-fn many_silent_hosts_give_their_jobs_back_together() {
+fn jobs_of_many_silent_hosts_are_reclaimed_together() {
     let settings = MembershipSettings::default();
     let in_time = settings.pause_tolerance + Millis::from_secs(5);
     let mut world = trials::formed_with(settings, 1, 100, 0.01);
     let mut fleet = Fleet::new(&world, 1, 100);
     fleet.run(&mut world, Millis::from_secs(10));
-    (0..40).for_each(|_| fleet.kill(&mut world, End::Silent));
+    (0..40).for_each(|_| fleet.kill(&mut world, FailureMode::Silent));
     fleet.run(&mut world, Millis::from_secs(60));
-    let waits = fleet.record.waits(End::Silent);
+    let waits = fleet.record.waits(FailureMode::Silent);
     assert_eq!((waits.len(), fleet.record.false_reclaims()), (40, 0));
     assert!(waits[39] <= in_time, "{waits:?}");
 }

@@ -8,7 +8,7 @@ use super::world::{World, address};
 
 /// Runs a script, one command a line: `start <node> <generation>`, `kill <node>`, `leave <node>`,
 /// `pause <node> <ms>`, `hosts answer`, `run <ms>`, `quiet <ms>` (runs without recording), `view <node>`.
-fn tell(script: &str) -> String {
+fn run_script(script: &str) -> String {
     let mut world = World::new(1);
     world.record();
     for line in script
@@ -24,7 +24,7 @@ fn tell(script: &str) -> String {
             "kill" => world.kill(number(1)),
             "leave" => world.input(number(1), Input::Leave),
             "pause" => world.pause(number(1), Millis(number(2))),
-            "hosts" => world.hosts_answer = true,
+            "hosts" => world.hosts_report_closed_ports = true,
             "run" => world.run(Millis(number(1))),
             "quiet" => {
                 let so_far = world.pause_recording();
@@ -56,7 +56,7 @@ fn view(world: &mut World, node: u64) {
 /// The first node keeps trying its seeds until the second one finds it. Both then have each other's metadata.
 #[test]
 fn two_nodes_meet() {
-    insta::assert_snapshot!(tell(
+    insta::assert_snapshot!(run_script(
         "start 1 1
          run 1500
          start 2 1
@@ -68,8 +68,8 @@ fn two_nodes_meet() {
 
 /// A killed process on a live host is suspected, found to have a closed port and declared down. Then it restarts.
 #[test]
-fn a_crash_with_evidence() {
-    insta::assert_snapshot!(tell(
+fn crash_is_detected_by_closed_port() {
+    insta::assert_snapshot!(run_script(
         "hosts answer
          start 1 1
          start 2 1
@@ -86,8 +86,8 @@ fn a_crash_with_evidence() {
 
 /// A leaving node notifies the others and then sends nothing more.
 #[test]
-fn a_goodbye() {
-    insta::assert_snapshot!(tell(
+fn leaving_node_notifies_the_others() {
+    insta::assert_snapshot!(run_script(
         "start 1 1
          start 2 1
          start 3 1

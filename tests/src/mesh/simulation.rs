@@ -10,7 +10,7 @@ use riftmesh_membership::metadata::NODES_MAX;
 use riftmesh_membership::{Input, MeshEvent, NodeState};
 use riftmesh_transport::Target;
 
-use super::trials::{self, given_up};
+use super::trials::{self, down_verdicts};
 use super::world::{World, address};
 
 const NODES: u64 = 36;
@@ -38,7 +38,7 @@ fn nodes_find_each_other() {
 
 /// A silent host is down everywhere within 20 s, but not before the pause tolerance. No other member is declared down.
 #[test]
-fn silence_is_death_after_a_while() {
+fn silent_host_is_down_after_the_pause_tolerance() {
     for seed in 0..5 {
         let mut world = formed(seed);
         world.loss = 0.02;
@@ -47,20 +47,24 @@ fn silence_is_death_after_a_while() {
         let took = world.run_until(Millis::from_secs(20), "detection", |world| {
             world.everybody_sees(20, 1, NodeState::Down)
         });
-        let first = given_up(&world).first().unwrap().0.since(killed);
+        let first = down_verdicts(&world).first().unwrap().0.since(killed);
         assert!(first >= world.settings.pause_tolerance);
-        assert!(given_up(&world).iter().all(|(_, node)| *node == NodeId(20)));
+        assert!(
+            down_verdicts(&world)
+                .iter()
+                .all(|(_, node)| *node == NodeId(20))
+        );
         println!("seed {seed}: first verdict after {first}, everywhere after {took}");
     }
 }
 
 /// A killed process on a live host is down everywhere within 6 s, with a median of at most 3 s.
 #[test]
-fn a_closed_port_is_evidence() {
+fn closed_port_speeds_up_detection() {
     let mut times = Vec::new();
     for seed in 0..9 {
         let mut world = formed(seed);
-        world.hosts_answer = true;
+        world.hosts_report_closed_ports = true;
         world.kill(20);
         let took = world.run_until(Millis::from_secs(6), "detection", |world| {
             world.everybody_sees(20, 1, NodeState::Down)
@@ -75,7 +79,7 @@ fn a_closed_port_is_evidence() {
 /// A refused datagram triggers a port probe without waiting for the ack timeout. It does so only for the member's
 /// current address, and not again once the port was found closed.
 #[test]
-fn a_refused_datagram_is_looked_into() {
+fn refused_datagram_triggers_a_port_probe() {
     let mut world = formed(1);
     let mut looks = |input| {
         world.record();
@@ -99,7 +103,7 @@ fn a_refused_datagram_is_looked_into() {
 /// One member's report of a closed port is not enough, because it may be forged or come from another machine with the
 /// same address. The node is frozen here, so it cannot refute.
 #[test]
-fn one_member_alone_proves_nothing() {
+fn one_closed_port_report_is_not_enough() {
     for seed in 0..3 {
         let mut world = formed(seed);
         world.pause(20, Millis::from_secs(14));
@@ -109,26 +113,26 @@ fn one_member_alone_proves_nothing() {
             world.run(Millis::from_secs(4));
         }
         world.run(Millis::from_secs(20));
-        assert_eq!(given_up(&world), []);
+        assert_eq!(down_verdicts(&world), []);
     }
 }
 
 /// A node that joins but cannot be dialled detects this within seconds. Frozen nodes never conclude the same.
 #[test]
-fn who_cannot_be_dialled_learns_it() {
+fn firewalled_node_detects_it_is_unreachable() {
     let mut world = formed(1);
-    world.walled.insert(NodeId(NODES + 1));
+    world.firewalled.insert(NodeId(NODES + 1));
     world.start(NODES + 1, 1, address(NODES + 1));
     for node in 1..=10 {
         world.pause(node, Millis::from_secs(16));
         world.run(Millis::from_secs(3));
     }
     world.run(Millis::from_secs(20));
-    let told = world.events.iter();
-    let told = told.filter(|(_, _, event)| *event == MeshEvent::Unreached);
-    let told: Vec<_> = told.map(|(at, node, _)| (*at, *node)).collect();
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!(told[0].1, NodeId(NODES + 1));
+    let reports = world.events.iter();
+    let reports = reports.filter(|(_, _, event)| *event == MeshEvent::Unreached);
+    let reports: Vec<_> = reports.map(|(at, node, _)| (*at, *node)).collect();
+    assert_eq!(reports.len(), 1, "{reports:?}");
+    assert_eq!(reports[0].1, NodeId(NODES + 1));
 }
 
 /// The shortest pause tolerance in the mesh decides for all members, so both sides report a mismatch.
@@ -151,21 +155,21 @@ fn different_tolerances_are_noticed() {
 
 /// A supervisor's report that a process exited takes effect at once, but only for the current generation.
 #[test]
-fn testimony_ends_a_life_at_once() {
+fn exit_report_marks_a_member_down_at_once() {
     let mut world = formed(1);
     world.kill(20);
-    let testimony = |generation| Input::Request {
+    let exit_report = |generation| Input::Request {
         from: NodeId(20),
         ticket: 0,
         body: riftmesh_membership::goodbye(generation),
     };
-    world.input(7, testimony(0));
+    world.input(7, exit_report(0));
     world.run(Millis::from_secs(1));
     assert!(
-        given_up(&world).is_empty(),
-        "an older life's end says nothing"
+        down_verdicts(&world).is_empty(),
+        "a report about an older generation is ignored"
     );
-    world.input(7, testimony(1));
+    world.input(7, exit_report(1));
     let took = world.run_until(Millis::from_secs(3), "spreading", |world| {
         world.everybody_sees(20, 1, NodeState::Down)
     });
@@ -176,7 +180,7 @@ fn testimony_ends_a_life_at_once() {
 /// fire first when they wake. They also keep their generation, although foca 2.0.0 tells a member that it is down even
 /// if it refuted in time.
 #[test]
-fn pauses_below_the_tolerance_are_forgiven() {
+fn pauses_below_the_tolerance_cause_no_down_verdict() {
     for seed in 0..2 {
         let mut world = formed(seed);
         let mut rng = StdRng::seed_from_u64(seed);
@@ -186,7 +190,7 @@ fn pauses_below_the_tolerance_are_forgiven() {
             }
             world.run(Millis::from_secs(20));
         }
-        assert_eq!(given_up(&world), []);
+        assert_eq!(down_verdicts(&world), []);
         let generations: BTreeSet<_> = (1..=NODES)
             .map(|node| world.agent(node).identity().generation)
             .collect();
@@ -196,7 +200,7 @@ fn pauses_below_the_tolerance_are_forgiven() {
 
 /// An observer that freezes while it suspects a member does not act on that long-refuted suspicion when it wakes.
 #[test]
-fn a_frozen_observer_condemns_nobody() {
+fn frozen_observer_declares_no_member_down() {
     for seed in 0..5 {
         let mut world = World::new(seed);
         world.start_all(3);
@@ -208,7 +212,7 @@ fn a_frozen_observer_condemns_nobody() {
         let health = world.agent(1).health();
         assert!(health > 0, "a node that was frozen trusts itself less");
         world.run(MINUTE);
-        assert_eq!(given_up(&world), []);
+        assert_eq!(down_verdicts(&world), []);
         assert_eq!(world.agent(1).health(), 0, "and recovers");
     }
 }
@@ -217,7 +221,7 @@ fn a_frozen_observer_condemns_nobody() {
 /// second time, when it knows its own older generation and receives its own messages. A silent host is still detected
 /// in time after many isolations.
 #[test]
-fn who_was_cut_off_condemns_nobody() {
+fn isolated_member_declares_no_member_down() {
     for seed in 0..3 {
         let mut world = formed(seed);
         let cut_off = [5, 12, 20, 33, 8, 27, 5, 12, 20];
@@ -235,7 +239,11 @@ fn who_was_cut_off_condemns_nobody() {
             });
         }
         let is_cut_off = |node: &u64| cut_off.contains(node);
-        assert!(given_up(&world).iter().all(|(_, node)| is_cut_off(&node.0)));
+        assert!(
+            down_verdicts(&world)
+                .iter()
+                .all(|(_, node)| is_cut_off(&node.0))
+        );
         for node in (1..=NODES).filter(|node| !is_cut_off(node)) {
             assert_eq!(world.agent(node).identity().generation, 1, "node {node}");
         }
@@ -249,7 +257,7 @@ fn who_was_cut_off_condemns_nobody() {
 
 /// One stray message, or an echo of its own, does not convince an isolated member that it is connected.
 #[test]
-fn one_message_is_no_connection() {
+fn stray_message_does_not_end_isolation() {
     for from in [5, 9] {
         let mut world = formed(1);
         for other in (1..=NODES).filter(|other| *other != 5) {
@@ -268,13 +276,13 @@ fn one_message_is_no_connection() {
             .nodes
             .values()
             .filter(|node| node.state == NodeState::Down);
-        assert_eq!(down.count(), 0, "given up after a message of {from}");
+        assert_eq!(down.count(), 0, "declared down after a message from {from}");
     }
 }
 
 /// A node frozen for longer than the tolerance is declared down, then rejoins with a new generation that all accept.
 #[test]
-fn the_wrongly_buried_return() {
+fn live_member_declared_down_rejoins() {
     let mut world = formed(2);
     let paused = world.now;
     world.pause(20, Millis::from_secs(40));
@@ -294,7 +302,7 @@ fn the_wrongly_buried_return() {
 /// A node that restarts with a higher generation at another address replaces its old identity at once, whether or not
 /// that was already declared down.
 #[test]
-fn a_new_life_replaces_the_old_one() {
+fn new_generation_replaces_the_old_one() {
     let mut world = formed(3);
     for (generation, wait) in [(2, 0), (3, 30)] {
         world.kill(20);
@@ -316,7 +324,7 @@ fn a_new_life_replaces_the_old_one() {
 
 /// A node that leaves is `Left` everywhere within seconds, and never becomes `Down`.
 #[test]
-fn leaving_is_not_dying() {
+fn leaving_member_is_left_not_down() {
     let mut world = formed(4);
     world.input(20, Input::Leave);
     let took = world.run_until(Millis::from_secs(4), "leaving", |world| {
@@ -330,7 +338,7 @@ fn leaving_is_not_dying() {
 
 /// Changed metadata reaches every member within seconds, despite packet loss.
 #[test]
-fn descriptions_spread() {
+fn metadata_changes_spread() {
     let mut world = formed(5);
     world.loss = 0.1;
     let mut described = super::world::metadata(20);
@@ -347,7 +355,7 @@ fn descriptions_spread() {
 
 /// Two halves that declared each other down merge again when the partition heals.
 #[test]
-fn halves_become_whole() {
+fn partitioned_halves_merge() {
     let mut world = formed(6);
     let half = |node: u64| node <= NODES / 2;
     for from in 1..=NODES {
@@ -356,7 +364,7 @@ fn halves_become_whole() {
         }
     }
     world.run(MINUTE);
-    assert!(world.everybody_sees(1, 1, NodeState::Alive) ^ !given_up(&world).is_empty());
+    assert!(world.everybody_sees(1, 1, NodeState::Alive) ^ !down_verdicts(&world).is_empty());
     world.cut.clear();
     let took = world.run_until(Millis::from_secs(90), "healing", World::is_complete);
     println!("whole {took} after the cut healed");
@@ -422,7 +430,7 @@ fn broken_messages_are_bounded() {
 /// Six of 36 members cannot be dialled. They join through the seeds, find relays, survive pauses, and their failure is
 /// detected as fast as any other.
 #[test]
-fn the_hidden_are_members() {
+fn relayed_nodes_are_full_members() {
     for seed in 0..3 {
         let mut world = with_hidden(seed);
         for _ in 0..4 {
@@ -431,12 +439,16 @@ fn the_hidden_are_members() {
             }
             world.run(Millis::from_secs(20));
         }
-        assert_eq!(given_up(&world), [], "seed {seed}");
+        assert_eq!(down_verdicts(&world), [], "seed {seed}");
         world.kill(36);
         let took = world.run_until(Millis::from_secs(20), "detection", |world| {
             world.everybody_sees(36, 1, NodeState::Down)
         });
-        assert!(given_up(&world).iter().all(|(_, node)| *node == NodeId(36)));
+        assert!(
+            down_verdicts(&world)
+                .iter()
+                .all(|(_, node)| *node == NodeId(36))
+        );
         println!("seed {seed}: a hidden one is down everywhere after {took}");
     }
 }
@@ -455,7 +467,11 @@ fn a_relay_is_replaced() {
             world.everybody_sees(relay, 1, NodeState::Down)
         });
         world.run(MINUTE);
-        assert!(given_up(&world).iter().all(|(_, node)| node.0 == relay));
+        assert!(
+            down_verdicts(&world)
+                .iter()
+                .all(|(_, node)| node.0 == relay)
+        );
         for node in behind {
             assert!(world.everybody_sees(node, 1, NodeState::Alive));
             let now = world.relay_of(node).unwrap();
@@ -470,13 +486,13 @@ fn a_relay_is_replaced() {
 /// A member whose relay no other member can dial, as on a home network, notices that nothing arrives and switches
 /// relays.
 #[test]
-fn a_relay_that_nobody_else_reaches_is_given_up() {
+fn unreachable_relay_is_replaced() {
     for seed in 0..5 {
         let mut world = World::new(seed);
         world.start_all(12);
         world.run_until(Millis::from_secs(20), "forming", World::is_complete);
         // At first, node 3 is the only seed that the hidden node can dial.
-        world.walled.insert(NodeId(3));
+        world.firewalled.insert(NodeId(3));
         let cuts = [1, 2].map(|seed| (NodeId(13), NodeId(seed)));
         world.cut.extend(cuts);
         world.start_hidden(13, 1);
@@ -493,7 +509,7 @@ fn a_relay_that_nobody_else_reaches_is_given_up() {
 
 /// A hidden member without a relay declares no member down, and rejoins once it finds a relay.
 #[test]
-fn without_a_relay_nobody_is_judged() {
+fn member_without_a_relay_declares_no_member_down() {
     let mut world = with_hidden(3);
     let others: Vec<_> = (1..=NODES).filter(|node| *node != 36).collect();
     // Node 36 can send but not receive.
@@ -503,7 +519,7 @@ fn without_a_relay_nobody_is_judged() {
     let relay = world.relay_of(36).unwrap();
     world.input(36, Input::Relayed { relay: None });
     world.run(MINUTE);
-    let wrong: Vec<_> = given_up(&world)
+    let wrong: Vec<_> = down_verdicts(&world)
         .into_iter()
         .filter(|(_, node)| node.0 != 36)
         .collect();
@@ -530,7 +546,7 @@ fn with_hidden(seed: u64) -> World {
 }
 
 #[test]
-fn histories_repeat() {
+fn same_seed_gives_the_same_history() {
     let history = || {
         let mut world = World::new(8);
         world.loss = 0.1;

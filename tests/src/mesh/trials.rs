@@ -13,11 +13,11 @@ use super::world::{World, address};
 /// The timeout for forming a mesh, which normally takes seconds.
 const FORMING_MAX: Millis = Millis::from_secs(120);
 /// The time for the gossip about joins to end.
-const CALM: Millis = Millis::from_secs(10);
+const SETTLE_TIME: Millis = Millis::from_secs(10);
 
 /// The way in which a member fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum FailureMode {
     /// The process is killed, and its host reports the port as closed.
     Killed,
     /// The host is cut off or loses power, and sends nothing.
@@ -50,7 +50,7 @@ pub fn formed_with(settings: MembershipSettings, seed: u64, nodes: u64, loss: f6
     world.settings = settings;
     world.loss = loss;
     storm(&mut world, nodes);
-    world.run(CALM);
+    world.run(SETTLE_TIME);
     world.events = Vec::new();
     world
 }
@@ -59,7 +59,7 @@ pub fn formed_with(settings: MembershipSettings, seed: u64, nodes: u64, loss: f6
 pub fn acquainted(seed: u64, nodes: u64) -> World {
     let mut world = World::new(seed);
     world.start_acquainted(nodes);
-    world.run(CALM);
+    world.run(SETTLE_TIME);
     world
 }
 
@@ -73,7 +73,7 @@ pub fn storm(world: &mut World, nodes: u64) -> Millis {
 }
 
 /// Returns the time and the subject of each down verdict since the events were last cleared.
-pub fn given_up(world: &World) -> Vec<(Millis, NodeId)> {
+pub fn down_verdicts(world: &World) -> Vec<(Millis, NodeId)> {
     let is_down = |event: &MeshEvent| match *event {
         MeshEvent::Changed { node, state, .. } => (state == NodeState::Down).then_some(node),
         _ => None,
@@ -88,27 +88,33 @@ pub fn given_up(world: &World) -> Vec<(Millis, NodeId)> {
 ///
 /// # Panics
 /// Panics if detection takes longer than `limit`, or if another member is declared down.
-pub fn detection(world: &mut World, node: u64, life: u64, end: End, limit: Millis) -> Detection {
+pub fn detection(
+    world: &mut World,
+    node: u64,
+    generation: u64,
+    end: FailureMode,
+    limit: Millis,
+) -> Detection {
     world.events.clear();
-    world.hosts_answer = end == End::Killed;
+    world.hosts_report_closed_ports = end == FailureMode::Killed;
     let ended = world.now;
     world.kill(node);
     let everywhere = world.run_until(limit, "detection", |world| {
-        world.everybody_sees(node, life, NodeState::Down)
+        world.everybody_sees(node, generation, NodeState::Down)
     });
-    let verdicts = given_up(world);
+    let verdicts = down_verdicts(world);
     let wrong: BTreeSet<_> = verdicts
         .iter()
         .map(|v| v.1)
         .filter(|n| n.0 != node)
         .collect();
-    assert!(wrong.is_empty(), "given up wrongly: {wrong:?}");
+    assert!(wrong.is_empty(), "wrongly declared down: {wrong:?}");
     let first = verdicts.first().map_or(everywhere, |v| v.0.since(ended));
-    world.start(node, life + 1, address(node));
+    world.start(node, generation + 1, address(node));
     world.run_until(FORMING_MAX, "return", |world| {
-        world.everybody_sees(node, life + 1, NodeState::Alive)
+        world.everybody_sees(node, generation + 1, NodeState::Alive)
     });
-    world.run(CALM);
+    world.run(SETTLE_TIME);
     Detection { first, everywhere }
 }
 
@@ -123,7 +129,7 @@ pub struct Pauses {
     pub every: Millis,
 }
 
-/// Freezes random members, `count` times; verdicts are in [`given_up`].
+/// Freezes random members, `count` times; verdicts are in [`down_verdicts`].
 pub fn pauses(world: &mut World, seed: u64, nodes: u64, plan: Pauses, count: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     world.events.clear();
@@ -143,7 +149,7 @@ pub fn pauses(world: &mut World, seed: u64, nodes: u64, plan: Pauses, count: u64
 /// insert or replace bytes.
 pub fn mutated_messages(world: &mut World, seed: u64, node: u64, count: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
-    let heard: Vec<Input> = world.overheard.iter().cloned().collect();
+    let heard: Vec<Input> = world.recent_messages.iter().cloned().collect();
     for number in 0..count {
         let Some(model) = heard.get(rng.random_range(0..heard.len().max(1))) else {
             return;

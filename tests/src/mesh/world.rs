@@ -16,10 +16,10 @@ use riftmesh_membership::{
 use riftmesh_transport::Target;
 use riftmesh_transport::relayed::{self, Route};
 
-use super::standings::Standings;
+use super::view_table::ViewTable;
 
-/// Messages kept in [`World::overheard`].
-const OVERHEARD_MAX: usize = 200;
+/// Messages kept in [`World::recent_messages`].
+const RECENT_MESSAGES_MAX: usize = 200;
 
 /// The time after which a node abandons an unresponsive relay.
 const RELAY_SILENCE_MAX: Millis = Millis(2_500);
@@ -59,10 +59,10 @@ impl Ord for Event {
     }
 }
 
-struct Station {
+struct Process {
     agent: Agent,
     /// The identity that this process started with.
-    life: NodeIdentity,
+    identity: NodeIdentity,
     paused_until: Millis,
 }
 
@@ -79,20 +79,20 @@ pub struct World {
     /// The number of datagrams sent.
     pub datagrams: u64,
     /// True if the host of a dead process reports its port as closed.
-    pub hosts_answer: bool,
+    pub hosts_report_closed_ports: bool,
     /// The events that agents reported, as (time, observer, event).
     pub events: Vec<(Millis, NodeId, MeshEvent)>,
     /// The most recently delivered messages, used as templates for mutation.
-    pub overheard: VecDeque<Input>,
+    pub recent_messages: VecDeque<Input>,
     /// Directions in which nothing gets through: (from, to).
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Nodes behind a firewall that they do not know about. They can dial out and get responses, but cannot be dialled.
-    pub walled: BTreeSet<NodeId>,
-    standings: Standings,
-    doors: BTreeMap<SocketAddr, NodeIdentity>,
+    pub firewalled: BTreeSet<NodeId>,
+    view_table: ViewTable,
+    listeners: BTreeMap<SocketAddr, NodeIdentity>,
     /// The relay of each hidden node.
     relays: BTreeMap<NodeId, NodeIdentity>,
-    stations: BTreeMap<NodeId, Station>,
+    processes: BTreeMap<NodeId, Process>,
     seeds: Vec<SocketAddr>,
     queue: BinaryHeap<Reverse<Event>>,
     tickets: BTreeMap<u64, NodeIdentity>,
@@ -124,15 +124,15 @@ impl World {
             loss: 0.0,
             bytes: 0,
             datagrams: 0,
-            hosts_answer: false,
+            hosts_report_closed_ports: false,
             events: Vec::new(),
-            overheard: VecDeque::new(),
+            recent_messages: VecDeque::new(),
             cut: BTreeSet::new(),
-            walled: BTreeSet::new(),
-            standings: Standings::default(),
-            doors: BTreeMap::new(),
+            firewalled: BTreeSet::new(),
+            view_table: ViewTable::default(),
+            listeners: BTreeMap::new(),
             relays: BTreeMap::new(),
-            stations: BTreeMap::new(),
+            processes: BTreeMap::new(),
             seeds: (1..=3).map(address).collect(),
             queue: BinaryHeap::new(),
             tickets: BTreeMap::new(),
@@ -169,8 +169,8 @@ impl World {
     pub fn start(&mut self, node: u64, generation: u64, address: SocketAddr) {
         self.prepare(node, generation, address);
         let now = self.now;
-        if let Some(station) = self.stations.get_mut(&NodeId(node)) {
-            let effects = station.agent.start(now);
+        if let Some(process) = self.processes.get_mut(&NodeId(node)) {
+            let effects = process.agent.start(now);
             self.perform(NodeId(node), effects);
         }
     }
@@ -178,25 +178,25 @@ impl World {
     /// Creates a node's agent without starting it, and replaces any previous process of that node.
     #[expect(clippy::expect_used, reason = "the description is a short literal")]
     fn prepare(&mut self, node: u64, generation: u64, address: SocketAddr) {
-        let life = NodeIdentity {
+        let identity = NodeIdentity {
             node: NodeId(node),
             generation,
             address,
         };
         let seed = Seed(node).derive("world", generation);
         let settings = MembershipSettings {
-            dial_out: life.is_dial_out(),
+            dial_out: identity.is_dial_out(),
             ..self.settings.clone()
         };
-        let agent = Agent::new(settings, life, metadata(node), self.seeds.clone(), seed);
-        let station = Station {
+        let agent = Agent::new(settings, identity, metadata(node), self.seeds.clone(), seed);
+        let process = Process {
             agent: agent.expect("a description within its bounds"),
-            life,
+            identity,
             paused_until: Millis(0),
         };
         self.kill(node);
-        self.stations.insert(life.node, station);
-        self.doors.insert(address, life);
+        self.processes.insert(identity.node, process);
+        self.listeners.insert(address, identity);
     }
 
     /// Starts or restarts a hidden node, which cannot be dialled and needs a relay.
@@ -206,7 +206,9 @@ impl World {
 
     /// Returns the relay of a hidden node.
     pub fn relay_of(&self, node: u64) -> Option<u64> {
-        self.relays.get(&NodeId(node)).map(|life| life.node.0)
+        self.relays
+            .get(&NodeId(node))
+            .map(|identity| identity.node.0)
     }
 
     /// Starts the nodes 1 to `count` as an already formed mesh, with staggered timers.
@@ -215,17 +217,17 @@ impl World {
             self.prepare(node, 1, address(node));
         }
         let all: Acquaintances = self
-            .stations
+            .processes
             .values()
-            .map(|station| &station.agent)
+            .map(|process| &process.agent)
             .collect();
         for node in (1..=count).map(NodeId) {
             let now = self.now;
-            let Some(station) = self.stations.get_mut(&node) else {
+            let Some(process) = self.processes.get_mut(&node) else {
                 continue;
             };
-            let mut effects = station.agent.acquaint(now, &all);
-            effects.extend(station.agent.start(now));
+            let mut effects = process.agent.acquaint(now, &all);
+            effects.extend(process.agent.start(now));
             let late = Millis(self.rng.random_range(0..self.settings.probe_every.0));
             for effect in &mut effects {
                 if let MeshEffect::Schedule { after, .. } = effect {
@@ -247,22 +249,22 @@ impl World {
 
     /// Kills a node's process without notice.
     pub fn kill(&mut self, node: u64) {
-        if let Some(station) = self.stations.remove(&NodeId(node)) {
-            self.doors.remove(&station.life.address);
+        if let Some(process) = self.processes.remove(&NodeId(node)) {
+            self.listeners.remove(&process.identity.address);
             self.relays.remove(&NodeId(node));
-            self.silence_relay(station.life);
+            self.silence_relay(process.identity);
         }
-        self.standings.forget_observer(NodeId(node));
+        self.view_table.forget_observer(NodeId(node));
     }
 
     /// Freezes a running node.
     pub fn pause(&mut self, node: u64, length: Millis) {
         let until = self.now + length;
-        if let Some(station) = self.stations.get_mut(&NodeId(node)) {
-            station.paused_until = until;
-            let life = station.life;
+        if let Some(process) = self.processes.get_mut(&NodeId(node)) {
+            process.paused_until = until;
+            let identity = process.identity;
             if length > RELAY_SILENCE_MAX {
-                self.silence_relay(life);
+                self.silence_relay(identity);
             }
         }
     }
@@ -272,28 +274,28 @@ impl World {
         let behind: Vec<_> = self
             .relays
             .iter()
-            .filter(|(_, life)| **life == relay)
+            .filter(|(_, identity)| **identity == relay)
             .map(|(node, _)| *node)
             .collect();
         for node in behind {
             self.relays.remove(&node);
-            if let Some(station) = self.stations.get(&node) {
+            if let Some(process) = self.processes.get(&node) {
                 let lost = Input::Relayed { relay: None };
-                self.push(RELAY_SILENCE_MAX, station.life, Delivery::Input(lost));
+                self.push(RELAY_SILENCE_MAX, process.identity, Delivery::Input(lost));
             }
         }
     }
 
     /// Attaches a hidden node to the reachable candidate with the lowest round-trip time.
-    fn seek_relay(&mut self, life: NodeIdentity, candidates: &[Target]) {
-        self.relays.remove(&life.node);
+    fn seek_relay(&mut self, identity: NodeIdentity, candidates: &[Target]) {
+        self.relays.remove(&identity.node);
         let mut quickest: Option<(Millis, NodeIdentity)> = None;
         for candidate in candidates {
-            let relay = self.doors.get(&candidate.address).copied();
+            let relay = self.listeners.get(&candidate.address).copied();
             let round_trip = Millis(self.rng.random_range(2..=10));
             if let Some(relay) = relay
-                && self.is_open(life.node, relay.node)
-                && self.is_open(relay.node, life.node)
+                && self.is_open(identity.node, relay.node)
+                && self.is_open(relay.node, identity.node)
                 && quickest.is_none_or(|(best, _)| round_trip < best)
             {
                 quickest = Some((round_trip, relay));
@@ -301,35 +303,35 @@ impl World {
         }
         let (after, relay) = match quickest {
             Some((round_trip, relay)) => {
-                self.relays.insert(life.node, relay);
+                self.relays.insert(identity.node, relay);
                 (round_trip, Some(relay.address))
             }
             None => (RELAY_SILENCE_MAX, None),
         };
-        self.push(after, life, Delivery::Input(Input::Relayed { relay }));
+        self.push(after, identity, Delivery::Input(Input::Relayed { relay }));
     }
 
     /// True if `from` is running and not frozen, and its link to `to` is not cut.
     fn is_open(&self, from: NodeId, to: NodeId) -> bool {
-        let awake = |station: &Station| station.paused_until <= self.now;
-        !self.cut.contains(&(from, to)) && self.stations.get(&from).is_some_and(awake)
+        let awake = |process: &Process| process.paused_until <= self.now;
+        !self.cut.contains(&(from, to)) && self.processes.get(&from).is_some_and(awake)
     }
 
     /// True if this generation of the node is running, even if frozen.
     pub fn is_running(&self, node: u64, generation: u64) -> bool {
-        let station = self.stations.get(&NodeId(node));
-        station.is_some_and(|station| station.life.generation == generation)
+        let process = self.processes.get(&NodeId(node));
+        process.is_some_and(|process| process.identity.generation == generation)
     }
 
     /// True if the node is frozen now.
     pub fn is_paused(&self, node: u64) -> bool {
-        let station = self.stations.get(&NodeId(node));
-        station.is_some_and(|station| station.paused_until > self.now)
+        let process = self.processes.get(&NodeId(node));
+        process.is_some_and(|process| process.paused_until > self.now)
     }
 
     /// True if `observer` sees this or a later generation of `node` as down or left.
-    pub fn counts_out(&self, observer: u64, node: u64, generation: u64) -> bool {
-        let seen = self.standings.get(NodeId(observer), NodeId(node));
+    pub fn sees_as_gone(&self, observer: u64, node: u64, generation: u64) -> bool {
+        let seen = self.view_table.get(NodeId(observer), NodeId(node));
         seen.is_some_and(|seen| {
             seen.generation() >= generation
                 && matches!(seen.state, NodeState::Down | NodeState::Left)
@@ -338,8 +340,8 @@ impl World {
 
     /// Gives a running node an input.
     pub fn input(&mut self, node: u64, input: Input) {
-        if let Some(station) = self.stations.get_mut(&NodeId(node)) {
-            let effects = station.agent.step(self.now, input);
+        if let Some(process) = self.processes.get_mut(&NodeId(node)) {
+            let effects = process.agent.step(self.now, input);
             self.perform(NodeId(node), effects);
         }
     }
@@ -349,7 +351,7 @@ impl World {
     /// # Panics
     /// Panics if the node is not running.
     pub fn agent(&self, node: u64) -> &Agent {
-        &self.stations[&NodeId(node)].agent
+        &self.processes[&NodeId(node)].agent
     }
 
     /// Advances the simulation by `length`.
@@ -382,9 +384,9 @@ impl World {
 
     /// Returns the distinct (generation, state) pairs that the other running nodes see for `node`.
     pub fn seen_by_others(&self, node: u64) -> BTreeSet<(Option<u64>, Option<NodeState>)> {
-        let others = self.stations.keys().filter(|other| other.0 != node);
+        let others = self.processes.keys().filter(|other| other.0 != node);
         others
-            .map(|other| self.standings.get(*other, NodeId(node)))
+            .map(|other| self.view_table.get(*other, NodeId(node)))
             .map(|seen| (seen.map(|s| s.generation()), seen.map(|s| s.state)))
             .collect()
     }
@@ -397,29 +399,29 @@ impl World {
     /// True if every running node sees every other as alive or suspect, and has its metadata.
     pub fn is_complete(&self) -> bool {
         let is_known = |observer: NodeId, node: NodeId| {
-            self.standings.get(observer, node).is_some_and(|standing| {
-                standing.described
-                    && matches!(standing.state, NodeState::Alive | NodeState::Suspect)
+            self.view_table.get(observer, node).is_some_and(|observed| {
+                observed.described
+                    && matches!(observed.state, NodeState::Alive | NodeState::Suspect)
             })
         };
-        let mut nodes = self.stations.keys();
+        let mut nodes = self.processes.keys();
         nodes.all(|node| {
-            let mut others = self.stations.keys();
+            let mut others = self.processes.keys();
             others.all(|other| is_known(*other, *node))
         })
     }
 
     fn deliver(&mut self, event: Event) {
-        let Some(station) = self.stations.get_mut(&event.to.node) else {
+        let Some(process) = self.processes.get_mut(&event.to.node) else {
             return;
         };
-        if station.life != event.to {
+        if process.identity != event.to {
             return;
         }
-        if station.paused_until > self.now {
+        if process.paused_until > self.now {
             // Use the worst order after a pause: overdue timers fire before queued messages arrive.
             let is_timer = matches!(event.delivery, Delivery::Input(Input::Timer(_)));
-            let due = station.paused_until + Millis(if is_timer { 0 } else { 50 });
+            let due = process.paused_until + Millis(if is_timer { 0 } else { 50 });
             self.queue.push(Reverse(Event { due, ..event }));
             return;
         }
@@ -427,8 +429,8 @@ impl World {
             Delivery::Input(input) => input,
             Delivery::Call { from, body } => {
                 self.order += 1;
-                if let Some(caller) = self.stations.get(&from) {
-                    self.tickets.insert(self.order, caller.life);
+                if let Some(caller) = self.processes.get(&from) {
+                    self.tickets.insert(self.order, caller.identity);
                 }
                 Input::Request {
                     from,
@@ -438,16 +440,16 @@ impl World {
             }
         };
         if !matches!(input, Input::Timer(_)) {
-            self.overheard.truncate(OVERHEARD_MAX);
-            self.overheard.push_front(input.clone());
+            self.recent_messages.truncate(RECENT_MESSAGES_MAX);
+            self.recent_messages.push_front(input.clone());
         }
         self.input(event.to.node.0, input);
     }
 
     fn perform(&mut self, node: NodeId, effects: Vec<MeshEffect>) {
-        let life = self.stations[&node].life;
+        let identity = self.processes[&node].identity;
         for effect in effects {
-            self.write_down(node, &effect);
+            self.record_effect(node, &effect);
             match effect {
                 MeshEffect::Send { to, payload } => {
                     assert!(
@@ -465,7 +467,7 @@ impl World {
                     }
                 }
                 MeshEffect::Schedule { timer, after } => {
-                    self.push(after, life, Delivery::Input(Input::Timer(timer)));
+                    self.push(after, identity, Delivery::Input(Input::Timer(timer)));
                 }
                 MeshEffect::Exchange { to, body } => {
                     self.bytes += body.len() as u64;
@@ -475,7 +477,7 @@ impl World {
                     let caller = self.tickets.remove(&ticket);
                     if let (Some(caller), Ok(body)) = (caller, body) {
                         self.bytes += body.len() as u64;
-                        self.answer(node, caller, Delivery::Input(Input::Exchanged { body }));
+                        self.send_direct(node, caller, Delivery::Input(Input::Exchanged { body }));
                     }
                 }
                 MeshEffect::Investigate {
@@ -483,23 +485,23 @@ impl World {
                     generation,
                     address,
                 } => {
-                    if self.hosts_answer && !self.doors.contains_key(&address) {
+                    if self.hosts_report_closed_ports && !self.listeners.contains_key(&address) {
                         let input = Input::PortRefused {
                             node: suspect,
                             generation,
                         };
-                        self.push(Millis(1), life, Delivery::Input(input));
+                        self.push(Millis(1), identity, Delivery::Input(input));
                     }
                 }
-                MeshEffect::SeekRelay { candidates } => self.seek_relay(life, &candidates),
+                MeshEffect::SeekRelay { candidates } => self.seek_relay(identity, &candidates),
                 MeshEffect::Renew { floor } => {
                     let input = Input::Renewed {
                         generation: floor + 1,
                     };
-                    self.push(Millis(5), life, Delivery::Input(input));
+                    self.push(Millis(5), identity, Delivery::Input(input));
                 }
                 MeshEffect::Notify(event) => {
-                    self.standings.observe(node, &event);
+                    self.view_table.observe(node, &event);
                     self.events.push((self.now, node, event));
                 }
             }
@@ -510,18 +512,18 @@ impl World {
         if let Some(route) = relayed::route(to.address) {
             return self.send_through(from, route, delivery);
         }
-        let Some(life) = self.doors.get(&to.address).copied() else {
-            if self.hosts_answer
-                && let Some(station) = self.stations.get(&from)
+        let Some(identity) = self.listeners.get(&to.address).copied() else {
+            if self.hosts_report_closed_ports
+                && let Some(process) = self.processes.get(&from)
             {
                 let input = Input::Undelivered { to };
-                self.push(Millis(2), station.life, Delivery::Input(input));
+                self.push(Millis(2), process.identity, Delivery::Input(input));
             }
             return;
         };
-        let is_open = !self.walled.contains(&life.node);
-        if is_open && to.node.is_none_or(|node| node == life.node) {
-            self.answer(from, life, delivery);
+        let is_open = !self.firewalled.contains(&identity.node);
+        if is_open && to.node.is_none_or(|node| node == identity.node) {
+            self.send_direct(from, identity, delivery);
         }
     }
 
@@ -529,24 +531,27 @@ impl World {
     fn send_through(&mut self, from: NodeId, route: Route, delivery: Delivery) {
         let relay = route
             .relay
-            .and_then(|relay| self.doors.get(&relay))
+            .and_then(|relay| self.listeners.get(&relay))
             .copied();
-        let behind = self.stations.get(&route.node).map(|station| station.life);
-        let (Some(relay), Some(life)) = (relay, behind) else {
+        let behind = self
+            .processes
+            .get(&route.node)
+            .map(|process| process.identity);
+        let (Some(relay), Some(identity)) = (relay, behind) else {
             return;
         };
         if self.relays.get(&route.node) == Some(&relay)
-            && !self.walled.contains(&relay.node)
+            && !self.firewalled.contains(&relay.node)
             && !self.cut.contains(&(from, relay.node))
-            && self.is_open(relay.node, life.node)
+            && self.is_open(relay.node, identity.node)
         {
             let latency = Millis(self.rng.random_range(1..=5) + self.rng.random_range(1..=5));
-            self.push(latency, life, delivery);
+            self.push(latency, identity, delivery);
         }
     }
 
     /// Delivers directly to a process unless the link is cut. Ignores firewalls, which let responses through.
-    fn answer(&mut self, from: NodeId, to: NodeIdentity, delivery: Delivery) {
+    fn send_direct(&mut self, from: NodeId, to: NodeIdentity, delivery: Delivery) {
         if self.cut.contains(&(from, to.node)) {
             return;
         }
@@ -565,7 +570,7 @@ impl World {
         }));
     }
 
-    fn write_down(&mut self, node: NodeId, effect: &MeshEffect) {
+    fn record_effect(&mut self, node: NodeId, effect: &MeshEffect) {
         if self.transcript.is_some() && !matches!(effect, MeshEffect::Schedule { .. }) {
             let line = format!("{:>7}  {:x}  {effect}", self.now.0, node.0);
             self.note(&line);

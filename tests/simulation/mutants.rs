@@ -29,12 +29,12 @@ pub fn all() -> bool {
     println!("| mutant | seeds | seconds | noticed by |\n|---|---|---|---|");
     let missed = Mutant::ALL
         .into_iter()
-        .filter(|mutant| !hunt(*mutant))
+        .filter(|mutant| !is_detected(*mutant))
         .count();
     missed == 0
 }
 
-fn hunt(mutant: Mutant) -> bool {
+fn is_detected(mutant: Mutant) -> bool {
     let (job, seeds) = budget(mutant);
     let summary = soak(&Soak {
         job,

@@ -73,27 +73,27 @@ pub fn node() -> String {
 }
 
 #[test]
-fn answers_read_as_they_did() {
+fn query_output_matches_snapshot() {
     let address = node();
-    let mut told = String::new();
+    let mut text = String::new();
     for command in COMMANDS {
         let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
             .args(command.split(' '))
             .args(["--addr", &address])
             .output()
             .unwrap();
-        let (said, talk) = (output.stdout, output.stderr);
-        let words = [said, talk].concat();
+        let (stdout, stderr) = (output.stdout, output.stderr);
+        let words = [stdout, stderr].concat();
         let words = String::from_utf8(words).unwrap();
         let code = output.status.code().unwrap();
-        told += &format!("$ riftmesh {command}   ({code})\n{words}\n");
+        text += &format!("$ riftmesh {command}   ({code})\n{words}\n");
     }
-    insta::assert_snapshot!(told.replace(&address, "ADDRESS"));
+    insta::assert_snapshot!(text.replace(&address, "ADDRESS"));
 }
 
 /// `config get` prints only the value, and with `--json` the usual envelope.
 #[test]
-fn a_setting_is_read_by_scripts() {
+fn config_get_prints_only_the_value() {
     let address = node();
     let get = |words: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_riftmesh"))
@@ -105,7 +105,7 @@ fn a_setting_is_read_by_scripts() {
     };
     assert_eq!(get(&["greeting"]), "hello\n");
     assert_eq!(get(&["nothing"]), "");
-    let told: Value = serde_json::from_str(&get(&["greeting", "--json"])).unwrap();
-    assert_eq!(told["answer"]["value"], "hello");
-    assert_eq!(told["mode"], "linearizable");
+    let json: Value = serde_json::from_str(&get(&["greeting", "--json"])).unwrap();
+    assert_eq!(json["answer"]["value"], "hello");
+    assert_eq!(json["mode"], "linearizable");
 }

@@ -4,11 +4,11 @@ use std::process::Child;
 
 use serde_json::Value;
 
-use crate::join::Mesh;
+use crate::join::ManualCluster;
 use crate::machine::Machine;
 
 /// Returns the entry for `name` in the member list of `machine`, once it includes a hardware report.
-fn told(machine: &Machine, name: &str) -> Option<Value> {
+fn member_with_report(machine: &Machine, name: &str) -> Option<Value> {
     let members = machine.ask("/v1/members")?;
     let mut members = members.as_array()?.iter();
     let member = members.find(|member| member["name"] == name)?;
@@ -27,20 +27,24 @@ fn lines(child: Child) -> Vec<Value> {
 /// Every node, even a worker, reports each member's zone, version and hardware, with or without a quorum. Streaming
 /// commands report a member's death. A voter that the quorum needs leaves only with `--force`.
 #[test]
-fn every_node_tells_of_every_other_one() {
-    let mut mesh = Mesh::start();
-    let seeds = mesh.seeds.clone();
-    let token = mesh.token(&["--uses", "2", "--expires", "1h"]);
+fn every_node_reports_metadata_of_all_members() {
+    let mut cluster = ManualCluster::start();
+    let seeds = cluster.seeds.clone();
+    let token = cluster.token(&["--uses", "2", "--expires", "1h"]);
     let options = ["--join", token.as_str(), "--slots", "0", "--zone"];
-    mesh.worker.start(
+    cluster.worker.start(
         &seeds,
         &[&options[..], &["rack-7", "--label", "big"]].concat(),
     );
-    mesh.late
+    cluster
+        .late
         .start(&seeds, &[&options[..], &["rack-8"]].concat());
     let names = ["v0", "v1", "v2", "w", "late"];
     let everything = |machine: &Machine| {
-        let all: Option<Vec<_>> = names.iter().map(|name| told(machine, name)).collect();
+        let all: Option<Vec<_>> = names
+            .iter()
+            .map(|name| member_with_report(machine, name))
+            .collect();
         all.map(|all| all[3].clone())
     };
     let expected = |member: &Value| {
@@ -54,22 +58,22 @@ fn every_node_tells_of_every_other_one() {
         assert!(member["told_ms"].is_u64(), "{member}");
     };
     // Check every voter, because a worker may forward the query to any of them.
-    for machine in mesh.voters.iter().chain([&mesh.late]) {
-        expected(&mesh.wait("all are known", || everything(machine)));
+    for machine in cluster.voters.iter().chain([&cluster.late]) {
+        expected(&cluster.wait("all are known", || everything(machine)));
     }
-    let chosen = mesh.voters[0].riftmesh(&["members", "--zone", "rack-7,rack-9"]);
+    let chosen = cluster.voters[0].riftmesh(&["members", "--zone", "rack-7,rack-9"]);
     let chosen = String::from_utf8(chosen.stdout).unwrap();
     assert!(
         chosen.contains("rack-7") && !chosen.contains("rack-8"),
         "{chosen}"
     );
-    let shown = mesh.late.riftmesh(&["node", "show", "w"]);
+    let shown = cluster.late.riftmesh(&["node", "show", "w"]);
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(
         shown.contains("rack-7") && shown.contains("cores"),
         "{shown}"
     );
-    let numbers = mesh.late.text("/metrics").unwrap();
+    let numbers = cluster.late.text("/metrics").unwrap();
     assert!(
         numbers.contains("riftmesh_certificate_expiry_timestamp_seconds 1"),
         "{numbers}"
@@ -82,12 +86,12 @@ fn every_node_tells_of_every_other_one() {
     let watched = [
         "members", "--watch", "--json", "--name", "w", "--count", "2",
     ];
-    let watching = mesh.late.begin(&watched);
+    let watching = cluster.late.begin(&watched);
     let followed = [
         "mesh", "events", "--follow", "--json", "--node", "w", "--count", "2",
     ];
-    let following = mesh.voters[0].begin(&followed);
-    mesh.worker.kill();
+    let following = cluster.voters[0].begin(&followed);
+    cluster.worker.kill();
     let seen = lines(watching);
     assert_eq!(
         (&seen[0]["change"], &seen[0]["now"]["zone"]),
@@ -100,29 +104,32 @@ fn every_node_tells_of_every_other_one() {
     assert_eq!(
         seen.len(),
         2,
-        "it joined, and something is wrong with it: {seen:?}"
+        "expected a join and a failure event: {seen:?}"
     );
 
-    mesh.voters[2].kill();
-    mesh.wait("a voter is missed", || {
-        let tolerance = mesh.ask("/v1/quorum")?["failure_tolerance"].as_u64()?;
+    cluster.voters[2].kill();
+    cluster.wait("failure tolerance drops to zero", || {
+        let tolerance = cluster.ask("/v1/quorum")?["failure_tolerance"].as_u64()?;
         (tolerance == 0).then_some(())
     });
-    let kept = mesh.voters[0].riftmesh(&["mesh", "leave"]);
+    let kept = cluster.voters[0].riftmesh(&["mesh", "leave"]);
     assert_eq!(kept.status.code(), Some(1), "{kept:?}");
     assert!(
         String::from_utf8_lossy(&kept.stderr).contains("--force"),
         "{kept:?}"
     );
-    let left = mesh.voters[0].riftmesh(&["mesh", "leave", "--force"]);
+    let left = cluster.voters[0].riftmesh(&["mesh", "leave", "--force"]);
     assert!(left.status.success(), "{left:?}");
-    assert_eq!(mesh.voters[0].wait_for_end().code(), Some(0));
+    assert_eq!(cluster.voters[0].wait_for_exit().code(), Some(0));
 
     // The killed worker held no jobs, so it is no longer listed.
     let rest = ["v0", "v1", "v2", "late"];
-    for machine in [&mesh.late, &mesh.voters[1]] {
-        let known = mesh.wait("all are known without a quorum", || {
-            let all: Option<Vec<_>> = rest.iter().map(|name| told(machine, name)).collect();
+    for machine in [&cluster.late, &cluster.voters[1]] {
+        let known = cluster.wait("all are known without a quorum", || {
+            let all: Option<Vec<_>> = rest
+                .iter()
+                .map(|name| member_with_report(machine, name))
+                .collect();
             all
         });
         assert_eq!(known[3]["zone"], "rack-8");

@@ -7,13 +7,13 @@ use riftmesh_membership::{MeshEvent, NodeState};
 
 /// The state that one agent last reported for one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct Observed {
     generation: u32,
     pub(super) state: NodeState,
     pub(super) described: bool,
 }
 
-impl Standing {
+impl Observed {
     pub(super) fn generation(&self) -> u64 {
         self.generation.into()
     }
@@ -22,22 +22,22 @@ impl Standing {
 /// One row per node, indexed by the observer's id. Observer ids are small and dense. Node ids can be arbitrary, because
 /// mutated messages invent nodes.
 #[derive(Debug, Default)]
-pub(super) struct Standings(BTreeMap<NodeId, Vec<Option<Standing>>>);
+pub(super) struct ViewTable(BTreeMap<NodeId, Vec<Option<Observed>>>);
 
 fn place(observer: NodeId) -> usize {
     usize::try_from(observer.0).unwrap_or(usize::MAX)
 }
 
-impl Standings {
-    pub(super) fn get(&self, observer: NodeId, node: NodeId) -> Option<Standing> {
+impl ViewTable {
+    pub(super) fn get(&self, observer: NodeId, node: NodeId) -> Option<Observed> {
         *self.0.get(&node)?.get(place(observer))?
     }
 
     /// Clears the observations of a node that has stopped.
     pub(super) fn forget_observer(&mut self, observer: NodeId) {
         for row in self.0.values_mut() {
-            if let Some(standing) = row.get_mut(place(observer)) {
-                *standing = None;
+            if let Some(observed) = row.get_mut(place(observer)) {
+                *observed = None;
             }
         }
     }
@@ -50,9 +50,9 @@ impl Standings {
                 generation,
                 state,
             } => {
-                let standing = self.at(observer, node);
-                let described = standing.is_some_and(|seen| seen.described);
-                *standing = Some(Standing {
+                let observed = self.at(observer, node);
+                let described = observed.is_some_and(|seen| seen.described);
+                *observed = Some(Observed {
                     generation: u32::try_from(generation).unwrap_or(u32::MAX),
                     state,
                     described,
@@ -72,7 +72,7 @@ impl Standings {
         }
     }
 
-    fn at(&mut self, observer: NodeId, node: NodeId) -> &mut Option<Standing> {
+    fn at(&mut self, observer: NodeId, node: NodeId) -> &mut Option<Observed> {
         let row = self.0.entry(node).or_default();
         let place = place(observer);
         if row.len() <= place {

@@ -6,20 +6,20 @@
 use riftmesh_base::LogIndex;
 use riftmesh_statemachine::{Batch, State};
 
-use crate::disk::LogPicture;
+use crate::disk::LogView;
 use crate::oracle::Oracle;
 
 /// A state machine that applies every committed entry.
 #[derive(Debug, Default)]
-pub struct Retelling {
+pub struct LogReplay {
     state: State,
     /// The index of the next entry to apply.
     next: u64,
 }
 
-impl Retelling {
+impl LogReplay {
     /// Applies the remaining entries up to `committed`, as far as `log` has them.
-    pub fn go_on(&mut self, log: &LogPicture, committed: LogIndex, oracle: &mut Oracle) {
+    pub fn advance(&mut self, log: &LogView, committed: LogIndex, oracle: &mut Oracle) {
         while self.next <= committed.0
             && let Some(line) = log.lines.get(&self.next)
         {
@@ -27,7 +27,7 @@ impl Retelling {
             match commands.transpose() {
                 Ok(Some(batch)) => {
                     self.state.apply(line.index, &batch);
-                    oracle.stands(&self.state);
+                    oracle.check_invariants(&self.state);
                 }
                 Ok(None) => {}
                 // The entry cannot be decoded. The oracle reports the incomplete replay at the end.
