@@ -72,6 +72,7 @@ const RULES: &[Rule] = &[
     graph::pure_crates,
     size::file_length,
     size::function_length,
+    size::comment_width,
     banned::banned_code,
     banned::banned_text,
     names::unique_public_types,

@@ -1,4 +1,4 @@
-//! Limits the length of files and functions.
+//! Limits the length of files, functions and comment lines.
 
 use super::Finding;
 use super::tokens::SourceToken;
@@ -7,6 +7,7 @@ use super::tree::SourceTree;
 const FILE_LINES_MAX: usize = 700;
 const FILE_LINES_AIM: usize = 400;
 const FUNCTION_LINES_AIM: usize = 70;
+const COMMENT_COLUMNS_MAX: usize = 120;
 
 /// Reports Rust files that are too long.
 pub fn file_length(tree: &SourceTree) -> Vec<Finding> {
@@ -40,7 +41,25 @@ pub fn function_length(tree: &SourceTree) -> Vec<Finding> {
     findings
 }
 
-/// Name, first line and length of every function with a body.
+/// Reports Rust comment lines that are too wide, because rustfmt does not wrap them.
+///
+/// A comment line is one that starts with `//`. Its width is counted in characters and includes the indentation.
+pub fn comment_width(tree: &SourceTree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for file in tree.rust() {
+        for (number, line) in (1..).zip(file.text.lines()) {
+            let columns = line.chars().count();
+            if columns > COMMENT_COLUMNS_MAX && line.trim_start().starts_with("//") {
+                let message =
+                    format!("comment has {columns} columns; wrap it at {COMMENT_COLUMNS_MAX}");
+                findings.push(Finding::error(&file.path, number, message));
+            }
+        }
+    }
+    findings
+}
+
+/// Returns the name, first line and length of every function with a body.
 fn functions(tokens: &[SourceToken]) -> Vec<(&str, usize, usize)> {
     let mut out = Vec::new();
     for (at, pair) in tokens.windows(2).enumerate() {
@@ -108,5 +127,27 @@ mod tests {
         assert_eq!(findings.len(), 1, "{findings:?}");
         assert_eq!(findings[0].line, 2);
         assert!(findings[0].message.contains("`long` has 72 lines"));
+    }
+
+    #[test]
+    fn wide_comment_line_is_an_error() {
+        for start in ["// ", "/// ", "//! ", "    // "] {
+            // The padding has two bytes per character, so counting bytes would also report line 1.
+            let source = format!("{start:é<120}\n{start:é<121}\nfn f() {{}}");
+            let tree = SourceTree::of(&[("src/a.rs", &source)]);
+            let message = "comment has 121 columns; wrap it at 120";
+            assert_eq!(
+                comment_width(&tree),
+                [Finding::error("src/a.rs", 2, message)]
+            );
+        }
+    }
+
+    #[test]
+    fn comment_width_ignores_code_and_other_files() {
+        let comment = format!("// {}", "x".repeat(COMMENT_COLUMNS_MAX));
+        let code = format!("const TEXT: &str = \"{comment}\";");
+        let tree = SourceTree::of(&[("src/a.rs", &code), ("docs/a.md", &comment)]);
+        assert_eq!(comment_width(&tree), []);
     }
 }
