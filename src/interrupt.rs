@@ -1,5 +1,4 @@
-//! Requests to end, for commands that have something to finish or to put away: Ctrl-C, SIGTERM, a terminal that
-//! closes, and a reader of stdout that has gone.
+//! Graceful shutdown on Ctrl-C, SIGTERM, SIGHUP, or when the reader of stdout closes the pipe.
 
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,31 +9,31 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// What shells say of a command that Ctrl-C ended.
+/// The conventional exit code after Ctrl-C.
 const INTERRUPTED: i32 = 130;
 
-/// Held while something happens that may not be cut in two.
+/// Held during a critical section, to delay a forced exit.
 static WHOLE: Mutex<()> = Mutex::new(());
 
-/// A channel that gets a message for every Ctrl-C or request to terminate, and for a terminal that closes.
+/// Returns a channel that receives a message on Ctrl-C, SIGTERM or SIGHUP.
 ///
 /// # Errors
-/// The operating system gives no signals or no thread.
+/// Fails if the signal handlers or their thread cannot be set up.
 pub fn interrupts() -> anyhow::Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     send_signals(sender)?;
     Ok(receiver)
 }
 
-/// Like [`interrupts`], with a message when the reader of stdout has gone, too.
+/// Like [`interrupts`], but also sends a message when the reader of stdout closes the pipe.
 ///
 /// # Errors
-/// As [`interrupts`].
+/// See [`interrupts`].
 pub fn interrupts_and_reader() -> anyhow::Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     send_signals(sender.clone())?;
     when_reader_has_gone(move || {
-        // Full means that another request is waiting to be seen already.
+        // A full channel means that an interrupt is already pending.
         sender.try_send(()).ok();
     })?;
     Ok(receiver)
@@ -49,7 +48,7 @@ fn send_signals(sender: SyncSender<()>) -> anyhow::Result<()> {
         (
             signal(SignalKind::interrupt())?,
             signal(SignalKind::terminate())?,
-            // `nohup` has the process ignore this signal, so that it outlives the terminal.
+            // Keep ignoring SIGHUP under `nohup`, so that the process outlives the terminal.
             match ignores_hangup() {
                 true => None,
                 false => Some(signal(SignalKind::hangup())?),
@@ -67,12 +66,12 @@ fn send_signals(sender: SyncSender<()>) -> anyhow::Result<()> {
                         _ = terminate.recv() => false,
                         () = next(&mut hangup) => true,
                     };
-                    // A closing terminal may send SIGHUP twice. Unlike a second Ctrl-C that does not mean `at once`.
+                    // A closing terminal may send SIGHUP twice. Unlike a second Ctrl-C, that must not force an exit.
                     if hung_up && is_ending {
                         continue;
                     }
                     is_ending = true;
-                    // Full means that one is waiting to be seen already.
+                    // A full channel means that an interrupt is already pending.
                     if let Err(TrySendError::Disconnected(())) = sender.try_send(()) {
                         return;
                     }
@@ -91,7 +90,7 @@ async fn next(signal: &mut Option<Signal>) {
     }
 }
 
-/// Whether SIGHUP was ignored when this process was started.
+/// True if this process was started with SIGHUP ignored.
 fn ignores_hangup() -> bool {
     // SIGHUP is signal 1, and so the lowest bit of the mask.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -100,16 +99,16 @@ fn ignores_hangup() -> bool {
         .is_some_and(|mask| mask & 1 == 1)
 }
 
-/// Ends this process, as a success, as soon as the reader of stdout has gone: `head -1` has seen enough, and nothing
-/// may be written for hours. For commands that only show something.
+/// Makes the process exit successfully as soon as the reader of stdout, such as `head -1`, closes the pipe. The next
+/// write, which would also detect it, may be hours away. Only for read-only commands.
 ///
 /// # Errors
-/// The operating system gives no thread.
+/// Fails if the watcher thread cannot be started.
 pub fn end_with_reader() -> anyhow::Result<()> {
     when_reader_has_gone(|| undivided(|| end(0)))
 }
 
-/// Calls `act` on a thread of its own when the reader of stdout has gone. A file has no reader, and is not watched.
+/// Calls `act` on a separate thread when the reader of stdout closes it. Does nothing if stdout is a file.
 fn when_reader_has_gone(act: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
     let mut poll = Poll::new()?;
     let stdout = std::io::stdout().as_raw_fd();
@@ -125,7 +124,7 @@ fn when_reader_has_gone(act: impl FnOnce() + Send + 'static) -> anyhow::Result<(
             let mut events = Events::with_capacity(1);
             loop {
                 let polled = poll.poll(&mut events, None);
-                // A terminal can be read, too: only the end of its other side counts.
+                // A terminal also becomes readable on input, so react only to errors and hangups.
                 if events
                     .iter()
                     .any(|event| event.is_error() || event.is_write_closed())
@@ -140,12 +139,12 @@ fn when_reader_has_gone(act: impl FnOnce() + Send + 'static) -> anyhow::Result<(
     Ok(())
 }
 
-/// A flag that is set by the first Ctrl-C or request to terminate; `say` is called then. The second one ends the process at
-/// once with exit code 130, for work that does not look at the flag in time: everything that is kept is written aside and
-/// renamed.
+/// Returns a flag that the first interrupt sets, after calling `say`. A second interrupt exits immediately with code
+/// 130, in case the work does not check the flag in time. That is safe because files are written under a temporary name
+/// and then renamed.
 ///
 /// # Errors
-/// As [`interrupts`].
+/// See [`interrupts`].
 pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<AtomicBool>> {
     let receiver = interrupts()?;
     let flag = Arc::new(AtomicBool::new(false));
@@ -164,8 +163,8 @@ pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<Atom
     Ok(flag)
 }
 
-/// Does what a second Ctrl-C may not cut in two, such as files taking their places that belong together. It should take no
-/// longer than that.
+/// Runs `act` without letting a second Ctrl-C interrupt it, for example to rename files that belong together. `act`
+/// should be brief.
 pub fn undivided<T>(act: impl FnOnce() -> T) -> T {
     let _held = WHOLE.lock().unwrap_or_else(PoisonError::into_inner);
     act()

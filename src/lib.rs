@@ -1,8 +1,8 @@
 //! riftmesh: a self-play training cluster in one binary.
 //!
-//! This crate is the command line and `up`. What runs in a node is in `riftmesh-node`.
+//! This crate holds the command line and `up`. The code that runs in a node is in `riftmesh-node`.
 //!
-//! Programs that want something from a cluster use [`client`]; they can depend on `riftmesh-api` alone.
+//! Programs that talk to a cluster use [`client`], and can depend on `riftmesh-api` alone.
 
 pub mod cli;
 mod interrupt;

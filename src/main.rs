@@ -1,4 +1,4 @@
-//! The `riftmesh` command: parse, run, exit code. Everything else is in the library.
+//! The entry point of the `riftmesh` binary. All logic is in the library.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `cert show|list|renew|revoke|rotate-ca`: who is trusted.
+//! `cert`: manages node certificates and the certificate authority.
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +17,13 @@ use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, CertificatesAnsw
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
 
-/// Time between two looks at a rotation.
+/// The interval at which a rotation's progress is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The `cert` family.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// The certificate of the node that answers, and whom it has turned away
+    /// Show a node's certificate and the connections it has rejected
     #[command(after_help = "\
 Example:
   riftmesh cert show --json
@@ -32,7 +32,7 @@ Exit codes: 0 told, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Certificates that were issued for join tokens, and nodes that are trusted no more
+    /// List the certificates issued for join tokens, and the revoked nodes
     #[command(after_help = "\
 Example:
   riftmesh cert list --json
@@ -41,7 +41,7 @@ Exit codes: 0 told, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Renew the certificate of the node that answers, now
+    /// Renew the certificate of the node at --addr now
     #[command(after_help = "\
 Example:
   riftmesh cert renew                  on the machine itself; it is renewed at half of its life anyway
@@ -50,21 +50,21 @@ Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 not known")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Trust a node no more, for ever: everybody turns it away. On a voter's machine
+    /// Revoke a node's certificate permanently. Run this on a voter's machine
     #[command(after_help = "\
 Example:
   riftmesh cert revoke 4f1c9a0b12d3e4f5 --reason 'stolen from the rack'
 Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 not known")]
     Revoke {
-        /// As `members` shows it
+        /// Node id, as shown by `members`
         node: NodeId,
-        /// Why, for the record
+        /// Reason to record
         #[arg(long)]
         reason: String,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// Replace the cluster's authority while it runs, or go on with that. On a voter's machine
+    /// Replace the certificate authority without downtime, or resume doing so. Run this on a voter's machine
     #[command(name = "rotate-ca", after_help = ROTATE_EXAMPLES)]
     RotateCa(RotateArgs),
 }
@@ -72,16 +72,16 @@ Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 not known")]
 /// Options of `cert rotate-ca`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// Only say how far it is
+    /// Only show the progress
     #[arg(long, conflicts_with_all = ["force", "abort"])]
     status: bool,
-    /// End the present phase without the nodes that are waited for; they need a new token, or the credential, to come back
+    /// End the current phase without the remaining nodes; they need a new token or the credential to rejoin
     #[arg(long, conflicts_with = "abort")]
     force: bool,
-    /// Give it up; not once nodes have certificates of the next authority
+    /// Abort the rotation; not possible once nodes have certificates from the new authority
     #[arg(long)]
     abort: bool,
-    /// How long to wait until it is done, such as 30s or 5m; ordered again later it goes on
+    /// Time to wait for completion, such as 30s or 5m; run the command again to resume
     #[arg(long, value_parser = parse_duration, default_value = "5m")]
     wait: Duration,
     #[command(flatten)]
@@ -154,7 +154,8 @@ fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
             talk(&line);
         }
         told = line;
-        // What answers may be behind with the very beginning, so only a change is an end.
+        // The responding node may not have seen the rotation start yet, so also require that the trusted authorities
+        // have changed.
         let over = now.answer.rotation.is_none() && now.answer.trusted != before.answer.trusted;
         if over || Instant::now() >= end {
             let exit = say(&args.ask, &now);
@@ -173,7 +174,7 @@ fn say(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> Exit {
     Exit::Ok
 }
 
-/// How far it is, in a line.
+/// Describes the rotation's progress in one line.
 fn progress(answer: &AuthorityAnswer) -> String {
     match (&answer.rotation, answer.trusted.first()) {
         (Some(rotation), _) => {
@@ -282,7 +283,7 @@ mod tests {
     use super::*;
     use riftmesh_api::answers::RotationAnswer;
 
-    /// An operator sees what is going on and who is missing.
+    /// The progress line names the phase and the nodes still awaited.
     #[test]
     fn progress_is_told() {
         let (old, next) = (BlobHash([0xaa; 32]), BlobHash([0xbb; 32]));

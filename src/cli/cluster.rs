@@ -1,4 +1,4 @@
-//! `cluster create|upgrade`: what the machines of a cluster share, and how all of them behave.
+//! `cluster`: creates a cluster's credential and raises its feature level.
 
 use std::path::{Path, PathBuf};
 
@@ -12,17 +12,17 @@ use riftmesh_api::orders::Order;
 /// The `cluster` family.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Make the credential of a new cluster; copy it to each of its machines and keep it secret
+    /// Create the credential of a new cluster; copy it to each of its machines and keep it secret
     #[command(after_help = "\
 Example:
   riftmesh cluster create --out cluster.credential
 Exit codes: 0 written, 1 the file is there already or cannot be written")]
     Create {
-        /// Where to write it; an existing file is not overwritten
+        /// File to write; an existing file is not overwritten
         #[arg(long, default_value = "cluster.credential")]
         out: PathBuf,
     },
-    /// Switch on what a new build does differently, once every voter runs it. There is no way back
+    /// Enable a new build's features once every voter runs that build. This cannot be undone
     #[command(after_help = "\
 Example:
   riftmesh cluster upgrade             one level further; again for the next

@@ -1,4 +1,4 @@
-//! `completions`: what a shell reads to complete commands and options.
+//! `completions`: generates shell completion scripts.
 
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
@@ -6,7 +6,7 @@ use clap_complete::{Shell, generate};
 use super::Exit;
 use crate::cli::common::output::data;
 
-/// For whom.
+/// Options of `completions`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -14,7 +14,7 @@ Examples:
   riftmesh completions zsh > ~/.zfunc/_riftmesh  a folder that is in fpath
   riftmesh completions fish > ~/.config/fish/completions/riftmesh.fish")]
 pub struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
     use crate::cli::Cli;
 
-    /// What makes the scripts panics on command lines that it cannot render: ours is none, for any shell.
+    /// The generator panics on command definitions that it cannot render.
     #[test]
     fn every_shell_gets_a_script() {
         for shell in Shell::value_variants() {

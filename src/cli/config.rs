@@ -1,4 +1,4 @@
-//! `config get|set|unset|history`.
+//! `config`: reads and writes cluster-wide settings.
 
 use clap::{Args, Subcommand};
 use riftmesh_statemachine::lock::LockGuard;
@@ -16,14 +16,14 @@ use riftmesh_api::orders::Order;
 /// The `config` family.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// One setting, or all of them
+    /// Show one setting, or all settings
     #[command(after_help = "\
 Examples:
   riftmesh config get
   riftmesh config get autopilot.voters               the bare value, for scripts
 Exit codes: 0 told, 1 there is no such setting, 3 no node answered")]
     Get {
-        /// Only this one
+        /// Show only this setting
         key: Option<String>,
         #[command(flatten)]
         ask: AskArgs,
@@ -31,9 +31,9 @@ Exit codes: 0 told, 1 there is no such setting, 3 no node answered")]
     /// Write a setting
     #[command(after_help = SET_EXAMPLES)]
     Set {
-        /// Printable ASCII without spaces
+        /// Name of the setting: printable ASCII without spaces
         key: String,
-        /// Any text
+        /// New value: any text
         value: String,
         #[command(flatten)]
         write: WriteArgs,
@@ -43,21 +43,21 @@ Exit codes: 0 told, 1 there is no such setting, 3 no node answered")]
     /// Delete a setting
     #[command(after_help = SET_EXAMPLES)]
     Unset {
-        /// Which
+        /// Setting to delete
         key: String,
         #[command(flatten)]
         write: WriteArgs,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// The last changes, newest first
+    /// List recent changes, newest first
     #[command(after_help = "\
 Examples:
   riftmesh config history
   riftmesh config history autopilot.voters --json
 Exit codes: 0 told, 3 no node answered")]
     History {
-        /// Only of this setting
+        /// Show only changes of this setting
         key: Option<String>,
         #[command(flatten)]
         ask: AskArgs,
@@ -80,13 +80,13 @@ pub struct WriteArgs {
     /// Only if the setting does not exist
     #[arg(long)]
     if_absent: bool,
-    /// Only while this lock is held under the token of --token
+    /// Only while this lock is held with the fencing token in --token
     #[arg(long, requires = "token")]
     lock: Option<String>,
-    /// The fencing token the lock was given with, such as `t4521984`
+    /// Fencing token of the lock, such as `t4521984`
     #[arg(long, requires = "lock")]
     token: Option<String>,
-    /// Who writes, for the history
+    /// Author to record in the history
     #[arg(long, default_value = "operator")]
     by: String,
 }

@@ -1,4 +1,4 @@
-//! `data export|inspect`: recorded games for people and for Python.
+//! `data`: inspects recorded games and exports them for Python.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,13 +22,13 @@ use riftmesh_node::job::run::REVISION;
 /// The `data` family.
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
-    /// Write the games of segments as arrays for numpy and PyTorch
+    /// Export recorded games as arrays for numpy and PyTorch
     #[command(
         after_help = "docs/python.md tells what the arrays mean, with scripts that read them.\n\n\
                             Example:\n  riftmesh data export runs/games-1 --out games.npz"
     )]
     Export {
-        /// Segments, or folders of segments, all of one configuration
+        /// Segments (files of recorded games) or folders of them, all of one configuration
         #[arg(required = true, value_name = "SEGMENTS")]
         segments: Vec<PathBuf>,
         /// The archive to write, an .npz file
@@ -38,9 +38,9 @@ pub enum DataCommand {
         #[arg(long)]
         json: bool,
     },
-    /// What is in segments, and whether the rules agree with it
+    /// Summarize recorded games and check them against the rules
     Inspect {
-        /// Segments, or folders of segments
+        /// Segments (files of recorded games) or folders of them
         #[arg(required = true, value_name = "SEGMENTS")]
         segments: Vec<PathBuf>,
         /// Print the result as JSON
@@ -85,7 +85,7 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// Whether the folder for the file `out` is there: an export may take long, and writes at its end.
+/// Checks up front that the folder of `out` exists, because an export may take long and writes only at the end.
 fn check_folder(out: &Path) -> anyhow::Result<()> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
     let missing = folder.filter(|folder| !folder.is_dir());
@@ -136,20 +136,20 @@ fn print_rejected(rejected: &BTreeMap<Reject, u64>) {
     }
 }
 
-/// What is in a segment.
+/// A summary of one segment.
 #[derive(Debug, Serialize)]
 struct Inspection {
     file: PathBuf,
-    /// Why it cannot be read, if it cannot.
+    /// The reason the segment cannot be read, if any.
     error: Option<String>,
     header: Option<SegmentHeader>,
     games: usize,
     rows: usize,
     decisions: usize,
     moves: usize,
-    /// Bytes of a last record that was cut off.
+    /// The size of a truncated last record.
     torn_bytes: u64,
-    /// Games that the rules agree with.
+    /// The number of games that are valid under the rules.
     accepted: u64,
     wins: Vec<u64>,
     rejected: BTreeMap<Reject, u64>,
@@ -198,7 +198,7 @@ impl Inspection {
         let mut gate = DataGate::new();
         if gate.admit_segment(&segment.header, configuration).is_ok() {
             for game in &segment.games {
-                // Counted in the gate.
+                // The gate counts the result.
                 drop(gate.admit_game(&segment.header, configuration, game));
             }
         }

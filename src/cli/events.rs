@@ -1,4 +1,4 @@
-//! `events tail`: what happens to the cluster's state, as it happens.
+//! `events tail`: streams changes of the replicated state.
 
 use std::io::BufRead;
 
@@ -14,7 +14,7 @@ use riftmesh_api::client::Asker;
 /// The `events` family.
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
-    /// Print what happens from now on, in the order of the log, until the node stops or Ctrl-C
+    /// Print new events in log order until Ctrl-C or the node stops
     #[command(after_help = "\
 Examples:
   riftmesh events tail
@@ -23,11 +23,10 @@ Examples:
 A line `gap` says that some were missed: the node installed a snapshot, or this program was too slow or away for too long.
 Exit codes: 0 the count was reached, 1 the node ended the stream or keeps no state, 3 no node answered")]
     Tail {
-        /// Begin with what happened after this entry of the log, where an earlier tail ended, at whatever voter; voters keep
-        /// the last 1,024 lines
+        /// Start after this log index, to resume an earlier tail at any voter; voters keep the last 1,024 lines
         #[arg(long)]
         after: Option<u64>,
-        /// End after this many lines
+        /// Exit after this many lines
         #[arg(long)]
         count: Option<u64>,
         #[command(flatten)]

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use riftmesh_api::answers::Health;
 
-/// What is printed below `riftmesh --help`.
+/// The list of exit codes in `riftmesh --help`.
 pub const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0   healthy, or done
@@ -14,25 +14,25 @@ Exit codes:
   4   not known: it may have been done; what is printed says how to find out
   64  the command line is wrong";
 
-/// How a command ended.
+/// The outcome of a command, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     /// Healthy, or done.
     Ok,
     /// Degraded, or a check or command failed.
     Failed,
-    /// No quorum.
+    /// The cluster has no quorum.
     NoQuorum,
-    /// No node could be reached, or none that could do it. Nothing was done.
+    /// No node that could handle the request was reachable. Nothing was changed.
     Unreachable,
-    /// It may have been done, or be done yet.
+    /// The outcome is unknown: the change may have been applied, or may still be.
     NotKnown,
-    /// The command line is wrong.
+    /// The command line is invalid.
     Usage,
 }
 
 impl Exit {
-    /// Whether everything asked for was done.
+    /// Returns `Ok` if `done` is true, otherwise `Failed`.
     pub fn of(done: bool) -> Self {
         if done { Self::Ok } else { Self::Failed }
     }

@@ -1,4 +1,4 @@
-//! The first things that a newcomer reads: a welcome, and all commands in groups.
+//! The welcome text and the grouped overview of all commands.
 
 use clap::{Parser, Subcommand};
 
@@ -14,7 +14,7 @@ riftmesh: a self-play training cluster for the board game RingRift.
   riftmesh play hex8_2p    play against the computer
   riftmesh help            all commands";
 
-/// All commands, by what they are for.
+/// All commands, grouped by purpose.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("To begin with", &["up", "status", "play", "help"]),
     (
@@ -51,7 +51,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 /// The layout of `riftmesh help`. Its list of commands is in [`overview`].
 pub const TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}{after-help}";
 
-/// The commands in their groups, examples and exit codes.
+/// Returns the grouped commands, followed by examples and exit codes.
 pub fn overview() -> String {
     let known = Command::augment_subcommands(clap::Command::new("riftmesh"));
     let about = |name: &str| {
@@ -79,16 +79,16 @@ Examples:
 " + exit::EXIT_CODES_HELP
 }
 
-/// Answers `riftmesh` without a command.
+/// Prints the welcome text.
 pub fn welcome() -> Exit {
     talk(WELCOME);
     Exit::Usage
 }
 
-/// Prints help on stdout, or a mistake of the command line on stderr.
+/// Prints help to stdout, or a usage error to stderr.
 pub fn explain(error: &clap::Error) -> Exit {
     if error.use_stderr() {
-        // An error of stderr cannot be reported anywhere.
+        // A failed write to stderr cannot be reported anywhere.
         error.print().ok();
         return Exit::Usage;
     }
@@ -102,7 +102,7 @@ pub fn run(command: &[String]) -> Exit {
     let words = ["riftmesh"].into_iter().chain(words).chain(["--help"]);
     match Cli::try_parse_from(words) {
         Err(error) => explain(&error),
-        // It cannot be parsed to something else with `--help` at its end.
+        // Not reached, because clap returns `--help` as an error.
         Ok(_) => Exit::Usage,
     }
 }
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    /// A command that is in no group would be in no help.
+    /// A command without a group would be missing from the help.
     #[test]
     fn every_command_is_in_one_group() {
         let root = Cli::command();
@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(grouped, known);
     }
 
-    /// Half of all terminals are 80 columns wide.
+    /// Many terminals are 80 columns wide.
     #[test]
     fn the_overview_fits_a_terminal() {
         for line in overview().lines().chain(WELCOME.lines()) {

@@ -1,4 +1,4 @@
-//! `lock list|acquire|release`.
+//! `lock`: manages cluster-wide locks with fencing tokens.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use riftmesh_api::orders::Order;
 /// The `lock` family.
 #[derive(Debug, Subcommand)]
 pub enum LockCommand {
-    /// Locks that are held, with their tokens
+    /// List the held locks and their fencing tokens
     #[command(after_help = "\
 Examples:
   riftmesh lock list
@@ -26,26 +26,26 @@ Exit codes: 0 told, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Take a free lock; prints its token
+    /// Acquire a free lock and print its fencing token
     #[command(after_help = ACQUIRE_EXAMPLES)]
     Acquire {
-        /// Printable ASCII without spaces
+        /// Name of the lock: printable ASCII without spaces
         name: String,
-        /// Who takes it
+        /// Owner to record
         #[arg(long, default_value = "operator")]
         by: String,
-        /// For how long, such as 30s or 10m
+        /// Time until the lock expires, such as 30s or 10m
         #[arg(long = "for", id = "duration", value_parser = parse_duration, default_value = "1m")]
         duration: Duration,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// Give a lock back, or break it with the token that `lock list` shows
+    /// Release a lock, or break it using the token that `lock list` shows
     #[command(after_help = ACQUIRE_EXAMPLES)]
     Release {
-        /// Which
+        /// Lock to release
         name: String,
-        /// Such as `t4521984`
+        /// Fencing token of the lock, such as `t4521984`
         token: String,
         #[command(flatten)]
         ask: OrderArgs,
@@ -80,7 +80,7 @@ pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
                 ttl: duration.into(),
             };
             order(&ask, Order::Lock(verb), |answer| match answer.reply {
-                // The bare token, for scripts: it is what every later word about the lock has to carry.
+                // Print only the token, because scripts must pass it to every later command about the lock.
                 Reply::Locked { token, .. } => token.to_string(),
                 _ => answer.said.clone(),
             })

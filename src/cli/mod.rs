@@ -1,5 +1,7 @@
-//! The command line: one file per family. Data goes to stdout, talk to stderr; human text and `--json` are made from
-//! the same values.
+//! The command line: one folder per command family and one file per subcommand. A family's `mod.rs` holds its clap enum
+//! and dispatch, and `common` holds the helpers that families share.
+//!
+//! Data goes to stdout and messages to stderr. Text and `--json` output are built from the same values.
 
 mod cert;
 mod cluster;
@@ -59,56 +61,56 @@ enum Command {
     /// Run a node; list, drain and retire nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// Make what the machines of a cluster share
+    /// Create a cluster's credential, or upgrade a cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Everything at a glance
+    /// Show the cluster's health, jobs and training progress
     #[command(after_help = status::STATUS_EXAMPLES)]
     Status(AskArgs),
-    /// Who leads, and how sure that is
+    /// Show the current leader and whether a quorum confirms it
     #[command(after_help = status::LEADER_EXAMPLES)]
     Leader(AskArgs),
-    /// The voters one by one, and how many may fail
+    /// Show each voter and how many may fail
     #[command(after_help = status::QUORUM_EXAMPLES)]
     Quorum(AskArgs),
-    /// The nodes of the mesh, once or as they change
+    /// List the nodes and their liveness, or watch for changes
     Members(mesh::members::MembersArgs),
-    /// The mesh as one node sees it
+    /// Diagnose connections and failure detection between nodes
     #[command(subcommand)]
     Mesh(mesh::MeshCommand),
-    /// Look into the queue, enter jobs, stop them, try them again
+    /// Submit, list, cancel and retry jobs
     #[command(subcommand)]
     Job(job::JobCommand),
-    /// The voters' log: who belongs to it, who leads, snapshots
+    /// Manage Raft: voters, leadership and snapshots
     #[command(subcommand)]
     Raft(raft::RaftCommand),
-    /// The queue as a whole
+    /// Inspect and manage the job queue as a whole
     #[command(subcommand)]
     Queue(queue::QueueCommand),
-    /// Look into the model registry, decide about models
+    /// List, import, export, promote and reject models
     #[command(subcommand)]
     Model(model::ModelCommand),
-    /// Small settings that every node sees, with their history
+    /// Read and write cluster-wide settings
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Locks with fencing tokens
+    /// Acquire and release cluster-wide locks
     #[command(subcommand)]
     Lock(lock::LockCommand),
-    /// A cluster's state as a file: save, inspect, restore
+    /// Save, inspect and restore backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Give a lost quorum up: one survivor goes on alone
+    /// Recover from a lost quorum using one surviving voter
     Recover(snapshot::RecoverArgs),
-    /// What happens to the cluster's state, as it happens
+    /// Stream changes of the cluster's state
     #[command(subcommand)]
     Events(events::EventsCommand),
-    /// Look into the directory of a stopped node
+    /// Examine the data directory of a stopped node
     #[command(subcommand)]
     Inspect(inspect::InspectCommand),
-    /// Tokens with which machines join
+    /// Manage the tokens that let new nodes join
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Certificates, and who is trusted no more
+    /// Show, renew and revoke certificates
     #[command(subcommand)]
     Cert(cert::CertCommand),
     /// Check the rules, count moves, draw positions
@@ -116,33 +118,33 @@ enum Command {
     Rules(rules::RulesCommand),
     /// Play a game against the computer
     Play(play::PlayArgs),
-    /// Play games of a model against itself, without a cluster
+    /// Record games of a model playing against itself
     Selfplay(local::selfplay::SelfplayArgs),
-    /// Train a network on recorded games, without a cluster
+    /// Train a network on recorded games
     Train(local::train::TrainArgs),
-    /// Two players against each other, without a cluster
+    /// Compare two players in a match
     Match(local::matches::MatchArgs),
-    /// Everybody against everybody, with ratings, without a cluster
+    /// Play a round robin and compute Elo ratings
     Tournament(local::matches::TournamentArgs),
-    /// Make a network for another number of players out of a trained one
+    /// Adapt a trained network to another number of players
     Transfer(local::transfer::TransferArgs),
-    /// How fast a device runs networks, and whether its results are right
+    /// Benchmark a CPU or GPU and check its results
     Measure(local::measure::MeasureArgs),
-    /// Look into recorded games, export them for Python
+    /// Inspect recorded games, or export them for Python
     #[command(subcommand)]
     Data(data::DataCommand),
-    /// Draw what a folder of games, networks and matches has to say
+    /// Draw charts from a folder of games, networks and matches
     Report(report::ReportArgs),
-    /// Have a shell complete commands and options
+    /// Generate a shell completion script
     Completions(completions::CompletionsArgs),
     /// Explain a command, such as `riftmesh help job submit`
     Help {
-        /// Its words; none for all commands
+        /// Command to explain; omit it to list all commands
         command: Vec<String>,
     },
 }
 
-/// Whom to ask, and how to print the answer.
+/// Options shared by all commands that contact a node.
 #[derive(Debug, Clone, Args)]
 pub struct AskArgs {
     /// HTTP addresses of nodes, tried in order; any node can answer
@@ -153,7 +155,7 @@ pub struct AskArgs {
     json: bool,
 }
 
-/// A configuration that this build can play.
+/// Parses the name of a configuration that this build can play.
 fn parse_configuration(text: &str) -> Result<ConfigurationName, UnknownConfiguration> {
     text.parse::<Configuration>().map(ConfigurationName::from)
 }
@@ -162,7 +164,7 @@ fn parse_configuration(text: &str) -> Result<ConfigurationName, UnknownConfigura
 pub fn main() -> Exit {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // What becomes an error is told as one.
+        // Caught panics are reported as errors later, so do not print them here.
         if !is_caught() {
             print(panic);
         }
@@ -195,7 +197,7 @@ fn parse_and_run() -> Exit {
     }
 }
 
-/// An error with its causes. Many errors name their cause themselves; it is not printed twice.
+/// Formats an error with its causes, skipping a cause that the message already ends with.
 fn in_full(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -260,7 +262,7 @@ mod tests {
         below.flat_map(|one| leaves(one, &path)).collect()
     }
 
-    /// Whoever asks a cluster for something is shown how: an example, and JSON for programs, in every command.
+    /// Every command that contacts a cluster has an example and a `--json` option.
     #[test]
     fn commands_to_a_cluster_have_examples() {
         let root = Cli::command();
@@ -284,7 +286,6 @@ mod tests {
         }
     }
 
-    /// "No space left on device (os error 28): No space left on device (os error 28)" was one error.
     #[test]
     fn a_cause_is_told_once() {
         let full = || std::io::Error::other("no space left");
@@ -300,10 +301,10 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    /// The help of every command, so that no change of it goes unseen. `INSTA_UPDATE=always` writes it anew.
+    /// Makes every change of the help visible in review. Update the snapshots with `INSTA_UPDATE=always`.
     #[test]
     fn the_help_of_every_command() {
-        // As wide everywhere: it is wrapped for the terminal at hand otherwise.
+        // Fix the width, which would otherwise depend on the terminal.
         let mut root = Cli::command().term_width(100);
         root.build();
         insta::assert_snapshot!("help", root.render_long_help().to_string());

@@ -1,4 +1,4 @@
-//! `queue status|share|unshare`.
+//! `queue`: shows the queue's load and sets the tenants' shares.
 
 use clap::Subcommand;
 use riftmesh_statemachine::query::QueueView;
@@ -13,7 +13,7 @@ use riftmesh_api::orders::Order;
 /// The `queue` family.
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
-    /// How full the queue is, what waits longest, and jobs by configuration, kind and state
+    /// Show the queue's load, the longest-waiting job, and job counts by configuration, kind and state
     #[command(after_help = "\
 Examples:
   riftmesh queue status
@@ -23,27 +23,27 @@ Exit codes: 0 told, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Give a tenant its share: how often it is next, and how much it may have
+    /// Set a tenant's scheduling weight and limits
     #[command(after_help = SHARE_EXAMPLES)]
     Share {
-        /// Whose jobs
+        /// Name of the tenant (project)
         tenant: String,
-        /// Slots granted in proportion to the weights of those with work waiting, 1 to 1000
+        /// 1 to 1000; tenants with waiting jobs get slots in proportion to their weights
         #[arg(long, default_value_t = 1)]
         weight: u16,
-        /// Unfinished jobs at most; no limit if left out
+        /// Maximum number of unfinished jobs [default: no limit]
         #[arg(long)]
         jobs: Option<u32>,
-        /// Slots held at most; no limit if left out
+        /// Maximum number of slots in use [default: no limit]
         #[arg(long)]
         slots: Option<u32>,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// Take a tenant's share away: it weighs 1 and has no limits
+    /// Reset a tenant to weight 1 and no limits
     #[command(after_help = SHARE_EXAMPLES)]
     Unshare {
-        /// Whose jobs
+        /// Name of the tenant (project)
         tenant: String,
         #[command(flatten)]
         ask: OrderArgs,

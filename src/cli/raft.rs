@@ -1,4 +1,4 @@
-//! `raft status|add-learner|add-voter|remove-voter|transfer-leader|snapshot`: the voters and their log.
+//! `raft`: manages Raft membership, leadership and snapshots.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::{AskError, Asker};
 
-/// Time between two looks at an order that takes a while.
+/// The interval at which an unfinished membership change is resent.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A voter that has not answered the leader for this long is missing.
 const SILENCE_MS: u64 = 10_000;
@@ -25,19 +25,19 @@ const SILENCE_MS: u64 = 10_000;
 /// The `raft` family.
 #[derive(Debug, Subcommand)]
 pub enum RaftCommand {
-    /// The voters and learners, how far each is, and the log of the node that answers
+    /// Show the voters and learners, their replication progress, and the responding node's log
     #[command(after_help = "\
 Example:
   riftmesh raft status --addr 127.0.0.1:7701    what that voter knows; lags are known to the leader alone
 Exit codes: 0 all voters answer, 1 one is missing or a change is half done, 2 no quorum, 3 no node answered")]
     Status(AskArgs),
-    /// Let a node follow the log without a vote
+    /// Add a node that replicates the log but does not vote
     #[command(after_help = ADD_EXAMPLES)]
     AddLearner(ChangeArgs),
-    /// Give a node a vote: it follows as a learner, catches up, stays close for 10 s, and then votes
+    /// Add a voter. The node starts as a learner and votes once it has kept up for 10 s
     #[command(after_help = ADD_EXAMPLES)]
     AddVoter(ChangeArgs),
-    /// Take a node out of the group, voter or learner. A leader hands over first
+    /// Remove a voter or learner. A leader transfers leadership first
     #[command(after_help = "\
 Example:
   riftmesh raft remove-voter v2    then stop it; to come back it needs a new data directory
@@ -50,12 +50,12 @@ Example:
   riftmesh raft transfer-leader v3    or without a name, to the voter that is closest behind
 Exit codes: 0 it leads, 1 refused, 3 no node answered or none could say, 4 not known")]
     TransferLeader {
-        /// Name or id of the voter; the one closest behind if not given
+        /// Name or id of the voter [default: the most up-to-date follower]
         node: Option<String>,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Make a snapshot of the state of the voter that answers
+    /// Take a snapshot on the voter at --addr
     #[command(after_help = "\
 Example:
   riftmesh raft snapshot --addr 127.0.0.1:7702
@@ -71,12 +71,12 @@ Example, a fourth machine instead of the second:
   riftmesh raft remove-voter b
 Exit codes: 0 done, 1 refused or not done in time (the same command goes on), 3 no node answered, 4 not known";
 
-/// Whom to change, and how long to wait.
+/// Options of the commands that change the Raft membership.
 #[derive(Debug, Clone, Args)]
 pub struct ChangeArgs {
     /// Name or id of the node, as `riftmesh members` lists it
     node: String,
-    /// How long to wait until it is done, such as 30s or 5m; ordered again later it goes on
+    /// Time to wait for completion, such as 30s or 5m; run the command again to resume
     #[arg(long, value_parser = parse_duration, default_value = "2m")]
     wait: Duration,
     #[command(flatten)]
@@ -120,15 +120,15 @@ pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
 /// A node that was named on the command line.
 pub(super) struct Found {
     pub node: NodeId,
-    /// What the cluster knows of it, none when it is known by its id alone.
+    /// The member record, or `None` if the node was given by id and is not listed.
     pub member: Option<MemberAnswer>,
-    /// Everybody who fits what was typed, with ids and states.
+    /// The id and state of every node that matches the name.
     fitting: Vec<String>,
 }
 
 impl Found {
-    /// Whether nobody else can have been meant. Of two with one name the dead one is as likely to be taken out as the living one, and there
-    /// is no way back.
+    /// Fails if several nodes match. Removal is irreversible, and the user may mean a dead node as well as the live
+    /// node of the same name.
     pub fn check_alone(&self) -> Result<(), String> {
         if self.fitting.len() < 2 {
             return Ok(());
@@ -139,7 +139,7 @@ impl Found {
         ))
     }
 
-    /// Who it is and where, if it can follow a log.
+    /// Returns the node's id and address, if it is able to replicate the log.
     fn to_add(&self) -> Result<(NodeId, String), String> {
         let member = self.member.as_ref().ok_or_else(|| {
             format!(
@@ -163,7 +163,7 @@ impl Found {
     }
 }
 
-/// Finds a node by its name, its id, or six or more digits with which its id begins.
+/// Finds a node by its name, its id, or an id prefix of at least six digits.
 pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<Found, String> {
     let by_id = |member: &MemberAnswer| {
         wanted.len() >= 6 && member.node.to_string().starts_with(&wanted.to_lowercase())
@@ -175,7 +175,7 @@ pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<Found, St
         .collect();
     let described = |member: &MemberAnswer| format!("{} ({})", member.node, member.state);
     let described: Vec<String> = fitting.iter().map(described).collect();
-    // A node that came back under a new identity leaves its name behind in the roster.
+    // A node that rejoins with a new id leaves an old record with the same name in the roster.
     if fitting.len() > 1 {
         fitting.retain(|member| member.state == "up");
     }
@@ -202,7 +202,7 @@ pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<Found, St
     }
 }
 
-/// Orders until it is done or the time is over, each step on condition that nobody else changed the members.
+/// Repeats a membership change until it completes or times out. Each step requires that no other change has intervened.
 fn change(
     args: &ChangeArgs,
     order: impl FnOnce(&Found) -> Result<MemberOrder, String>,
@@ -227,7 +227,7 @@ fn prepare(
     wanted: &str,
     order: impl FnOnce(&Found) -> Result<MemberOrder, String>,
 ) -> Result<(MemberOrder, Option<LogIndex>), AskError> {
-    // Whom the operator means and whom the leader will change are read before anything is ordered.
+    // Read the membership index first, so that the leader detects any change made after the name is resolved.
     let seen = asker
         .get::<RaftAnswer>("/v1/raft")?
         .answer
@@ -375,7 +375,7 @@ fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
     }
 }
 
-/// `leader of term 12 with 3 voters (1 may fail), members of entry 40`
+/// Formats a line such as `leader of term 12 with 3 voters (1 may fail), members of entry 40`.
 fn headline(status: &RaftStatus) -> String {
     let voters = status.members.iter().filter(|member| member.voter).count();
     let members = status
@@ -432,7 +432,7 @@ mod tests {
         ]
     }
 
-    /// A node is found by name, by id and by the start of its id; of two with one name the living one is meant.
+    /// A node is found by name, id or id prefix. If two nodes share a name, the live node is chosen.
     #[test]
     fn nodes_are_found() {
         let found = |wanted| find(wanted, mesh()).map(|found| found.node);
@@ -454,7 +454,7 @@ mod tests {
         );
     }
 
-    /// Who cannot follow a log is refused, with what to do instead.
+    /// A node that cannot replicate the log is refused, with advice.
     #[test]
     fn only_a_running_voter_can_be_added() {
         let to_add = |wanted| find(wanted, mesh()).unwrap().to_add();

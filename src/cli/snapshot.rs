@@ -1,4 +1,4 @@
-//! `snapshot save|inspect|restore` and `recover`: a cluster's state outside of it, and beginning anew from one node.
+//! `snapshot`: saves, inspects and restores backups of the replicated state.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -35,12 +35,12 @@ Example:
 It makes a snapshot first, so everything acknowledged before is in it if the voter that answers is up to date.
 Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node answered")]
     Save {
-        /// Where to; an existing file is not overwritten
+        /// File to write; an existing file is not overwritten
         file: PathBuf,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// What a saved snapshot holds
+    /// Check a saved snapshot and summarize its contents
     #[command(after_help = "\
 Example:
   riftmesh snapshot inspect backup.snapshot
@@ -52,7 +52,7 @@ Exit codes: 0 it is whole, 1 it is not")]
         #[arg(long)]
         json: bool,
     },
-    /// Make an empty directory the only voter of a cluster with a saved state
+    /// Restore a saved snapshot into an empty data directory, whose node becomes the only voter
     #[command(after_help = "\
 Example, with every voter lost and a backup at hand:
   riftmesh snapshot restore backup.snapshot --dir data --listen 10.0.0.1:7700
@@ -66,7 +66,7 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
         /// Data directory of the new node: empty, or missing
         #[arg(long)]
         dir: PathBuf,
-        /// The address other nodes will reach it at (its `--listen`)
+        /// Address at which other nodes will reach the new node (its `--listen`)
         #[arg(long)]
         listen: HostAddress,
         /// Print as JSON
@@ -142,7 +142,7 @@ fn save(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
         Ok(bytes) => bytes,
         Err(error) => return Ok(failed(&error)),
     };
-    // Read as a restore would, before it is called a backup.
+    // Validate the download as a restore would, before saving it as a backup.
     let answer = FileAnswer::of(file, &bytes)?;
     durable::replace_file(&HostDisk, file, &[&bytes])?;
     answer.print(ask.json)?;
@@ -176,7 +176,7 @@ struct RestoreAnswer {
 fn restore(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyhow::Result<Exit> {
     let address = own_address(listen).context("--listen")?;
     let bytes = read(file)?;
-    // Read as a whole before anything is made of it.
+    // Validate the whole file before creating anything.
     FileAnswer::of(file, &bytes)?;
     let saved = SavedFile::from_bytes(&bytes)?;
     let is_free = !dir.exists() || DataDir::is_unfinished(dir) || !has_content(dir)?;
@@ -239,12 +239,12 @@ Commands that the lost voters acknowledged and this node does not hold are lost.
 the lost voters are refused should they come back; they and other survivors start again on empty directories.
 Exit codes: 0 done, 1 refused or not done yet")]
 pub struct RecoverArgs {
-    /// Data directory of the survivor, which must not run
+    /// Data directory of the surviving voter, which must be stopped
     dir: PathBuf,
-    /// Who votes in the new epoch: the survivor's own address (its `--listen`) and nobody else's
+    /// The survivor's own address (its `--listen`) and no other; it becomes the only voter
     #[arg(long, value_delimiter = ',', required = true)]
     peers: Vec<HostAddress>,
-    /// Do it; without this option it is only shown
+    /// Perform the recovery; without this option, only show what would happen
     #[arg(long)]
     yes: bool,
     /// Print as JSON
@@ -267,7 +267,7 @@ pub fn recover(args: &RecoverArgs) -> anyhow::Result<Exit> {
         );
     };
     let address = own_address(peer).context("--peers")?;
-    // Refuses what is no data directory, which opening it would make one.
+    // Check that this is a data directory first, because `DataDir::open` would create one.
     drop(StoppedNode::open(&args.dir)?);
     let home = DataDir::open(&args.dir, || NodeId(0))?;
     let store = RaftStore::on_disk(&home.raft(), None)?;

@@ -1,4 +1,4 @@
-//! `status`, `leader`, `quorum`: what any node can say about the cluster.
+//! `status`: shows the cluster's health, jobs and training progress.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::Asker;
 
-/// What is printed below `status --help`.
+/// The examples in `status --help`.
 pub const STATUS_EXAMPLES: &str = "\
 Examples:
   riftmesh status
@@ -19,21 +19,21 @@ Examples:
   riftmesh status --json
 Exit codes: 0 healthy, 1 degraded: it says what is missing, 2 no quorum, 3 no node answered";
 
-/// What is printed below `leader --help`.
+/// The examples in `leader --help`.
 pub const LEADER_EXAMPLES: &str = "\
 Examples:
   riftmesh leader
   riftmesh leader --json
 Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no node answered";
 
-/// What is printed below `quorum --help`.
+/// The examples in `quorum --help`.
 pub const QUORUM_EXAMPLES: &str = "\
 Examples:
   riftmesh quorum
   riftmesh quorum --json
 Exit codes: 0 all voters are up, 1 one is down, 2 no quorum, 3 no node answered";
 
-/// Asks for `path`, prints as the arguments say, and gives the exit code that `exit` finds in the answer.
+/// Fetches `path`, prints the response as JSON or with `print`, and returns the exit code chosen by `exit`.
 pub fn ask_and_print<T: DeserializeOwned + Serialize>(
     args: &AskArgs,
     path: &str,
@@ -53,7 +53,7 @@ pub fn ask_and_print<T: DeserializeOwned + Serialize>(
     Ok(exit(&envelope.answer))
 }
 
-/// What somebody typed, as a part of an address: `&`, `#` and the like would end it there.
+/// Percent-encodes `text` for use in a URL.
 pub fn escaped(text: &str) -> String {
     let one = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
@@ -64,14 +64,14 @@ pub fn escaped(text: &str) -> String {
     text.bytes().map(one).collect()
 }
 
-/// `riftmesh status`
+/// Runs `status`.
 pub fn status(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(args, "/v1/status", print_status, |status: &StatusAnswer| {
         status.health.into()
     })
 }
 
-/// `riftmesh leader`
+/// Runs `leader`.
 pub fn leader(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         args,
@@ -87,7 +87,7 @@ pub fn leader(args: &AskArgs) -> anyhow::Result<Exit> {
     )
 }
 
-/// `riftmesh quorum`
+/// Runs `quorum`.
 pub fn quorum(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(args, "/v1/quorum", print_quorum, |quorum: &QuorumAnswer| {
         let missing = quorum.voters.iter().any(|voter| voter.up == Some(false));
@@ -99,7 +99,7 @@ pub fn quorum(args: &AskArgs) -> anyhow::Result<Exit> {
     })
 }
 
-/// `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`
+/// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
 pub fn leader_line(leader: &LeaderAnswer) -> String {
     match (&leader.name, leader.confirmed) {
         (Some(name), true) => format!(
@@ -154,7 +154,7 @@ fn print_status(status: &StatusAnswer) {
     progress.for_each(|progress| data(&progress_lines(progress)));
 }
 
-/// The progress of a configuration's loop, and its champion.
+/// Formats a configuration's training progress and champion.
 fn progress_lines(progress: &ProgressAnswer) -> String {
     let champion = progress.champion.as_ref().map_or_else(
         || "the untrained network".to_owned(),
@@ -183,7 +183,7 @@ fn progress_lines(progress: &ProgressAnswer) -> String {
     )
 }
 
-/// A rating for people.
+/// Formats a rating, such as `+120 Elo`.
 pub fn rating(milli_elo: Option<i64>) -> String {
     milli_elo.map_or_else(
         || "unrated".to_owned(),

@@ -1,4 +1,4 @@
-//! `token create|list|revoke`: who may join.
+//! `token`: manages join tokens.
 
 use std::time::Duration;
 
@@ -22,22 +22,22 @@ use riftmesh_api::orders::Order;
 /// The `token` family.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Make a join token and print it. On a voter's machine; it is shown once, and whoever has it can join
+    /// Create a join token. It is printed only once, and anyone who has it can join. Run this on a voter's machine
     #[command(after_help = CREATE_EXAMPLE)]
     Create {
-        /// What it lets machines become
+        /// Role of the nodes that join with the token
         #[arg(long, value_enum, default_value_t = TokenRole::Worker)]
         role: TokenRole,
-        /// How many machines it lets in
+        /// Number of nodes that may join with the token
         #[arg(long, default_value_t = 1)]
         uses: u32,
-        /// For how long, such as 30m or 24h
+        /// Time until the token expires, such as 30m or 24h
         #[arg(long = "expires", value_parser = parse_duration, default_value = "1h")]
         life: Duration,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Tokens, those that are over among them for a while; never their secrets
+    /// List join tokens, including recently expired ones; secrets are never shown
     #[command(after_help = "\
 Example:
   riftmesh token list --json
@@ -46,13 +46,13 @@ Exit codes: 0 told, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Let nobody in with a token from now on; machines that came with it stay
+    /// Revoke a join token; nodes that already joined with it stay
     #[command(after_help = "\
 Example:
   riftmesh token revoke ID                             as `token list` shows it
 Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 no node answered, 4 not known")]
     Revoke {
-        /// As `token list` shows it
+        /// Token id, as shown by `token list`
         id: JoinTokenId,
         #[command(flatten)]
         ask: OrderArgs,
@@ -74,7 +74,7 @@ pub enum TokenRole {
     Worker,
 }
 
-/// What `token create --json` prints.
+/// The output of `token create --json`.
 #[derive(Debug, Serialize)]
 struct Created<'a> {
     id: JoinTokenId,
@@ -106,7 +106,7 @@ pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// The secret is made here and leaves this process on stdout only: the cluster is told its hash.
+/// Creates a token. The secret is generated here and only written to stdout; the cluster receives its hash.
 fn create(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
     let known = match Asker::new(&ask.addr).get::<CertificateAnswer>("/v1/certificate") {
         Ok(envelope) => envelope.answer,
@@ -189,7 +189,7 @@ fn state(token: &JoinTokenView, left: u64, now: Millis) -> &'static str {
     }
 }
 
-/// A wall-clock time as people want it: seen from now.
+/// Formats a wall-clock time relative to `now`, such as `in 5.0s` or `5.0s ago`.
 pub(super) fn until(time: Millis, now: Millis) -> String {
     if time <= now {
         format!("{} ago", now.since(time))

@@ -1,4 +1,4 @@
-//! `up`: a whole cluster on this machine.
+//! `up`: runs a whole cluster on this machine.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,8 +13,7 @@ pub(super) use riftmesh_base::duration::parse_duration;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::tuning::Tuning;
 
-/// Options of `up`. What is not given comes from the directory when it has been used before, and else from the
-/// defaults.
+/// Options of `up`. An omitted option keeps the value saved in the directory, if any, or else its default.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -26,39 +25,39 @@ Examples:
   riftmesh up --preset gpu --device cuda:0     with a build for CUDA
 Ports --port, --port + 1, ... are used, one per node, both UDP (between nodes) and TCP (HTTP), on loopback.")]
 pub struct UpArgs {
-    /// Nodes that vote: 1, 3 or 5 [default: 3]
+    /// Number of voters, the nodes that replicate the cluster's state: 1, 3 or 5 [default: 3]
     #[arg(long)]
     voters: Option<u16>,
-    /// Nodes that run jobs [default: 1]
+    /// Number of workers, the nodes that run jobs [default: 1]
     #[arg(long)]
     workers: Option<u16>,
     /// Jobs each worker runs at once [default: the machine's cores, shared between the workers]
     #[arg(long)]
     slots: Option<u16>,
-    /// What to learn: a board and a player count [default: hex8_2p]
+    /// Board and number of players to train [default: hex8_2p]
     #[arg(long, value_parser = super::parse_configuration)]
     configuration: Option<ConfigurationName>,
-    /// How to learn it [default: tiny]
+    /// Preset for the training settings [default: tiny]
     #[arg(long, value_enum)]
     preset: Option<Preset>,
     #[command(flatten)]
     tuning: Tuning,
-    /// Where the workers compute: cpu, cuda:0, or auto, which takes a GPU if there is one [default: cpu]
+    /// Device for the workers: cpu, cuda:0, or auto to use a GPU if there is one [default: cpu]
     #[arg(long)]
     device: Option<DeviceChoice>,
-    /// Everything the cluster keeps; made when missing, resumed when not
+    /// Directory for all cluster data; created if missing, resumed otherwise
     #[arg(long, default_value = "./riftmesh-data")]
     dir: PathBuf,
     /// First of the loopback ports [default: 7700]
     #[arg(long)]
     port: Option<u16>,
-    /// Seed of the run [default: 1]
+    /// Random seed of the training run [default: 1]
     #[arg(long)]
     seed: Option<u64>,
-    /// Leave after the first verdict on a trained network
+    /// Exit once the first trained network has been promoted or rejected
     #[arg(long, conflicts_with = "duration")]
     once: bool,
-    /// Leave after this long with a report, such as `90s`, `15m`, `2h`
+    /// Print a report and exit after this time, such as `90s`, `15m`, `2h`
     #[arg(long = "for", id = "duration", value_parser = parse_duration)]
     duration: Option<Duration>,
 }

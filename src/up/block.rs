@@ -1,4 +1,4 @@
-//! The lines at the end of a terminal that `up` draws anew in the same place.
+//! The status lines that `up` redraws in place at the bottom of the terminal.
 
 use console::{measure_text_width, strip_ansi_codes};
 
@@ -12,7 +12,7 @@ pub struct TerminalSize {
 }
 
 impl TerminalSize {
-    /// That of stdout now; the usual one if the terminal does not tell.
+    /// Returns the current size of stdout, or a default if it is unknown.
     pub fn of_stdout() -> Self {
         let (rows, columns) = console::Term::stdout().size();
         Self {
@@ -22,36 +22,36 @@ impl TerminalSize {
     }
 }
 
-/// A block of lines below which the cursor stands.
+/// A block of lines directly above the cursor.
 #[derive(Debug, Default)]
 pub struct Block {
     lines: Vec<String>,
-    /// The lines as they were drawn, cut at the width of that time.
+    /// The lines as last drawn, truncated to the terminal's width at that time.
     drawn: Vec<String>,
 }
 
 impl Block {
-    /// The text that replaces the block by `lines`.
+    /// Returns the output that replaces the block with `lines`.
     pub fn replace(&mut self, lines: Vec<String>, size: TerminalSize) -> String {
         self.lines = lines;
         self.redraw("", size)
     }
 
-    /// The text that puts `line` above the block, where it stays. The terminal breaks a long line.
+    /// Returns the output that prints `line` permanently above the block. The terminal wraps a long line.
     pub fn insert(&mut self, line: &str, size: TerminalSize) -> String {
         self.redraw(&format!("{line}\n"), size)
     }
 
     fn redraw(&mut self, above: &str, size: TerminalSize) -> String {
         let columns = size.columns.max(1);
-        // A terminal that has become narrower has broken the lines that were drawn before.
+        // If the terminal has become narrower, it has wrapped the lines drawn earlier.
         let rows = self.drawn.iter().map(|line| rows_of(line, columns));
         let mut text = match rows.sum::<usize>() {
             0 => String::new(),
             rows => format!("\x1b[{rows}F\x1b[J"),
         };
         text.push_str(above);
-        // The cursor's row is the last one. Rows that have scrolled out of the terminal cannot be drawn anew.
+        // Leave the last row for the cursor. Rows that scroll off the screen cannot be redrawn.
         let shown = self.lines.iter().take(size.rows.saturating_sub(1).max(1));
         self.drawn = shown.map(|line| fit(line, columns)).collect();
         for line in &self.drawn {
@@ -62,7 +62,7 @@ impl Block {
     }
 }
 
-/// The rows that a terminal breaks `line` into. A wide character is never broken, and leaves a column free instead.
+/// Returns the number of rows that `line` wraps into. A wide character that does not fit moves to the next row.
 fn rows_of(line: &str, columns: usize) -> usize {
     let (mut rows, mut used) = (1, 0);
     for c in strip_ansi_codes(line).chars() {
@@ -80,10 +80,10 @@ fn rows_of(line: &str, columns: usize) -> usize {
 mod tests {
     use super::*;
 
-    /// A terminal as far as blocks need one: it breaks what is too long, and knows two codes.
+    /// A minimal terminal emulator that wraps lines and understands two escape codes.
     struct Terminal {
         columns: usize,
-        /// One for each row; the cursor stands at the beginning of the last.
+        /// The text of each row. The cursor is at the start of the last row.
         rows: Vec<String>,
     }
 
@@ -118,7 +118,7 @@ mod tests {
             }
         }
 
-        /// Breaks the lines anew, as terminals do when their window changes; none was longer than a row.
+        /// Rewraps the rows, as a terminal does when resized. Assumes that no line was wrapped before.
         fn narrow(&mut self, columns: usize) {
             let mut narrow = Self::new(columns);
             narrow.print(&self.rows.join("\n"));
@@ -131,7 +131,7 @@ mod tests {
         }
     }
 
-    /// In a terminal of 80 columns each turn left a line behind: the first one was longer, and took two rows.
+    /// Lines wider than the terminal must not leave stale rows behind on each redraw.
     #[test]
     fn a_block_stays_in_its_place_at_any_width() {
         let lines = || {

@@ -1,4 +1,4 @@
-//! The directory, ports and disk of an `up`: checked before anything is started, with errors that say what to do.
+//! Prepares the directory of `up`, and checks ports and disk space before any node starts.
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -15,36 +15,36 @@ use riftmesh_node::leader::settings::{LoopSettings, Preset};
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_storage::format::is_content;
 
-/// Less free space than this and nothing is started.
+/// The free disk space required to start.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-/// The file that makes a directory ours.
+/// The file that stores the layout and marks a directory as belonging to `up`.
 const MARKER: &str = "up.json";
-/// The same while it is written; a full disk may leave it behind.
+/// The temporary name of [`MARKER`] while it is written. A full disk may leave it behind.
 const MARKER_ASIDE: &str = "up.json.new";
 
-/// What an `up` directory remembers, so that the same command resumes.
+/// The settings saved in an `up` directory, so that a later run can resume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterLayout {
     /// Version of this file.
     pub format: u32,
-    /// Nodes that vote.
+    /// The number of voters.
     pub voters: u16,
-    /// Nodes that run jobs.
+    /// The number of workers.
     pub workers: u16,
     /// Jobs each worker runs at once.
     pub slots: u16,
-    /// What is learned.
+    /// The board and number of players to train.
     pub configuration: ConfigurationName,
-    /// How.
+    /// The preset for the training settings.
     pub preset: Preset,
-    /// What differs from the preset.
+    /// Overrides of the preset.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tuning: Tuning,
-    /// Where the workers compute.
+    /// The device that the workers use.
     #[serde(default = "cpu", skip_serializing_if = "is_cpu")]
     pub device: DeviceChoice,
-    /// First port.
+    /// The first node's port. The other nodes use the following ports.
     pub port: u16,
     /// Seed of the run.
     pub seed: u64,
@@ -54,7 +54,7 @@ fn is_default(tuning: &Tuning) -> bool {
     *tuning == Tuning::default()
 }
 
-/// What older directories say nothing of.
+/// The default for files without a `device` field.
 fn cpu() -> DeviceChoice {
     DeviceChoice::Cpu
 }
@@ -64,7 +64,7 @@ fn is_cpu(device: &DeviceChoice) -> bool {
 }
 
 impl ClusterLayout {
-    /// The loop that the nodes are started with.
+    /// Returns the settings of the learning loop.
     pub fn learning(&self) -> LoopSettings {
         let (configuration, seed) = (self.configuration.clone(), Seed(self.seed));
         let preset = LoopSettings::preset(self.preset, configuration, seed);
@@ -75,18 +75,18 @@ impl ClusterLayout {
 /// One node of the layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePlace {
-    /// Such as `v1` or `w1`.
+    /// The node's name, such as `v1` or `w1`.
     pub name: String,
-    /// Votes or works.
+    /// True for a voter, false for a worker.
     pub voter: bool,
-    /// QUIC and HTTP alike.
+    /// The address for both QUIC and HTTP.
     pub address: SocketAddr,
-    /// Its data directory.
+    /// The node's data directory.
     pub dir: PathBuf,
 }
 
 impl NodePlace {
-    /// The file that has what the node says.
+    /// Returns the path of the node's log file.
     pub fn log(&self) -> PathBuf {
         self.dir.with_extension("log")
     }
@@ -94,13 +94,13 @@ impl NodePlace {
 
 /// A checked and locked directory.
 pub struct Prepared {
-    /// What runs in it.
+    /// The effective settings.
     pub layout: ClusterLayout,
-    /// It has been used before.
+    /// True if the directory was used before.
     pub resumed: bool,
     /// The nodes to start.
     pub nodes: Vec<NodePlace>,
-    /// The device of the workers, which is there.
+    /// The workers' device, checked to be available.
     pub device: Backend,
     /// The cluster's credential.
     pub credential: PathBuf,
@@ -108,10 +108,10 @@ pub struct Prepared {
     _lock: File,
 }
 
-/// Checks everything that can be checked before the first process is started.
+/// Locks the directory and runs every check that is possible before the first node starts.
 ///
 /// # Errors
-/// Says what is wrong and what to do about it. Nothing was started; the directory may have been made.
+/// Fails with advice if a check fails. No node has been started, but the directory may have been created.
 pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
     let dir = std::path::absolute(&options.dir)?;
     let saved = read_marker(&dir)?;
@@ -146,7 +146,7 @@ fn unwritable(dir: &Path) -> String {
     )
 }
 
-/// The saved layout, none for a directory that is new or empty.
+/// Returns the saved layout, or `None` if the directory is missing or empty.
 fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
     let marker = dir.join(MARKER);
     match std::fs::read_to_string(&marker) {
@@ -232,7 +232,8 @@ fn check_disk(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Options over what was saved over defaults. What is learned and who votes cannot change within a directory.
+/// Merges options, saved settings and defaults, in that order of precedence. A directory's configuration and number of
+/// voters cannot change.
 fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<ClusterLayout> {
     let cores = std::thread::available_parallelism().map_or(1, |n| n.get() as u16);
     let workers = options.workers.or(saved.map(|s| s.workers)).unwrap_or(1);
@@ -326,8 +327,8 @@ mod tests {
         }
     }
 
-    /// The first of eight free ports that no other test is given. They lie below those that the system gives to
-    /// whoever asks for any, as the tests beside these do all the time.
+    /// Returns the first of eight free ports that no other test gets. They are below the ephemeral range, which
+    /// concurrent tests use.
     fn port() -> u16 {
         static NEXT: AtomicU16 = AtomicU16::new(21_000);
         let room = 8;
@@ -383,7 +384,7 @@ mod tests {
         );
     }
 
-    /// The root of a disk of its own has `lost+found`.
+    /// The root of a new file system contains `lost+found`.
     #[test]
     fn a_new_disk_can_be_used() {
         let disk = tempfile::tempdir().unwrap();

@@ -1,20 +1,19 @@
-//! The logs of the nodes that `up` runs. They are kept short while they are written: a debug log grows by a megabyte a
-//! second.
+//! Rotates the log files of the running nodes, because a debug log grows by a megabyte per second.
 
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A longer log begins anew. Its former content is kept in one old file.
+/// The size above which a log is rotated. One old file is kept.
 const LOG_BYTES_MAX: u64 = 16 << 20;
-/// Time between two looks at how long the logs are.
+/// The interval between size checks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Keeps these logs short until this process ends.
+/// Starts a thread that rotates `logs` until the process exits.
 ///
 /// # Errors
-/// The operating system gives no thread.
+/// Fails if the thread cannot be started.
 pub fn keep_short(logs: Vec<PathBuf>) -> io::Result<()> {
     let look = move || {
         loop {
@@ -30,9 +29,8 @@ pub fn keep_short(logs: Vec<PathBuf>) -> io::Result<()> {
     thread.spawn(look).map(drop)
 }
 
-/// Moves the content of a log of more than `max` bytes to the old file beside it. The log stays the same file, since
-/// processes write to it: they append, and go on at its new end. A line that is written at that very moment may be
-/// lost.
+/// Copies a log larger than `max` bytes to `.log.old` and truncates it. It is not renamed, because processes have it
+/// open for appending. A line written between the copy and the truncation is lost.
 fn shorten(log: &Path, max: u64) -> io::Result<()> {
     if fs::metadata(log)?.len() <= max {
         return Ok(());
@@ -40,7 +38,7 @@ fn shorten(log: &Path, max: u64) -> io::Result<()> {
     let old = log.with_extension("log.old");
     let kept = fs::copy(log, &old);
     if kept.is_err() {
-        // On a full disk the room counts for more than the old lines.
+        // On a full disk, free space matters more than old log lines.
         fs::remove_file(&old).ok();
     }
     OpenOptions::new().write(true).open(log)?.set_len(0)?;
@@ -53,7 +51,6 @@ mod tests {
 
     use super::*;
 
-    /// A log was looked at only when its node started, and grew without a bound until then.
     #[test]
     fn a_log_is_shortened_while_it_is_written() {
         let dir = tempfile::tempdir().unwrap();

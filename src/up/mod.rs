@@ -1,7 +1,6 @@
-//! `riftmesh up`: a cluster of processes on this machine, started, watched, shown and stopped.
+//! `riftmesh up`: starts, supervises, displays and stops a cluster of processes on this machine.
 //!
-//! `up` holds no state of the cluster and decides nothing in it: it starts processes and talks HTTP to them, like any
-//! client.
+//! `up` holds no cluster state and makes no cluster decisions. It talks to the nodes over HTTP like any other client.
 
 mod block;
 mod layout;
@@ -34,10 +33,10 @@ use riftmesh_node::logging::LogSettings;
 use supervise::{NodeCommandLine, Notice, Supervised};
 use view::View;
 
-/// Things nodes have to say that have not been shown yet.
+/// The maximum number of supervisor notices waiting to be shown.
 const NOTICES_MAX: usize = 64;
 
-/// What a person asked for; `None` means as before in this directory, or the default.
+/// The user's options. `None` means the value saved in the directory, or else the default.
 #[derive(Debug, Clone)]
 pub struct UpOptions {
     pub dir: PathBuf,
@@ -53,7 +52,7 @@ pub struct UpOptions {
 }
 
 impl UpOptions {
-    /// Nothing asked for but a directory.
+    /// Returns options with only the directory set.
     #[cfg(test)]
     pub fn in_dir(dir: PathBuf) -> Self {
         Self {
@@ -71,7 +70,7 @@ impl UpOptions {
     }
 }
 
-/// When to leave.
+/// The condition on which `up` exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
     /// On Ctrl-C.
@@ -82,12 +81,12 @@ pub enum Until {
     FirstVerdict,
 }
 
-/// Runs the cluster. True if everything asked for was done and every node left by itself.
+/// Runs the cluster. Returns true if any requested report is complete and every node stopped gracefully.
 ///
 /// # Errors
-/// Something was wrong before the start, or a node could not be started. Nothing is left running.
+/// Fails if a startup check fails or a node cannot be started. Nothing is left running.
 pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
-    // The nodes inherit it, and would say what is wrong with it in their logs alone.
+    // Validate the log settings here, because the nodes inherit them and would report errors only in their log files.
     LogSettings::from_environment()?;
     let prepared = layout::prepare(options)?;
     riftmesh_node::make_credential(&prepared.credential)?;
@@ -98,7 +97,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     welcome(&prepared);
     let outcome = watch(&prepared, until, &interrupts, &noticed);
     talk("leaving: telling the nodes to stop");
-    // Workers first: they give their jobs back while there is still a leader to take them.
+    // Stop the workers first, so that they can return their jobs while there is still a leader.
     let (voters, workers) = nodes;
     let clean = [stop_all(workers), stop_all(voters)];
     let clean = clean.iter().all(|left| *left);
@@ -112,7 +111,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     outcome.map(|done| done && clean)
 }
 
-/// Stops nodes together. True if all left by themselves.
+/// Stops the nodes concurrently. Returns true if none had to be killed.
 fn stop_all(nodes: Vec<Supervised>) -> bool {
     let since = Instant::now();
     nodes.iter().for_each(Supervised::request_stop);
@@ -120,7 +119,7 @@ fn stop_all(nodes: Vec<Supervised>) -> bool {
     left.iter().all(|left| *left)
 }
 
-/// Starts every node: the voters, and the workers.
+/// Starts every node. Returns the voters and the workers.
 fn start(
     prepared: &Prepared,
     notices: &SyncSender<Notice>,
@@ -214,14 +213,14 @@ fn welcome(prepared: &Prepared) {
     talk("Ctrl-C leaves; kill -9 anything you like: it comes back");
 }
 
-/// Commands for another terminal that ask the node at `first`, with explanations if there is room.
+/// Returns example commands that query the node at `first`, with explanations if they fit.
 fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     let exe = std::env::current_exe();
     let program = exe.map_or_else(
         |_| "riftmesh".to_owned(),
         |exe| program::typed(&exe, std::env::var_os("PATH").as_deref()),
     );
-    // Without an address commands ask the usual ports, unless the variable says otherwise there, as it may do here.
+    // Omit `--addr` only if the default works: the port is the default and RIFTMESH_ADDR does not override it.
     let is_usual = first.port() == 7_700 && std::env::var_os("RIFTMESH_ADDR").is_none();
     let addr = match is_usual {
         true => String::new(),
@@ -247,7 +246,7 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     lines.chain([curl]).collect()
 }
 
-/// Shows the cluster until it is time to leave, then reports. True if the report is complete.
+/// Displays the cluster until `until` is met, then runs the report. Returns false if the report is incomplete.
 fn watch(
     prepared: &Prepared,
     until: Until,

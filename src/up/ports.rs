@@ -1,4 +1,4 @@
-//! Whether the ports of an `up` are free.
+//! Checks that the ports `up` needs are free.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -8,14 +8,13 @@ use anyhow::Context;
 
 use super::layout::NodePlace;
 
-/// How long nodes of an earlier `up` in the same directory may take to leave.
+/// The time allowed for the nodes of a previous `up` to exit.
 const LEAVING_MAX: Duration = Duration::from_secs(15);
 
-/// Checks all ports. Nodes of an `up` that was killed a moment ago are still leaving: where there was one before, they are given
-/// time.
+/// Checks all ports. When resuming, retries for a while, because the nodes of a killed `up` may still be shutting down.
 ///
 /// # Errors
-/// Somebody else uses one; says which, and what to do.
+/// Fails if a port is in use.
 pub fn check(nodes: &[NodePlace], is_resumed: bool) -> anyhow::Result<()> {
     let patience = match is_resumed {
         true => LEAVING_MAX,
@@ -32,7 +31,7 @@ pub fn check(nodes: &[NodePlace], is_resumed: bool) -> anyhow::Result<()> {
     }
 }
 
-/// Listens there for a moment, over TCP and UDP.
+/// Briefly binds `address` with TCP and UDP.
 pub(super) fn try_out(address: SocketAddr) -> io::Result<()> {
     TcpListener::bind(address)?;
     UdpSocket::bind(address).map(drop)

@@ -1,18 +1,18 @@
-//! What to type in another terminal to run this very program.
+//! Finds the shell command that runs this executable.
 
 use std::ffi::OsStr;
 use std::path::Path;
 
-/// The name under which shells find this program, if one does.
+/// The executable's name on the search path.
 const NAME: &str = "riftmesh";
 
-/// `riftmesh` where the search path `path` leads to `exe`, and else `exe` itself, as a shell takes it.
+/// Returns `riftmesh` if the search path `path` resolves it to `exe`, otherwise the shell-quoted path of `exe`.
 pub fn typed(exe: &Path, path: Option<&OsStr>) -> String {
     let folders = path.into_iter().flat_map(std::env::split_paths);
     let found = folders
         .map(|dir| dir.join(NAME))
         .find(|file| file.is_file());
-    // Another build of that name would answer in other words, or not at all.
+    // Another build with the same name may be incompatible.
     let same = |file: &Path| std::fs::canonicalize(file).ok() == std::fs::canonicalize(exe).ok();
     match found.is_some_and(|found| same(&found)) {
         true => NAME.to_owned(),
@@ -34,7 +34,7 @@ mod tests {
 
     use super::*;
 
-    /// Whoever built it with cargo and did nothing else can type what `up` prints: it said `riftmesh status`, and no shell knew that.
+    /// The commands that `up` prints must work even if the binary is not on the search path.
     #[test]
     fn what_is_printed_can_be_typed() {
         let desk = tempfile::tempdir().unwrap();

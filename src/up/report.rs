@@ -1,4 +1,4 @@
-//! The report of an `up`: matches that are run as jobs in the cluster, printed with Wilson intervals.
+//! The report of `up`: runs evaluation matches as cluster jobs and prints the results with Wilson intervals.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -15,22 +15,22 @@ use riftmesh_api::orders::Order;
 use riftmesh_node::job::judge::seating;
 use riftmesh_node::leader::settings::LoopSettings;
 
-/// Games of each match of the final report.
+/// The number of games per match in the final report.
 const FINAL_GAMES: u32 = 200;
-/// Games of the check after five minutes.
+/// The number of games in the early check.
 const EARLY_GAMES: u32 = 100;
-/// When that is.
+/// The time of the early check.
 const EARLY_AT: Duration = Duration::from_secs(300);
-/// The budget named by the acceptance of the loop.
+/// The search budget at which the champion must meet its goal against random play.
 const STRONG_SIMULATIONS: u32 = 32;
 /// The final report gives up after this long.
 const PATIENCE: Duration = Duration::from_secs(1_800);
 
-/// What matches are to show.
+/// The target results printed next to each match.
 struct Goals {
     /// The champion with a search, against random play.
     strong: &'static str,
-    /// Its bare policy against random play.
+    /// The champion's policy without search, against random play.
     bare: &'static str,
 }
 
@@ -52,12 +52,12 @@ impl Goals {
 /// A match being played for the report.
 struct Match {
     label: String,
-    /// What is to be seen in the result.
+    /// The goal printed next to the result.
     remark: String,
     jobs: Vec<JobId>,
 }
 
-/// What has been asked for so far.
+/// Tracks the matches requested for the report.
 pub struct Report {
     settings: LoopSettings,
     players: usize,
@@ -68,11 +68,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// Nothing asked for yet.
     pub fn new(settings: LoopSettings) -> Self {
         let configuration = Configuration::try_from(&settings.configuration);
         Self {
-            // Of what the rules do not know nothing is played.
+            // No games are played for an unknown configuration, so this default is never used.
             players: configuration.map_or(2, Configuration::players),
             settings,
             run: riftmesh_base::time::wall_clock().0,
@@ -81,7 +80,7 @@ impl Report {
         }
     }
 
-    /// Asks for, and later gives, the check after five minutes.
+    /// Requests the early check once it is due, and returns its result line once it has finished.
     pub fn advance(
         &mut self,
         elapsed: Duration,
@@ -121,7 +120,7 @@ impl Report {
         }
     }
 
-    /// Plays the final matches and prints them. True if all were played. An interrupt ends it.
+    /// Plays and prints the final matches, unless interrupted. Returns true if all were played.
     pub fn finish(
         &self,
         asker: &Asker,
@@ -222,7 +221,7 @@ impl Report {
             }
         }
         for job in waiting.iter().flat_map(|one| &one.jobs) {
-            // Those that are done refuse it, and the cluster may be gone: neither matters to somebody who leaves.
+            // Ignore errors on exit: finished jobs refuse the order, and the cluster may be gone.
             let order = Order::CancelJob(*job);
             drop(asker.order(asker.new_id(&order), &order));
         }
@@ -238,7 +237,7 @@ impl Report {
         opponent: Player,
         games: u32,
     ) -> anyhow::Result<Match> {
-        // With two players it is always half of the games.
+        // With two players chance is always 50 %, so it is not printed.
         let chance = seating(&candidate, &opponent).chance(self.players);
         let remark = match self.players {
             2 => goal.to_owned(),
@@ -251,7 +250,7 @@ impl Report {
             games,
             key: format!("report/{}/{label}", self.run),
         };
-        // Repeating is safe: the key names the match.
+        // Retrying is safe, because the key deduplicates the match.
         let mut last = None;
         for _ in 0..5 {
             match asker.post::<Vec<JobId>>("/v1/matches", &request) {
@@ -272,7 +271,7 @@ impl Report {
     }
 }
 
-/// The champion at a budget, or the untrained network if there is none.
+/// Returns the champion with this search budget, or the untrained network if there is no champion.
 fn champion(progress: &ProgressAnswer, simulations: u32) -> Player {
     match &progress.champion {
         Some(champion) => Player::Model {
@@ -295,11 +294,11 @@ fn progress(asker: &Asker, interrupts: &Receiver<()>) -> Option<ProgressAnswer> 
     None
 }
 
-/// Wins and losses of a match once all its jobs are done.
+/// Returns a match's wins and losses, or `None` until all its jobs are done.
 fn results(asker: &Asker, wanted: &Match) -> anyhow::Result<Option<(u32, u32)>> {
     let (mut wins, mut losses) = (0, 0);
     for id in &wanted.jobs {
-        // No answer now is not an end: the cluster may be electing.
+        // Try again later, because the cluster may be electing a leader.
         let Ok(envelope) = asker.get::<JobRecord>(&format!("/v1/jobs/{id}")) else {
             return Ok(None);
         };

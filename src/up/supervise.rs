@@ -1,4 +1,4 @@
-//! Each node in a process of its own, restarted with back-off when it dies, told to leave by closing its stdin.
+//! Runs each node in its own process, restarts it with backoff when it exits, and stops it by closing its stdin.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -16,36 +16,35 @@ use riftmesh_node::exit_evidence::Supervision;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
-/// A node that ran this long has earned a fresh back-off.
+/// The backoff is reset after a node has run this long.
 const SETTLED: Duration = Duration::from_secs(30);
-/// How long a node may take to leave.
+/// The time a node gets to shut down before it is killed.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
 
-/// Something a supervisor has to say.
+/// A supervisor's message to the user.
 #[derive(Debug)]
 pub struct Notice {
     /// The node's name.
     pub node: String,
-    /// What happened.
+    /// A description of the event.
     pub text: String,
 }
 
-/// How to start one node.
+/// Everything needed to start one node.
 #[derive(Debug, Clone)]
 pub struct NodeCommandLine {
-    /// For people.
+    /// The node's display name.
     pub name: String,
-    /// This binary.
+    /// The path of this binary, used as `argv[0]`.
     pub exe: PathBuf,
-    /// Its arguments.
     pub args: Vec<String>,
-    /// Where its stdout and stderr go.
+    /// The file that receives the node's stdout and stderr.
     pub log: PathBuf,
-    /// What its peers are told by when it dies.
+    /// Used to notify the node's peers if it crashes.
     pub supervision: Supervision,
 }
 
-/// A node process and the thread that looks after it.
+/// A node process and its supervisor thread.
 pub struct Supervised {
     name: String,
     lifeline: Arc<Mutex<Option<ChildStdin>>>,
@@ -59,7 +58,7 @@ impl Supervised {
     /// Starts a node and keeps it running until [`Supervised::request_stop`].
     ///
     /// # Errors
-    /// The first start failed.
+    /// Fails if the supervisor thread cannot be started.
     pub fn start(command: NodeCommandLine, notices: SyncSender<Notice>) -> anyhow::Result<Self> {
         let name = command.name.clone();
         let lifeline = Arc::new(Mutex::new(None));
@@ -87,7 +86,7 @@ impl Supervised {
         })
     }
 
-    /// Tells the node to leave and not to be restarted. Returns at once.
+    /// Asks the node to shut down and disables restarts. Does not block.
     pub fn request_stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         if self.wake.try_send(()).is_err() {
@@ -96,7 +95,7 @@ impl Supervised {
         lock(&self.lifeline).take();
     }
 
-    /// Waits until the node is gone, killing it if it takes too long. True if it left by itself.
+    /// Waits for the node to exit, and kills it after a timeout. Returns true if it exited by itself.
     pub fn wait(self, since: Instant) -> bool {
         while !self.thread.is_finished() && since.elapsed() < LEAVE_MAX {
             std::thread::park_timeout(Duration::from_millis(20));
@@ -111,7 +110,7 @@ impl Supervised {
     }
 }
 
-/// The thread's own side.
+/// The state owned by the supervisor thread.
 struct Keeper {
     command: NodeCommandLine,
     lifeline: Arc<Mutex<Option<ChildStdin>>>,
@@ -161,20 +160,20 @@ impl Keeper {
             .and_then(rustix::process::Pid::from_raw);
         *lock(&self.lifeline) = child.stdin.take();
         if self.stopping() {
-            // The request came while the process was being started and found nothing to close.
+            // The stop request arrived during the spawn, before there was a stdin to close.
             lock(&self.lifeline).take();
         }
         let status = child.wait();
-        // Under the lock, so that nobody signals a number that belongs to somebody else by now.
+        // Clear the pid so that it is not signalled after the system has reused it.
         *lock(&self.pid) = None;
         lock(&self.lifeline).take();
         status.context("cannot wait for the process")
     }
 
-    /// The node died without a goodbye; says it in its place, so that nobody waits for it.
+    /// Announces the crashed node's departure on its behalf, so that its peers need not wait for a timeout.
     fn testify(&self) {
         if let Err(error) = self.command.supervision.testify() {
-            // Its peers find out by themselves.
+            // The peers will still detect the failure themselves.
             tracing::debug!(
                 error = format!("{error:#}"),
                 node = self.command.name,
@@ -202,20 +201,20 @@ impl Keeper {
 }
 
 fn spawn(command: &NodeCommandLine) -> anyhow::Result<Child> {
-    // The log is shortened while it is written (`logs.rs`), so every writer has to append.
+    // Open in append mode, because `logs.rs` truncates the file while it is in use.
     let log = OpenOptions::new()
         .create(true)
         .append(true)
         .open(&command.log)
         .with_context(|| format!("cannot write the log {}", command.log.display()))?;
-    // This very program, also when its file was deleted or replaced since.
+    // /proc/self/exe works even if the binary has since been deleted or replaced.
     Command::new("/proc/self/exe")
         .arg0(&command.exe)
         .args(&command.args)
         .stdin(Stdio::piped())
         .stdout(log.try_clone()?)
         .stderr(log)
-        // A Ctrl-C in the terminal is for `up`, which lets the nodes leave one after another.
+        // A separate process group keeps Ctrl-C away from the nodes, so that `up` can stop them in order.
         .process_group(0)
         .spawn()
         .with_context(|| format!("cannot start {}", command.exe.display()))
@@ -224,7 +223,7 @@ fn spawn(command: &NodeCommandLine) -> anyhow::Result<Child> {
 fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("left with code {code}"),
-        // The kernel ends processes with this signal, without a word, when memory runs out.
+        // The kernel's OOM killer uses this signal.
         (None, Some(9)) => "was killed by signal 9: by `kill -9`, or for want of memory".to_owned(),
         (None, Some(signal)) => format!("was killed by signal {signal}"),
         (None, None) => "ended".to_owned(),
@@ -239,7 +238,6 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// With too little memory a node was "killed by signal 9" again and again, without a hint at the cause.
     #[test]
     fn a_node_that_was_killed_may_have_lacked_memory() {
         assert!(describe(ExitStatus::from_raw(9)).contains("memory"));

@@ -8,15 +8,15 @@ use crate::cli::{data, leader_line, rating, write};
 use riftmesh_api::answers::{ProgressAnswer, StatusAnswer};
 use riftmesh_base::Millis;
 
-/// Rates are measured over this much of the past.
+/// The time window over which rates are measured.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
-/// Time between two plain lines.
+/// The interval between status lines if stdout is not a terminal.
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
 
-/// Problems of a new cluster are shown after this time if it still has no leader.
+/// A new cluster's problems are hidden until it has a leader or this time has passed.
 const FOUNDING: Duration = Duration::from_secs(15);
 
-/// What is on the screen.
+/// The state of the live view.
 pub struct View {
     /// The redrawn lines of a terminal. Without a terminal the view prints plain lines.
     block: Option<Block>,
@@ -24,12 +24,12 @@ pub struct View {
     last_plain: Option<Instant>,
     verdicts_shown: Option<usize>,
     answered: bool,
-    /// There has been a leader.
+    /// True once a leader has been confirmed.
     led: bool,
 }
 
 impl View {
-    /// A view on a terminal, or on a pipe.
+    /// Creates a view for a terminal or a pipe.
     pub fn new(terminal: bool) -> Self {
         Self {
             block: terminal.then(Block::default),
@@ -41,12 +41,12 @@ impl View {
         }
     }
 
-    /// How long to wait before asking again.
+    /// Returns the polling interval.
     pub fn pause(&self) -> Duration {
         Duration::from_secs(1)
     }
 
-    /// A line that stays: something happened.
+    /// Prints a permanent line about an event.
     pub fn event(&mut self, line: &str) {
         match &mut self.block {
             Some(block) => write(&block.insert(line, TerminalSize::of_stdout())),
@@ -54,7 +54,7 @@ impl View {
         }
     }
 
-    /// Shows the state of the cluster, or why it cannot be had.
+    /// Shows the cluster's status, or the error from fetching it.
     pub fn show(&mut self, elapsed: Duration, status: Result<&StatusAnswer, String>) {
         if let Ok(status) = &status {
             self.answered = true;
@@ -89,7 +89,7 @@ impl View {
         }
     }
 
-    /// Why there is nothing to show; before the first answer that is no news.
+    /// Formats a failed status request. Failures before the first response are expected and shown as waiting.
     fn silence(&self, error: &str) -> String {
         if self.answered {
             error.replace('\n', " ")
@@ -98,7 +98,7 @@ impl View {
         }
     }
 
-    /// Prints each verdict once; those from before this `up` only as a count.
+    /// Prints each new verdict once, and skips verdicts from before this run.
     fn verdicts(&mut self, status: &StatusAnswer) {
         let Some(progress) = status.progress.first() else {
             return;
@@ -129,7 +129,7 @@ impl View {
         }
     }
 
-    /// The problems that are worth showing. A cluster that is being founded has many, and they pass.
+    /// Returns the problems to show, hiding the transient problems of a cluster that is still forming.
     fn problems<'a>(&self, elapsed: Duration, status: &'a StatusAnswer) -> &'a [String] {
         match self.led || elapsed >= FOUNDING {
             true => &status.problems,
@@ -137,7 +137,7 @@ impl View {
         }
     }
 
-    /// The block of a terminal.
+    /// Formats the status for a terminal.
     fn lines(&self, elapsed: Duration, status: &StatusAnswer) -> Vec<String> {
         let clock = Millis::from(elapsed);
         let (leader, quorum) = match (self.led, status.quorum.confirmed) {
@@ -180,7 +180,7 @@ impl View {
         lines
     }
 
-    /// One line for a pipe.
+    /// Formats the status as one line for a pipe.
     fn line(&self, elapsed: Duration, status: &StatusAnswer) -> String {
         let clock = Millis::from(elapsed);
         let leader = match (&status.leader.name, status.leader.confirmed) {
@@ -233,7 +233,7 @@ fn champion(progress: &ProgressAnswer) -> String {
     )
 }
 
-/// Heads worth a person's attention; a policy's loss says nothing without its target's entropy.
+/// The losses shown. The policy loss is only meaningful next to its target's entropy.
 const HEADS: [&str; 3] = ["policy", "policy_entropy", "value"];
 
 fn losses(progress: &ProgressAnswer) -> String {

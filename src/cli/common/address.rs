@@ -12,7 +12,7 @@ use riftmesh_api::client::parse_addresses;
 /// The default addresses: those of `riftmesh up`, and of a node that was started by hand.
 pub const LOCAL_NODES: &str = "127.0.0.1:7700,127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
 
-/// Reads a list of addresses, so that a wrong one is a mistake on the command line and no silent cluster.
+/// Parses a list of addresses, so that an invalid address is a usage error rather than an unreachable cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct AddressParser;
 
@@ -37,7 +37,7 @@ impl TypedValueParser for AddressParser {
     ) -> Result<String, Error> {
         let text = value.to_string_lossy();
         let name = match source {
-            // An empty variable is as good as none.
+            // An empty variable counts as unset.
             ValueSource::EnvVariable if text.trim().is_empty() => return Ok(LOCAL_NODES.to_owned()),
             ValueSource::EnvVariable => "RIFTMESH_ADDR",
             _ => "--addr",

@@ -1,10 +1,10 @@
-//! Dates for people, in their own time zone.
+//! Formats dates and times for display.
 
 use chrono::{DateTime, Local};
 use riftmesh_base::Millis;
 
-/// A date of an answer in local time, such as `2026-12-24 21:30:57`. The cluster's own time `at`, if it has no date: it did
-/// not keep any then, or the node that answers is of an older build.
+/// Formats an RFC 3339 `date` in local time, such as `2026-12-24 21:30:57`. Falls back to the cluster time `at` if the
+/// date is missing, because none was recorded or the responding node runs an older build.
 pub fn when(date: Option<&str>, at: Millis) -> String {
     let date = date.and_then(|date| DateTime::parse_from_rfc3339(date).ok());
     match date {
@@ -20,7 +20,7 @@ pub fn when(date: Option<&str>, at: Millis) -> String {
 mod tests {
     use super::*;
 
-    /// The zone is that of the machine, so only what does not depend on it is compared.
+    /// The time zone is the machine's, so only the parts that do not depend on it are compared.
     #[test]
     fn what_has_no_date_has_its_cluster_time() {
         let date = when(Some("2026-12-24T20:30:57Z"), Millis(5_000));

@@ -1,4 +1,4 @@
-//! JSON that people write: read in one way wherever they bring it, with the place and the cause of what is wrong.
+//! Parses hand-written JSON and reports the position and cause of each error.
 
 use std::fmt::{self, Display, Formatter};
 use std::ops::Range;
@@ -7,14 +7,14 @@ use serde::de::{DeserializeOwned, IgnoredAny, Unexpected};
 use serde_json::Value;
 use serde_json::error::Category;
 
-/// A mistake in a JSON text.
+/// An error in a JSON text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JsonMistake {
-    /// Its line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The character in the line, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// What is wrong, and what to do about it where that is known.
+    /// The problem, with advice on fixing it if there is any.
     pub cause: String,
 }
 
@@ -30,27 +30,27 @@ impl Display for JsonMistake {
 
 impl std::error::Error for JsonMistake {}
 
-/// Reads the one value that `text` is.
+/// Parses `text` as a single value.
 ///
 /// # Errors
-/// The first mistake.
+/// Returns the first error in the text.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, JsonMistake> {
     parse_part(text, 0..text.len())
 }
 
-/// Reads the value at `part` of `text`. Places are told as they are in the whole text.
+/// Parses the value in the byte range `part` of `text`.
 ///
 /// # Errors
-/// The first mistake.
+/// Returns the first error, with its position in the whole text.
 pub fn parse_part<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, JsonMistake> {
     let own = &text[part.clone()];
     serde_json::from_str(own).map_err(|error| mistake(text, part, &error))
 }
 
-/// The places of the values of `text`: those of one array, or one after the other.
+/// Returns the byte ranges of the values in `text`, which is an array or a sequence of values.
 ///
 /// # Errors
-/// The first mistake in the form of the text. Whether the values make sense is for [`parse_part`] to say.
+/// Returns the first syntax error. [`parse_part`] checks the values themselves.
 pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
     let skip = |at: usize| text.len() - text[at..].trim_ascii_start().len();
     let mut at = skip(0);
@@ -87,7 +87,7 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
     }
 }
 
-/// The mistake at the byte `at` of `text`.
+/// Creates an error at byte offset `at` of `text`.
 fn at_place(text: &str, at: usize, cause: impl Into<String>) -> JsonMistake {
     let before = &text[..text.floor_char_boundary(at)];
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);
@@ -98,7 +98,7 @@ fn at_place(text: &str, at: usize, cause: impl Into<String>) -> JsonMistake {
     }
 }
 
-/// Turns the `error` in a `part` of `text` into one that names the cause and the place in the whole text.
+/// Converts serde's `error` for a `part` of `text`, adding advice and the position in the whole text.
 fn mistake(text: &str, part: Range<usize>, error: &serde_json::Error) -> JsonMistake {
     let own = &text[part.clone()];
     let lines = own
@@ -140,13 +140,13 @@ fn mistake(text: &str, part: Range<usize>, error: &serde_json::Error) -> JsonMis
     at_place(text, part.start + within, advice)
 }
 
-/// A mistake in the meaning of a value, with the names of the fields that have this value. If it is one, the mistake is
-/// told to be there.
+/// Creates the error for an invalid value, naming the fields that have this value. If there is only one such field, the
+/// error points to it.
 fn in_fields(text: &str, start: usize, within: usize, own: &str, cause: &str) -> JsonMistake {
     let mut fields = Vec::new();
-    // Behind this word stand the right values.
+    // The text after "expected" lists the valid values.
     let found = cause.split("expected").next().unwrap_or(cause);
-    // The name of a field is no value.
+    // An error about a field's name quotes no value.
     if !found.contains(" field `")
         && let Ok(value) = serde_json::from_str(own)
     {
@@ -166,7 +166,7 @@ fn in_fields(text: &str, start: usize, within: usize, own: &str, cause: &str) ->
     at_place(text, start + place.unwrap_or(within), cause)
 }
 
-/// Adds the paths of all fields of `value` whose value `found` tells of, such as `payload.games`.
+/// Collects the paths, such as `payload.games`, of the fields whose value is quoted in the message `found`.
 fn find_fields(value: &Value, found: &str, path: &str, fields: &mut Vec<String>) {
     let told = match value {
         Value::Object(inner) => {

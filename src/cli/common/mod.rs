@@ -1,4 +1,4 @@
-//! What several commands share.
+//! Helpers shared between command families.
 
 pub mod address;
 pub mod dates;

@@ -1,4 +1,4 @@
-//! Sends an operator's order and prints what became of it.
+//! Sends an operator's order and prints the outcome.
 
 use anyhow::ensure;
 use clap::Args;
@@ -10,11 +10,11 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 
-/// Whom to tell, how to print the answer, and whether it is said for the first time.
+/// Options shared by all commands that send an order.
 #[derive(Debug, Clone, Args)]
 pub struct OrderArgs {
-    /// The same order again whose outcome was not known, under the id that was printed then. It is done once, and you are
-    /// told what came of it
+    /// Retry a command whose outcome was unknown, using the id it printed. The change is applied only once and its
+    /// result is shown
     #[arg(long, value_name = "ID")]
     pub repeat: Option<OrderId>,
     #[command(flatten)]
@@ -22,10 +22,10 @@ pub struct OrderArgs {
 }
 
 impl OrderArgs {
-    /// Whether `--repeat`, if it is there, can be meant: its id names one order.
+    /// Checks that `--repeat` is only used with a single order, because its id identifies one order.
     ///
     /// # Errors
-    /// A command that gives several `orders` was to be repeated.
+    /// Fails if `--repeat` is given and `orders` is not 1.
     pub fn check_repeat(&self, orders: usize) -> anyhow::Result<()> {
         ensure!(
             self.repeat.is_none() || orders == 1,
@@ -35,7 +35,7 @@ impl OrderArgs {
     }
 }
 
-/// What is printed with `--json` when it is not known what became of an order.
+/// The `--json` output for an order whose outcome is unknown.
 #[derive(Debug, Serialize)]
 struct NotKnown<'a> {
     outcome: &'static str,
@@ -43,10 +43,10 @@ struct NotKnown<'a> {
     why: &'a str,
 }
 
-/// Has `order` carried out and prints what `words` makes of the answer.
+/// Sends `order` and prints the response as formatted by `words`.
 ///
-/// A node that does not answer in time may still have done it, so the next one is asked for the very same order: the
-/// cluster knows it by its number and does it once. So it does when the order is typed again under its id.
+/// A node that times out may still have applied the order, so the retry at the next node uses the same id and the
+/// cluster deduplicates it. `--repeat` relies on the same mechanism.
 pub fn order(
     args: &OrderArgs,
     order: Order,
@@ -86,7 +86,7 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
     Ok(Exit::NotKnown)
 }
 
-/// Has `order` carried out for a command that finds out by itself how far it got when it is typed again.
+/// Sends `order` under a new id, for commands that detect their own progress when rerun and so need no `--repeat`.
 ///
 /// # Errors
 /// See [`CallFailure`].
@@ -95,12 +95,12 @@ pub fn place(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskEr
     asker.order(asker.new_id(&order), &order)
 }
 
-/// The answer in the cluster's own words.
+/// Returns the cluster's own description of the outcome.
 pub fn said(answer: &OrderAnswer) -> String {
     answer.said.clone()
 }
 
-/// Says why there is no answer, and gives the exit code for that.
+/// Prints a failed request's error with advice, and returns the matching exit code.
 pub fn failed(error: &AskError) -> Exit {
     talk(&format!("error: {error}"));
     match error {
@@ -140,7 +140,8 @@ mod tests {
         order(&line.order, given, said)
     }
 
-    /// "Not known" has an exit code of its own, so that no script takes it for "nobody was there" and enters a job twice.
+    /// An unknown outcome has its own exit code, so that a script does not mistake it for "unreachable" and submit a
+    /// job twice.
     #[test]
     fn an_unknown_outcome_is_no_refusal() {
         let cancel = Order::CancelJob(JobId::default());

@@ -1,4 +1,4 @@
-//! Printing: data to stdout, talk to stderr, colour only where a person looks.
+//! Terminal output. Data goes to stdout and messages to stderr; colour is used only on a terminal.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -12,17 +12,17 @@ use serde::Serialize;
 use crate::cli::Exit;
 use riftmesh_api::answers::Envelope;
 
-/// The first error of stdout. After it nothing more is written there.
+/// The first error from writing to stdout. Once it is set, further output is dropped.
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
-/// Writes a line of data. An error is told at the end of the program, by [`finish`].
+/// Writes a line to stdout. [`finish`] reports any write error when the program ends.
 pub fn data(line: &str) {
     let line = for_reader(line, io::stdout().is_terminal());
     write(&format!("{line}\n"));
 }
 
-/// The same text, without what would steer a terminal if a person reads it: errors of jobs and zones of machines were
-/// written by others. Line breaks, tabs and colours stay. A program gets every byte.
+/// Escapes control characters for a terminal, because text such as job errors and zone names is untrusted. Line breaks,
+/// tabs and colours are kept. Piped output is unchanged.
 fn for_reader(text: &str, is_person: bool) -> Cow<'_, str> {
     let stays = |c: char| is_printable(c) || c == '\n' || c == '\t';
     if !is_person || text.chars().all(stays) {
@@ -41,7 +41,7 @@ fn for_reader(text: &str, is_person: bool) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// The length of the code for a colour with which `text` begins, such as `\x1b[31m`.
+/// Returns the length of the colour escape code, such as `\x1b[31m`, at the start of `text`.
 fn colour_code(text: &str) -> Option<usize> {
     let parameters = text.strip_prefix("\x1b[")?;
     let end = parameters.find(|c: char| !c.is_ascii_digit() && c != ';')?;
@@ -50,7 +50,7 @@ fn colour_code(text: &str) -> Option<usize> {
         .then_some(text.len() - parameters.len() + end + 1)
 }
 
-/// Writes text as it is to stdout, at once.
+/// Writes `text` to stdout unescaped, and flushes.
 pub fn write(text: &str) {
     if is_open() {
         let mut out = io::stdout().lock();
@@ -58,12 +58,12 @@ pub fn write(text: &str) {
     }
 }
 
-/// Whether stdout still takes output. Commands that only show something end when it does not.
+/// True if stdout still accepts output. Read-only commands exit once it does not.
 pub fn is_open() -> bool {
     STDOUT_ERROR.get().is_none()
 }
 
-/// Remembers what became of something that was written to stdout.
+/// Records the result of a write to stdout.
 pub fn note(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         // Later errors follow from the first.
@@ -71,8 +71,8 @@ pub fn note(outcome: io::Result<()>) {
     }
 }
 
-/// The exit code of a command that ended with `exit`: it has failed if its output got lost. A reader that has gone,
-/// such as `head`, has seen enough; that is no failure.
+/// Flushes stdout and returns the final exit code: success becomes failure if output was lost. A broken pipe, as with
+/// `head`, is not a failure.
 pub fn finish(exit: Exit) -> Exit {
     note(io::stdout().flush());
     let lost = STDOUT_ERROR.get();
@@ -86,7 +86,7 @@ pub fn finish(exit: Exit) -> Exit {
     }
 }
 
-/// Writes a line of talk.
+/// Writes a line to stderr.
 pub fn talk(line: &str) {
     let line = for_reader(line, io::stderr().is_terminal());
     if let Err(error) = writeln!(io::stderr(), "{line}") {
@@ -94,21 +94,21 @@ pub fn talk(line: &str) {
     }
 }
 
-/// Prints an answer as JSON, with its envelope.
+/// Prints `value` as JSON.
 ///
 /// # Errors
-/// Never for the types used here.
+/// Fails if serialization fails, which the types used here never do.
 pub fn json<T: Serialize>(value: &T) -> anyhow::Result<()> {
     data(&serde_json::to_string_pretty(value)?);
     Ok(())
 }
 
-/// The line below every human answer: who said it and how fresh it is.
+/// Prints the footer of a human-readable response; see [`source`].
 pub fn freshness<T>(envelope: &Envelope<T>) {
     data(&paint(Colour::Dim, &source(envelope)));
 }
 
-/// Who gave an answer and how fresh it is.
+/// Describes which node responded and how up to date it is.
 pub fn source<T>(envelope: &Envelope<T>) -> String {
     let known = [
         envelope.applied_index.map(|at| format!("index {at}")),
@@ -125,7 +125,7 @@ pub fn source<T>(envelope: &Envelope<T>) -> String {
     parts.join(", ")
 }
 
-/// Such as `1 verdict` and `2 verdicts`.
+/// Formats a count with its noun, such as `1 verdict` or `2 verdicts`.
 pub fn count(number: usize, thing: &str) -> String {
     match number {
         1 => format!("1 {thing}"),
@@ -133,22 +133,22 @@ pub fn count(number: usize, thing: &str) -> String {
     }
 }
 
-/// The few colours in use.
+/// A text style.
 #[derive(Debug, Clone, Copy)]
 pub enum Colour {
-    /// Good.
+    /// A healthy state.
     Green,
-    /// Worth a look.
+    /// A warning.
     Yellow,
-    /// Bad.
+    /// A failure.
     Red,
-    /// Not important.
+    /// Secondary information.
     Dim,
-    /// Important.
+    /// Emphasized text.
     Bold,
 }
 
-/// The text that clears a terminal and shows these lines, each cut at its width.
+/// Returns text that clears the terminal and shows `lines`, truncated to the terminal's size.
 pub fn page(lines: &[String]) -> String {
     let (rows, columns) = console::Term::stdout().size();
     let shown = lines.iter().take(usize::from(rows.max(2)) - 1);
@@ -159,9 +159,9 @@ pub fn page(lines: &[String]) -> String {
         .collect()
 }
 
-/// `line` cut so that it takes one row of a terminal. Colours stay.
+/// Truncates `line` to one terminal row, keeping colours.
 pub fn fit(line: &str, columns: usize) -> String {
-    // The width of a tab is not known, and a line end would make two rows.
+    // A tab has no known width, and a line break would start a second row.
     let plain = |c: char| match c {
         '\x1b' => c,
         _ if c.is_control() => ' ',
@@ -171,14 +171,14 @@ pub fn fit(line: &str, columns: usize) -> String {
     console::truncate_str(&line, columns, "…").into_owned()
 }
 
-/// Whether stdout is a terminal that understands escape codes.
+/// True if stdout is a terminal that understands escape codes.
 pub fn is_screen() -> bool {
     io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Whether stdout takes colours: it is a terminal that has them, and `NO_COLOR` does not forbid them.
+/// Returns [`Ink::Ansi`] if stdout supports colours and `NO_COLOR` is not set.
 pub fn ink() -> Ink {
-    // An empty NO_COLOR says nothing (https://no-color.org).
+    // An empty NO_COLOR counts as unset (https://no-color.org).
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     match is_screen() && !unwanted {
         true => Ink::Ansi,
@@ -186,7 +186,7 @@ pub fn ink() -> Ink {
     }
 }
 
-/// Colours `text` when [`ink`] says so.
+/// Colours `text` if [`ink`] allows it.
 pub fn paint(colour: Colour, text: &str) -> String {
     if ink() == Ink::Plain {
         return text.to_owned();
@@ -208,7 +208,7 @@ pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) {
     }
 }
 
-/// A table without rules, columns parted by two spaces.
+/// Formats a table without borders, with two spaces between columns.
 pub fn table_lines(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
     let mut table = Table::new();
     table
@@ -216,7 +216,7 @@ pub fn table_lines(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
         .set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(header.to_vec());
     for row in rows {
-        // Names, reasons and the like were chosen by others.
+        // Cells hold untrusted text, such as names and reasons.
         table.add_row(row.iter().map(|cell| printable(cell)));
     }
     for column in table.column_iter_mut() {
@@ -226,14 +226,14 @@ pub fn table_lines(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
     lines.map(|line| line.trim_end().to_owned()).collect()
 }
 
-/// Rows without a header, indented, and broken so that no line is longer than `width`.
+/// Formats indented rows without a header, wrapped to `width` columns.
 pub fn wrapped(
     rows: impl IntoIterator<Item = Vec<String>>,
     indent: usize,
     width: usize,
 ) -> Vec<String> {
     let mut table = Table::new();
-    // The padding behind the last column is cut off.
+    // Add 2 because the last column's padding is trimmed.
     let columns = u16::try_from(width + 2 - indent).unwrap_or(u16::MAX);
     table
         .load_style(presets::NOTHING)
@@ -251,7 +251,7 @@ pub fn wrapped(
         .collect()
 }
 
-/// Milliseconds as an age for people.
+/// Formats milliseconds as an age, such as `5.0s ago`.
 pub fn age(ms: Option<u64>) -> String {
     ms.map_or_else(
         || "-".to_owned(),

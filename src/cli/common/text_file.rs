@@ -1,17 +1,16 @@
-//! Text files that people bring, whatever program saved them: packed or not, in UTF-8 or UTF-16, with a byte order mark
-//! or without.
+//! Reads user-supplied text files: plain or gzipped, UTF-8 or UTF-16, with or without a byte order mark.
 
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
 use flate2::read::MultiGzDecoder;
 
-/// Bytes of a file in UTF-16 at most: it is held in memory. Larger files come from programs, which write UTF-8.
+/// The maximum size of a UTF-16 file, which is decoded in memory. Larger files come from programs, which write UTF-8.
 const UTF16_BYTES_MAX: u64 = 512 << 20;
 
-/// The text in `file` as UTF-8 without a byte order mark. Its first bytes tell how it was saved.
+/// Returns the contents of `file` as UTF-8 without a byte order mark. The format is detected from the first bytes.
 ///
 /// # Errors
-/// The file cannot be read, or is in UTF-16 and damaged or too long.
+/// Fails if the file cannot be read, or is UTF-16 and invalid or too long.
 pub fn text_of(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     const GZIP: [u8; 2] = [0x1f, 0x8b];
     let (start, file) = peek(file)?;
@@ -29,7 +28,7 @@ fn decoded(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
             file.read_exact(&mut [0; 3])?;
             return Ok(Box::new(BufReader::new(file)));
         }
-        // With a byte order mark, or without: no text that is meant for us has zeros otherwise.
+        // Without a byte order mark, zero bytes identify UTF-16: no other valid input contains them.
         [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255] => u16::from_be_bytes,
         _ => return Ok(Box::new(BufReader::new(file))),
@@ -39,7 +38,7 @@ fn decoded(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     Ok(Box::new(Cursor::new(from_utf16(&bytes, unit)?)))
 }
 
-/// The first four bytes, or fewer if there are no more, and the whole file.
+/// Returns up to four leading bytes, and a reader for the whole file.
 fn peek<R: Read>(mut file: R) -> io::Result<(Vec<u8>, impl Read + use<R>)> {
     let mut start = Vec::new();
     file.by_ref().take(4).read_to_end(&mut start)?;
@@ -79,7 +78,6 @@ mod tests {
         packer.finish().unwrap()
     }
 
-    /// One text, however it was saved.
     #[test]
     fn a_text_reads_the_same_however_it_was_saved() {
         let text = "{\"name\": \"grün 計算機 🙂\"}\n";

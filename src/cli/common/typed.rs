@@ -1,11 +1,10 @@
-//! Command lines and variables as people write them.
+//! Normalizes hand-written command lines and environment variables.
 
 use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, Command};
 
-/// The name of an environment variable for clap, unless it is there and empty: whoever blanks a line of a settings
-/// file says nothing with it.
+/// Returns `variable` for clap's `env`, or `None` if it is set but blank, so that a blank value counts as unset.
 pub fn unless_empty(variable: &'static str) -> Option<&'static str> {
     let value = std::env::var_os(variable);
     says_something(value.as_deref()).then_some(variable)
@@ -15,8 +14,8 @@ fn says_something(value: Option<&OsStr>) -> bool {
     value.is_none_or(|value| !value.to_string_lossy().trim().is_empty())
 }
 
-/// The lists on a command line without blanks around their items, and without empty items: `a, b,` is the same as
-/// `a,b`. A list of nothing is left out.
+/// Removes whitespace and empty items from comma-separated options: `a, b,` becomes `a,b`. An option with an empty list
+/// is dropped.
 pub fn tidy_lists(root: &Command, typed: Vec<OsString>) -> Vec<OsString> {
     let mut command = root;
     let mut tidy = Vec::with_capacity(typed.len());
@@ -51,14 +50,14 @@ pub fn tidy_lists(root: &Command, typed: Vec<OsString>) -> Vec<OsString> {
                     tidy.push(format!("{name}={}", items.join(",")).into());
                 }
             }
-            // clap says what is wrong with it.
+            // Leave the missing or invalid value for clap to report.
             _ => tidy.extend([Some(name.into()), value].into_iter().flatten()),
         }
     }
     tidy
 }
 
-/// Whether an option, such as `--seeds`, takes several items with commas between them.
+/// True if `option`, such as `--seeds`, takes a comma-separated list.
 fn is_list(command: &Command, option: &str) -> bool {
     let Some(name) = option.strip_prefix("--") else {
         return false;
@@ -99,7 +98,7 @@ mod tests {
         .concat();
         assert_eq!(tidied(&typed), expected);
         assert_eq!(tidied(&[&run[..], &["--label", ""]].concat()), run);
-        // Elsewhere too, under other names of an option too.
+        // Other commands and option aliases are normalized too.
         let submit = ["riftmesh", "job", "submit", "--labels", "big, quiet"];
         assert_eq!(tidied(&submit)[3..], ["--labels=big,quiet"]);
         for other in [

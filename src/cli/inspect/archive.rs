@@ -1,4 +1,4 @@
-//! `inspect archive`: whether the jobs that left a voter's state are on its disk, every one of them.
+//! `inspect archive`: verifies the hash-chained archive of finished jobs on a voter's disk.
 
 use std::path::PathBuf;
 
@@ -13,39 +13,39 @@ use super::{NodeArgs, megabytes, open, standing};
 use crate::cli::Exit;
 use crate::cli::common::output::{data, json};
 
-/// A look down the chain of an archive.
+/// The output of `inspect archive`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ArchiveReport {
     node: NodeId,
-    /// The last batch that the state knows.
+    /// The newest batch according to the state.
     head: Option<ArchiveLink>,
-    /// Jobs that have left the state's ring and are in batches, as the state counts them.
+    /// The number of archived jobs according to the state.
     jobs: u64,
     #[serde(flatten)]
     found: ArchiveCheck,
 }
 
-/// What the files say.
+/// The result of checking the batch files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 struct ArchiveCheck {
-    /// Batches that are what the chain says, from the last one down.
+    /// The number of intact batches, counted from the newest.
     whole_batches: u64,
-    /// Jobs in them.
+    /// The number of jobs in the intact batches.
     whole_jobs: u64,
-    /// Their bytes.
+    /// The total size of the intact batches.
     whole_bytes: u64,
-    /// Of these batches, those that only the state has yet.
+    /// The number of intact batches that are in the state but not yet in a file.
     in_state_alone: u64,
     broken: Option<BrokenBatch>,
 }
 
-/// Where the chain breaks.
+/// The batch at which the chain breaks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct BrokenBatch {
     batch: ArchiveLink,
     file: PathBuf,
     problem: String,
-    /// What to do.
+    /// Repair instructions for the operator.
     advice: &'static str,
 }
 
@@ -75,12 +75,12 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
 }
 
 fn read(node: &StoppedNode, hash: &BlobHash) -> Result<Option<Vec<u8>>, String> {
-    // A batch was in an image once, so it is no longer than one.
+    // Every batch was once part of the state, so the snapshot size limit applies.
     node.blob(hash, SNAPSHOT_BYTES_MAX as u64)
         .map_err(|error| error.to_string())
 }
 
-/// Follows the chain from the state's last batch to the first; `read` gives the bytes of a file, if it is there.
+/// Verifies the chain from the newest batch to the oldest. `read` returns a file's bytes, or `None` if it is missing.
 fn check(
     state: &State,
     read: impl Fn(&BlobHash) -> Result<Option<Vec<u8>>, String>,

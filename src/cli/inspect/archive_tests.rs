@@ -6,7 +6,6 @@ fn look(state: &State, files: &ArchiveFiles) -> ArchiveCheck {
     check(state, |hash| Ok(files.get(hash).cloned()), file)
 }
 
-/// A whole archive is counted; the last batch may be in the state alone.
 #[test]
 fn a_whole_archive_holds() {
     let (state, files) = ended_jobs(600);
@@ -16,7 +15,7 @@ fn a_whole_archive_holds() {
     assert_eq!((found.in_state_alone, found.broken), (0, None));
 }
 
-/// Every batch that is missing, torn, flipped in a bit or exchanged for another is found, with its file and what to do.
+/// A missing, truncated, corrupted or swapped batch is reported with its file and repair advice.
 #[test]
 fn damage_is_named() {
     let (state, files) = ended_jobs(1_100);
@@ -51,7 +50,7 @@ fn damage_is_named() {
     assert_eq!(whole, 4);
 }
 
-/// What a person reads, of a broken archive and of none.
+/// Checks the text printed for a broken archive and for an empty archive.
 #[test]
 fn the_words() {
     let (state, mut files) = ended_jobs(600);
@@ -63,7 +62,7 @@ fn the_words() {
         jobs: state.archived_jobs(),
         found: look(state, files),
     };
-    // The hash is of entries whose indexes depend on the newest level.
+    // Mask the hash, because it covers log indexes that depend on the newest feature level.
     let words = lines(&report(&state, &files)).join("\n");
     insta::assert_snapshot!(words.replace(&head.hash.short(), "12345678"));
     let (state, files) = ended_jobs(3);

@@ -1,4 +1,4 @@
-//! `inspect log|state|snapshot|archive`: what a stopped node has on its disk, without changing any of it.
+//! `inspect`: reads the data directory of a stopped node without changing it.
 
 mod archive;
 
@@ -15,13 +15,13 @@ use serde::Serialize;
 use super::Exit;
 use crate::cli::common::output::{data, json};
 
-/// Bytes of entries read at once.
+/// The maximum number of bytes of entries to read at once.
 const READ_BYTES: usize = 8 << 20;
 
 /// The `inspect` family.
 #[derive(Debug, Subcommand)]
 pub enum InspectCommand {
-    /// The log: vote, commit mark, bounds, and its last entries as sentences
+    /// Show the Raft log: vote, commit index, range and last entries
     #[command(after_help = "\
 Examples:
   riftmesh inspect log data                     the last twenty entries
@@ -34,11 +34,11 @@ Exit codes: 0 all is well, 1 the node runs, the directory is none of ours, or so
         /// First entry to show
         #[arg(long)]
         from: Option<u64>,
-        /// Entries to show
+        /// Number of entries to show
         #[arg(long, default_value_t = 20)]
         count: u64,
     },
-    /// The state after the snapshot and every entry of the log, with its hash
+    /// Show the state and its hash, after applying the snapshot and the whole log
     #[command(after_help = "\
 Example:
   riftmesh inspect state data
@@ -46,13 +46,13 @@ Two nodes whose states have the same index must show the same hash. The last ent
 `inspect log` says up to where they surely were.
 Exit codes: 0 all is well, 1 the node runs, something is damaged, or an invariant does not hold")]
     State(NodeArgs),
-    /// The snapshot: what it covers, its hashes, the state in it
+    /// Show the snapshot: its last entry, hashes and state
     #[command(after_help = "\
 Example:
   riftmesh inspect snapshot data
 Exit codes: 0 all is well, 1 there is none, the node runs, or it is damaged")]
     Snapshot(NodeArgs),
-    /// The archive of jobs that left the state: whether every batch is there, is what it was, and follows the one before
+    /// Check that the archive of finished jobs is complete, intact and in order
     #[command(after_help = "\
 Example:
   riftmesh inspect archive data
@@ -61,10 +61,10 @@ Exit codes: 0 every link holds or there is none, 1 a batch is missing or damaged
     Archive(NodeArgs),
 }
 
-/// Whose directory, and how to print.
+/// Options shared by all `inspect` commands.
 #[derive(Debug, Clone, Args)]
 pub struct NodeArgs {
-    /// Data directory of a node that does not run
+    /// Data directory of a stopped node
     pub(super) dir: PathBuf,
     /// Print as JSON
     #[arg(long)]
@@ -234,7 +234,7 @@ impl StateAnswer {
     }
 }
 
-/// The state after the snapshot and every entry of the log.
+/// Rebuilds the state from the snapshot and every entry of the log.
 pub(super) fn standing(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedState> {
     let saved = node.snapshot()?.map(|snapshot| snapshot.saved);
     let Some(log) = node.log()? else {
@@ -258,7 +258,6 @@ fn state(args: &NodeArgs) -> anyhow::Result<Exit> {
     Ok(answer.exit())
 }
 
-/// A state in a few lines.
 fn print_state(answer: &StateAnswer) {
     print_standing(answer.last, &answer.voters, answer.hash, &answer.summary);
     for violation in &answer.violations {
@@ -344,7 +343,7 @@ fn snapshot(args: &NodeArgs) -> anyhow::Result<Exit> {
     Ok(answer.state.exit())
 }
 
-/// For people.
+/// Formats a size, such as `1.50 MB`.
 pub(super) fn megabytes(bytes: u64) -> String {
     format!("{:.2} MB", bytes as f64 / 1e6)
 }

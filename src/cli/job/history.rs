@@ -1,4 +1,4 @@
-//! `job history`: jobs that are over, page by page.
+//! `job history`: lists finished jobs, page by page.
 
 use clap::Args;
 use riftmesh_base::{ConfigurationName, JobId};
@@ -13,7 +13,7 @@ use riftmesh_api::answers::{Envelope, JobAnswer};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, HistoryQuery};
 
-/// What is printed below `job history --help`.
+/// The examples in `job history --help`.
 pub const EXAMPLES: &str = "\
 Examples:
   riftmesh job history                          the last thirty that ended
@@ -23,24 +23,24 @@ Examples:
 The state keeps the last ten thousand jobs that ended; older ones are read from the archive of the voter that answers.
 Exit codes: 0 done, 1 there is no such job, or a part of the archive is missing or damaged there, 3 no node answered";
 
-/// Which jobs.
+/// Options of `job history`.
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
     /// Only this job, such as `j42`
     id: Option<JobId>,
-    /// Only this kind
+    /// Only jobs of this kind
     #[arg(long)]
     kind: Option<KindArg>,
-    /// Only those that ended like this: done, cancelled, dead
+    /// Only jobs that ended in this state: done, cancelled, dead
     #[arg(long)]
     state: Option<JobPhase>,
-    /// Only of this configuration, such as `hex8_2p`
+    /// Only jobs of this configuration, such as `hex8_2p`
     #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
-    /// At most this many
+    /// Maximum number of jobs to list
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
-    /// Go on where an earlier list stopped
+    /// Continue where an earlier listing stopped
     #[arg(long, value_name = "PLACE")]
     from: Option<HistoryPlace>,
     #[command(flatten)]
@@ -91,7 +91,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     }
 }
 
-/// Asks until there are enough jobs, or no more.
+/// Fetches pages until the limit is reached or no jobs are left.
 fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, AskError> {
     let asker = Asker::new(&args.ask.addr);
     let limit = args.id.map_or(args.limit, |_| 1);
@@ -112,7 +112,7 @@ fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, Ask
     }
 }
 
-/// Nothing in it needs to be escaped.
+/// Returns the request path for `query`. None of the values needs URL escaping.
 fn path(query: &HistoryQuery) -> String {
     let kind = query.kind.and_then(|kind| serde_json::to_value(kind).ok());
     let parts = [

@@ -1,4 +1,4 @@
-//! `job list`: the newest jobs.
+//! `job list`: lists the newest jobs.
 
 use clap::{Args, ValueEnum};
 use riftmesh_base::ConfigurationName;
@@ -13,10 +13,10 @@ use crate::cli::{AskArgs, Exit, parse_configuration};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{AskError, Asker};
 
-/// Jobs that a node lists at most.
+/// The maximum number of jobs that a node returns in one list.
 pub const LISTED_MAX: u32 = 1_000;
 
-/// What is printed below `job list --help`.
+/// The examples in `job list --help`.
 pub const EXAMPLES: &str = "\
 Examples:
   riftmesh job list
@@ -24,22 +24,22 @@ Examples:
   riftmesh job list --node gpu-1                 what it is doing
 Exit codes: 0 listed, 1 there is no such node, 3 no node answered";
 
-/// Which jobs.
+/// Options of `job list`.
 #[derive(Debug, Args)]
 pub struct JobListArgs {
-    /// Only this kind
+    /// Only jobs of this kind
     #[arg(long)]
     kind: Option<KindArg>,
     /// Only jobs in this state: waiting, delayed, ready, leased, cancelling, done, cancelled, dead
     #[arg(long)]
     state: Option<JobPhase>,
-    /// Only of this configuration, such as `hex8_2p`
+    /// Only jobs of this configuration, such as `hex8_2p`
     #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
-    /// Only those that this node holds: its name or id
+    /// Only jobs leased to this node (name or id)
     #[arg(long)]
     node: Option<String>,
-    /// At most this many
+    /// Maximum number of jobs to list
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=i64::from(LISTED_MAX)))]
     limit: u32,
     #[command(flatten)]
@@ -64,12 +64,12 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// The jobs, and what is to be said of those that are not among them.
+/// Returns the matching jobs, and a hint for the user if the list may be incomplete.
 fn look(args: &JobListArgs) -> Result<(Envelope<Vec<JobRecord>>, Option<String>), AskError> {
     let holder = args.node.as_ref();
     let holder = holder.map(|wanted| manage::named(&args.ask, wanted));
     let holder = holder.transpose()?.map(|member| member.node);
-    // Nodes choose by kind and state; the rest is chosen here, among as many as a node lists.
+    // Nodes filter only by kind and state. The other filters are applied here, so fetch as many jobs as possible.
     let asked = match (&args.configuration, holder) {
         (None, None) => LISTED_MAX.min(args.limit + 1),
         (Some(_), _) | (_, Some(_)) => LISTED_MAX,

@@ -1,4 +1,4 @@
-//! `job show|watch|cancel|retry|release`, and the hidden `job exec` that a node's job children run.
+//! `job`: submits, inspects and controls jobs. The hidden `job exec` is the entry point of a worker's child processes.
 
 mod history;
 mod list;
@@ -24,42 +24,42 @@ use crate::interrupt::end_with_reader;
 use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_api::orders::Order;
 
-/// Time between two turns of `job watch`.
+/// The polling interval of `job watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The `job` family.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// Jobs, newest first
+    /// List jobs, newest first
     #[command(after_help = list::EXAMPLES)]
     List(JobListArgs),
-    /// Everything about one job
+    /// Show the details of one job
     #[command(after_help = "\
 Example:
   riftmesh job show j42 --json
 Exit codes: 0 shown, 1 there is no such job (`job history` may have it), 3 no node answered")]
     Show {
-        /// Such as `j42`
+        /// Job id, such as `j42`
         id: JobId,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Jobs that are over, those that ended last first, also those that `job list` has no more
+    /// List finished jobs, most recent first, including archived jobs that `job list` omits
     #[command(after_help = self::history::EXAMPLES)]
     History(HistoryArgs),
-    /// Enter jobs
+    /// Add jobs to the queue
     #[command(after_help = self::submit::EXAMPLES)]
     Submit(Box<SubmitArgs>),
-    /// Stop jobs; what they have made so far does not count
+    /// Cancel jobs and discard their partial results
     #[command(after_help = CHANGE_EXAMPLES)]
     Cancel(JobsArgs),
-    /// Make dead, quarantined or cancelled jobs ready again, with fresh counters
+    /// Requeue dead, quarantined or cancelled jobs and reset their counters
     #[command(after_help = CHANGE_EXAMPLES)]
     Retry(JobsArgs),
-    /// Take jobs from the workers that hold them; they are ready again and count one loss more
+    /// Take jobs away from their workers and requeue them; this counts as one loss for each job
     #[command(after_help = CHANGE_EXAMPLES)]
     Release(JobsArgs),
-    /// Print a line whenever a job changes its state: these jobs until they are over, or all until interrupted
+    /// Print state changes of the given jobs until they finish, or of all jobs until interrupted
     #[command(after_help = "\
 Examples:
   riftmesh job watch j42                         ends when it is over
@@ -67,7 +67,7 @@ Examples:
   riftmesh job watch --json                      the newest thousand, an object for each change
 Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no node answered")]
     Watch {
-        /// Such as `j42 j43`
+        /// Job ids, such as `j42 j43`
         #[arg(num_args = 0..=SUBMIT_JOBS_MAX)]
         ids: Vec<JobId>,
         #[command(flatten)]
@@ -87,10 +87,10 @@ Each job is an order of its own, and --repeat goes with one alone.
 Exit codes: 0 done, 1 one is refused: there is no such job, or it is in no state for that,
 3 no node answered, 4 not known";
 
-/// Which jobs to do something about.
+/// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]
 pub struct JobsArgs {
-    /// Such as `j42 j43`
+    /// Job ids, such as `j42 j43`
     #[arg(required = true, num_args = 1..=SUBMIT_JOBS_MAX)]
     ids: Vec<JobId>,
     #[command(flatten)]
@@ -142,7 +142,7 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// Gives the order about each job. What is refused for one holds nobody up; an order that nobody heard is the last.
+/// Sends one order per job. Continues after a refusal, but stops at the first order that gets no response.
 fn change(
     args: &JobsArgs,
     make: impl Fn(JobId) -> Order,
@@ -170,7 +170,7 @@ fn change(
     Ok(exit)
 }
 
-/// How each job is, in a line.
+/// The last status line of each job.
 type Seen = BTreeMap<JobId, String>;
 
 fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -180,7 +180,7 @@ fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
     loop {
         match look(&asker, ids, &done) {
             Ok(jobs) => {
-                // Without ids the newest are watched, for ever: nothing is kept of those.
+                // Without ids the watch never ends, so caching finished jobs would grow without bound.
                 let ended = jobs
                     .iter()
                     .filter(|job| !ids.is_empty() && job.state == JobState::Done);
@@ -197,7 +197,7 @@ fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
                     return Ok(Exit::of(jobs.iter().all(|job| job.state == JobState::Done)));
                 }
             }
-            // A cluster that was there comes back; what it says no to stays so.
+            // Retry if the cluster has responded before. A refusal is permanent.
             Err(error) if seen.is_empty() || matches!(error, CallFailure::Refused(_)) => {
                 return Ok(failed(&error));
             }
@@ -207,7 +207,8 @@ fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
     }
 }
 
-/// These jobs, or the newest. What is `done` stays so, also when the cluster does not list it any more.
+/// Fetches the jobs in `ids`, or the newest jobs if it is empty. Jobs in `done` come from that cache, because the
+/// cluster may no longer list them.
 fn look(
     asker: &Asker,
     ids: &[JobId],
@@ -227,11 +228,11 @@ fn look(
     ids.iter().map(one).collect()
 }
 
-/// Prints the jobs that are not as they were; gives how they are now.
+/// Prints the jobs whose state has changed, and returns the current status lines.
 fn print_changes(jobs: &[JobRecord], before: &Seen, json: bool) -> anyhow::Result<Seen> {
     let line = |job: &JobRecord| format!("{} {} {}", job.id, job.spec.kind, job.state.phase());
     let now: Seen = jobs.iter().map(|job| (job.id, line(job))).collect();
-    // The newest come first in a list.
+    // The list is newest first; print oldest first.
     for job in jobs.iter().rev() {
         let line = &now[&job.id];
         if before.get(&job.id) == Some(line) {
@@ -266,7 +267,7 @@ mod tests {
         change(&line.jobs, Order::CancelJob, |id| id.to_string())
     }
 
-    /// An id names one order, so it is not taken for the orders about several jobs.
+    /// An id identifies one order, so `--repeat` is refused with several jobs.
     #[test]
     fn one_order_is_repeated_at_a_time() {
         let refusing = node(Some("409 Conflict"));

@@ -1,4 +1,4 @@
-//! What `job show` says of a job.
+//! `job show`: prints the details of one job.
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
@@ -7,10 +7,10 @@ use crate::cli::common::dates::when;
 use crate::cli::common::output::{data, wrapped};
 use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
 
-/// Columns that are used: those of a usual terminal.
+/// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
 
-/// Everything about a job that an operator looks for, and what became of its attempts.
+/// Prints a job's details and the outcome of each attempt.
 pub fn print(job: &JobAnswer) {
     lines(job).iter().for_each(|line| data(line));
 }
@@ -58,7 +58,7 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         DeviceNeed::Any => "any device",
         DeviceNeed::Cuda => "a CUDA device",
     };
-    // The terms are in brackets, or nothing.
+    // `Terms` is displayed in parentheses, or as an empty string.
     let (slots, terms) = (spec.needs.slots, &record.terms);
     say("needs", format!("{slots} slots, {device}{terms}"));
     if !spec.after.is_empty() {
@@ -69,7 +69,7 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         say("key", key.clone());
     }
     say("payload", spec.payload.clone());
-    // The last attempt says the same, if it says anything.
+    // Omit the note if it repeats the last attempt's reason.
     let last = job.attempts.last();
     let last = last.and_then(|attempt| attempt.reason.as_deref());
     let is_said = last.is_some_and(|reason| !reason.is_empty() && record.note.ends_with(reason));
@@ -83,7 +83,7 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     fields
 }
 
-/// Who, when, and what came of it.
+/// Returns an attempt's table row: start time, node and outcome.
 fn attempt(attempt: &AttemptAnswer) -> Vec<String> {
     let name = attempt.name.clone();
     let name = name.unwrap_or_else(|| attempt.node.to_string());
@@ -98,7 +98,8 @@ fn attempt(attempt: &AttemptAnswer) -> Vec<String> {
     vec![began, name, outcome]
 }
 
-/// `12/32`. A worker tells it now and then and not at the end: the last it told of a job that is done says nothing.
+/// Formats progress, such as `12/32`. A completed job shows `all`, because workers report progress periodically and not
+/// on completion.
 pub fn progress(job: &JobRecord) -> String {
     match job.progress {
         _ if job.state == JobState::Done => "all".to_owned(),
@@ -138,13 +139,13 @@ mod tests {
         }
     }
 
-    /// What is said, however it is laid out.
+    /// Joins the lines with single spaces, so that assertions ignore the layout.
     fn words(lines: &[String]) -> String {
         let words = lines.iter().flat_map(|line| line.split_whitespace());
         words.collect::<Vec<_>>().join(" ")
     }
 
-    /// Why a job does not run is there to be read: what it needs, and what it waits for.
+    /// The output shows why a job is not running: its requirements and dependencies.
     #[test]
     fn what_keeps_a_job_from_running_is_said() {
         let mut spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
@@ -162,7 +163,6 @@ mod tests {
         assert!(said.contains("after j3, j4"), "{said}");
     }
 
-    /// Each attempt with its node and what came of it, and nothing wider than a usual terminal.
     #[test]
     fn attempts_are_told_in_eighty_columns() {
         let payload = format!(

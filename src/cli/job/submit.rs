@@ -1,4 +1,4 @@
-//! `job submit`: one job from options, or many from JSON.
+//! `job submit`: submits one job from options, or many from JSON.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -26,10 +26,10 @@ use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::{Order, OrderAnswer, check_jobs};
 use riftmesh_api::payload::Payload;
 
-/// Bytes of a file of jobs at most.
+/// The maximum size of a job file.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
-/// What is printed below `job submit --help`.
+/// The examples in `job submit --help`.
 pub const EXAMPLES: &str = r#"Examples:
   riftmesh job submit --configuration hex8_2p --priority 200 --payload \
     '{"do":"selfplay","seed":7,"games":16,"simulations":16,"shape":"tiny"}'
@@ -43,62 +43,62 @@ dashes, the payload being an object: {"configuration": "hex8_2p", "payload": {"d
 Of a file all jobs are entered or none, at most 256. A key that a live job has gives that job instead of a new one.
 Exit codes: 0 entered, 1 refused or a file that cannot be read, 3 no node answered, 4 not known (see --repeat), 64 the command line is wrong"#;
 
-/// A job on the command line, or jobs in a file.
+/// Options of `job submit`.
 #[derive(Debug, Args)]
 pub struct SubmitArgs {
-    /// Jobs as JSON; `-` reads them from stdin
+    /// JSON file of jobs; `-` reads from stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
     job: JobText,
-    /// While one of the jobs runs, it may be asked to save and stop for a more urgent one, and goes on later
+    /// Allow preemption: a running job may be checkpointed and stopped for a more urgent job, and resumes later
     #[arg(long)]
     gives_way: bool,
     #[command(flatten)]
     order: OrderArgs,
 }
 
-/// A job as people write it: the options of the command line, and the fields of an object in a file.
+/// A job as the user writes it, either as command-line options or as a JSON object.
 #[derive(Debug, Clone, Default, PartialEq, Args, Deserialize)]
 #[group(id = "one", multiple = true, conflicts_with = "file")]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct JobText {
-    /// What it is about, such as `hex8_2p`
+    /// Board and number of players, such as `hex8_2p`
     #[arg(long, value_parser = crate::cli::parse_configuration, required_unless_present = "file")]
     configuration: Option<ConfigurationName>,
-    /// What is to be done, as JSON, or `@` and a file with it
+    /// The work to do, as JSON or as `@FILE`
     #[arg(long, value_parser = parse_payload, required_unless_present = "file")]
     payload: Option<Payload>,
     /// 0 to 255, higher first [default: 100]
     #[arg(long)]
     priority: Option<u8>,
-    /// While a job with this name is not over, no second one is entered
+    /// Deduplication key: no second job is added while a job with this key is unfinished
     #[arg(long)]
     key: Option<String>,
-    /// Among which jobs the key is unique: cluster, configuration, tenant [default: cluster]
+    /// Scope in which the key is unique: cluster, configuration, tenant [default: cluster]
     #[arg(long, value_parser = named::<KeyScope>)]
     scope: Option<KeyScope>,
-    /// Jobs that it waits for, such as `j41,j42`
+    /// Jobs to wait for, such as `j41,j42`
     #[arg(long, value_delimiter = ',')]
     after: Vec<JobId>,
-    /// What those must have come to: all-done, any-done, all-over [default: all-done]
+    /// Required outcome of the --after jobs: all-done, any-done, all-over [default: all-done]
     #[arg(long, value_parser = named::<AfterPolicy>)]
     after_policy: Option<AfterPolicy>,
-    /// Not before this much time of the cluster's clock has passed, such as `10m`
+    /// Cluster time to wait before starting, such as `10m`
     #[arg(long, value_parser = parse_duration)]
     #[serde(deserialize_with = "duration")]
     delay: Option<Duration>,
-    /// Again and again, each time this much later than the time before, such as `1h`
+    /// Repeat the job at this interval, such as `1h`
     #[arg(long, value_parser = parse_duration)]
     #[serde(deserialize_with = "duration")]
     every: Option<Duration>,
-    /// Slots it takes [default: 1]
+    /// Number of worker slots the job uses [default: 1]
     #[arg(long)]
     slots: Option<u16>,
-    /// Device it needs: any, cuda [default: any]
+    /// Device the job needs: any, cuda [default: any]
     #[arg(long, value_parser = named::<DeviceNeed>)]
     device: Option<DeviceNeed>,
-    /// MiB of GPU memory to reserve, for a job that needs CUDA and shares it
+    /// MiB of GPU memory to reserve, for a CUDA job that shares a GPU
     #[arg(long, alias = "gpu-memory")]
     #[serde(alias = "gpu-memory")]
     gpu_memory_mib: Option<u32>,
@@ -106,40 +106,39 @@ struct JobText {
     #[arg(long, alias = "labels", value_delimiter = ',')]
     #[serde(alias = "labels")]
     label: Vec<String>,
-    /// Whose job it is
+    /// Tenant (project) that owns the job
     #[arg(long)]
     tenant: Option<String>,
-    /// An attempt that takes longer fails, such as `45m` [default: none]
+    /// Time after which an attempt fails, such as `45m` [default: none]
     #[arg(long, value_parser = parse_duration)]
     #[serde(deserialize_with = "duration")]
     time_limit: Option<Duration>,
-    /// Attempts in all before it is dead [default: 3]
+    /// Number of failed attempts after which the job is dead [default: 3]
     #[arg(long)]
     attempts: Option<u32>,
-    /// Wait before the second attempt, doubled for each further one [default: 1s]
+    /// Delay before the first retry, doubled for each further retry [default: 1s]
     #[arg(long, value_parser = parse_duration)]
     #[serde(deserialize_with = "duration")]
     backoff: Option<Duration>,
-    /// The longest such wait [default: 1m]
+    /// Maximum delay between retries [default: 1m]
     #[arg(long, value_parser = parse_duration)]
     #[serde(deserialize_with = "duration")]
     backoff_max: Option<Duration>,
 }
 
-/// A duration in a file is written as on the command line.
+/// Deserializes a duration written as on the command line.
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     let text = Option::<String>::deserialize(from)?;
     let read = text.as_deref().map(parse_duration).transpose();
     read.map_err(serde::de::Error::custom)
 }
 
-/// One of a few names, as JSON has them.
+/// Parses an enum variant by its serde name.
 fn named<T: DeserializeOwned>(text: &str) -> Result<T, value::Error> {
     T::deserialize(text.into_deserializer())
 }
 
-/// Reads the value of `--payload`. The command line's parser prints an error without its causes, so they are in the
-/// text.
+/// Parses `--payload`. The error's causes are flattened into the message, because clap does not print them.
 fn parse_payload(text: &str) -> Result<Payload, String> {
     read_payload(text).map_err(|error| format!("{error:#}"))
 }
@@ -159,7 +158,7 @@ fn read_payload(text: &str) -> anyhow::Result<Payload> {
 }
 
 impl JobText {
-    /// The job, if cluster time is `now`.
+    /// Builds the job. Its delay counts from the cluster time `now`.
     fn job(self, now: Millis) -> anyhow::Result<NewJob> {
         let limit = self.time_limit.map(Millis::from);
         Ok(NewJob {
@@ -224,7 +223,7 @@ pub fn run(args: SubmitArgs) -> anyhow::Result<Exit> {
     order(&args.order, submission(jobs, args.gives_way), ids)
 }
 
-/// The order that every node knows, unless a job has options.
+/// Builds the order. Unless a job has options, uses `SubmitJobs`, which older nodes understand too.
 fn submission(jobs: Vec<NewJob>, give_way: bool) -> Order {
     if jobs.iter().any(|job| !job.options.is_empty()) {
         return Order::SubmitJobsWith { jobs, give_way };
@@ -233,7 +232,7 @@ fn submission(jobs: Vec<NewJob>, give_way: bool) -> Order {
     Order::SubmitJobs { jobs, give_way }
 }
 
-/// One id a line, for the next command.
+/// Formats one job id per line, for use in scripts.
 fn ids(answer: &OrderAnswer) -> String {
     match &answer.reply {
         Reply::Submitted { jobs } => {
@@ -262,7 +261,7 @@ fn jobs(texts: Vec<JobText>, now: Millis) -> anyhow::Result<Vec<NewJob>> {
     jobs.collect()
 }
 
-/// Refuses what no cluster would take, or no worker could do, with the number of the job.
+/// Rejects jobs that no cluster would accept or no worker could run. The error names the job's position.
 fn check(jobs: &[NewJob]) -> anyhow::Result<()> {
     check_jobs(jobs.iter().map(|job| &job.request)).map_err(anyhow::Error::msg)?;
     for (number, job) in (1..).zip(jobs) {
@@ -272,10 +271,10 @@ fn check(jobs: &[NewJob]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads an array of jobs, or one after the other.
+/// Parses an array or a sequence of job objects.
 fn parse_jobs(text: &str) -> anyhow::Result<Vec<JobText>> {
     let parts = parts(text)?;
-    // More are refused by their number.
+    // One job over the limit is enough for the count check to fail.
     let parts = (1..).zip(parts).take(SUBMIT_JOBS_MAX + 1);
     let jobs = parts.map(|(number, part)| {
         let job = parse_part(text, part);

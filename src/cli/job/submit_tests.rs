@@ -18,7 +18,7 @@ fn line(args: &[&str]) -> Result<SubmitArgs, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Every term of a job can be given as an option and as a field, and both mean the same.
+/// Every job setting can be given as an option or as a JSON field, with the same result.
 #[test]
 fn options_and_fields_mean_the_same() {
     let options = [
@@ -99,7 +99,6 @@ fn options_and_fields_mean_the_same() {
     assert_eq!(plain, order, "every node knows this order");
 }
 
-/// A file may be an array, or objects one after the other.
 #[test]
 fn files_have_two_forms() {
     let job = format!(r#"{{"configuration":"hex8_2p","payload":{PAYLOAD}}}"#);
@@ -109,7 +108,6 @@ fn files_have_two_forms() {
     assert_eq!(array.len(), 2);
 }
 
-/// A mistake is told with the job, the place and the field.
 #[test]
 fn mistakes_are_named() {
     let job = format!(r#"{{"configuration":"hex8_2p","payload":{PAYLOAD}}}"#);
@@ -200,7 +198,7 @@ fn mistakes_are_named() {
     assert!(line(&["--file", "-"]).is_ok());
 }
 
-/// A payload may come from a file that any program saved. Without the `@` the file's name is no JSON, and that is said.
+/// A payload file may have any supported encoding. A file name without `@` is rejected with a hint.
 #[test]
 fn payloads_come_from_files() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Progress on stderr, where a person looks: how much of how much, the rate, the time left, and the job's own figures.
+//! A progress bar on stderr with the count, rate, remaining time and the job's own metrics.
 
 use std::sync::Mutex;
 
@@ -6,18 +6,18 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use riftmesh_node::job::run::Advance;
 
-/// A bar over one job or several that run at once.
+/// A progress bar for one or more concurrent jobs.
 pub struct Bar {
     bar: ProgressBar,
-    /// How far each job is.
+    /// The latest progress of each job.
     parts: Mutex<Vec<Advance>>,
 }
 
 impl Bar {
-    /// A bar for `jobs` jobs that together do `total` of `unit`, such as games.
+    /// Creates a bar for `jobs` jobs that together do `total` units of work, such as games.
     ///
     /// # Errors
-    /// Never: the template is a constant.
+    /// Fails if the template is invalid, which the constant template is not.
     pub fn new(unit: &str, total: u64, jobs: usize) -> anyhow::Result<Self> {
         let template =
             format!("{{bar:30}} {{pos}}/{{len}} {unit}, {{per_sec}}, {{eta}} left  {{msg}}");
@@ -33,15 +33,15 @@ impl Bar {
         })
     }
 
-    /// Takes note of how far job `number` is.
+    /// Records the progress of job `number`.
     pub fn advance(&self, number: usize, advance: Advance) {
-        // A job that panicked while it held the lock left whole values behind.
+        // Poisoning is harmless, because each value is replaced as a whole.
         let mut parts = self
             .parts
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         if let [_] = parts[..] {
-            // A single job may find that less is to be done than was asked for.
+            // A single job may have less to do than was requested.
             self.bar.set_length(advance.total);
         }
         parts[number] = advance;
@@ -56,7 +56,7 @@ impl Bar {
     }
 }
 
-/// The figures of all jobs: counts are added, what is a mean already is averaged.
+/// Formats the combined metrics of all jobs: counts are summed and means are averaged.
 fn figures(parts: &[Advance]) -> String {
     let mut texts = Vec::new();
     let started: Vec<_> = parts.iter().filter(|part| part.total > 0).collect();
@@ -76,7 +76,6 @@ fn figures(parts: &[Advance]) -> String {
 mod tests {
     use super::*;
 
-    /// Two workers' games are one number, their mean batches another.
     #[test]
     fn counts_add_up_and_means_do_not() {
         let part = |rows, batch| Advance {

@@ -1,4 +1,4 @@
-//! What a job child gets from its node, made up from the command line: an assignment with its files.
+//! Runs jobs without a cluster, by building from the command line the assignment that a worker would provide.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,9 +22,9 @@ use riftmesh_node::job::run;
 use riftmesh_node::job::training::TrainTuning;
 use riftmesh_node::job::wire::{Assignment, Made};
 
-/// The folder of optimiser states beside a model, as a worker has one.
+/// The folder of optimiser states next to a model, laid out as on a worker.
 const OPTIMIZERS: &str = "optimizers";
-/// How much of a training run is lost with this process at most.
+/// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 
 /// Runs jobs in this process.
@@ -39,10 +39,10 @@ pub struct LocalBench<'a> {
 }
 
 impl<'a> LocalBench<'a> {
-    /// A bench for one configuration. From now on Ctrl-C ends the work instead of the process.
+    /// Creates a runner for one configuration. From now on Ctrl-C stops the work instead of killing the process.
     ///
     /// # Errors
-    /// The device that was asked for, or signals, cannot be had.
+    /// Fails if the device is unavailable or the signal handlers cannot be installed.
     pub fn new(args: &'a LocalArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
         Ok(Self {
             args,
@@ -55,10 +55,10 @@ impl<'a> LocalBench<'a> {
         })
     }
 
-    /// Makes the model at `path` an input; its hash.
+    /// Adds the model at `path` as an input and returns its hash.
     ///
     /// # Errors
-    /// There is no model, or its weights are not there.
+    /// Fails if the manifest or the weights are missing.
     pub fn add_model(&mut self, path: &Path) -> anyhow::Result<BlobHash> {
         let files = ModelFiles::find(path, None)?;
         let hash = read_manifest(&files.manifest)?.weights;
@@ -67,18 +67,18 @@ impl<'a> LocalBench<'a> {
         Ok(hash)
     }
 
-    /// The manifest of the model at `path`.
+    /// Reads the manifest of the model at `path`.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if there is no readable model.
     pub fn manifest(&self, path: &Path) -> anyhow::Result<Manifest> {
         read_manifest(&ModelFiles::find(path, None)?.manifest)
     }
 
-    /// Makes the file at `path` an input; its hash.
+    /// Adds the file at `path` as an input and returns its hash.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn add_file(&mut self, path: &Path) -> anyhow::Result<BlobHash> {
         let file = fs::File::open(path).with_context(|| path.display().to_string())?;
         let mut hasher = blake3::Hasher::new();
@@ -90,10 +90,10 @@ impl<'a> LocalBench<'a> {
         Ok(hash)
     }
 
-    /// Lets training from the model at `parent` go on with the optimiser's state that its own training left there.
+    /// Copies the optimiser state of the model at `parent`, if any, to `out`, so that training continues with it.
     ///
     /// # Errors
-    /// The state is there and cannot be copied.
+    /// Fails if the state exists but cannot be copied.
     pub fn take_optimizer(&self, parent: &Path, model: BlobHash, out: &Path) -> anyhow::Result<()> {
         let folder = if parent.is_dir() {
             parent
@@ -109,8 +109,8 @@ impl<'a> LocalBench<'a> {
         Ok(())
     }
 
-    /// The job's identity: jobs with the same order, number and model are the same job and play the same games; all others
-    /// differ, so that no game of one counts as a repetition of another's.
+    /// Derives a job id. The same payload, number and model give the same id and so the same games. Other jobs get
+    /// different ids, so that their games are not mistaken for duplicates.
     pub fn job(&self, order: &Payload, number: u64, model: Option<BlobHash>) -> JobId {
         let start = |hash: BlobHash| {
             let mut first = [0; 8];
@@ -133,17 +133,17 @@ impl<'a> LocalBench<'a> {
         JobId(seed.0)
     }
 
-    /// Trains as somebody chose it from now on. Such a run is another one than without.
+    /// Sets the training overrides for later jobs. They are part of the job id.
     pub fn tune(&mut self, tuning: TrainTuning) {
         self.tuning = tuning;
     }
 
-    /// Where networks run.
+    /// Returns the device that runs the networks.
     pub fn device(&self) -> Backend {
         self.device
     }
 
-    /// What the jobs play.
+    /// Returns the board and number of players.
     pub fn configuration(&self) -> &ConfigurationName {
         &self.configuration
     }
@@ -153,16 +153,16 @@ impl<'a> LocalBench<'a> {
         Seed(self.args.seed)
     }
 
-    /// Whether the work was interrupted.
+    /// True if the work was interrupted.
     pub fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Does a job, with its files in `out`, and tells `say` how it goes. What an interrupted run of the same job has left there
-    /// is not done again. A network takes the place of one that is there; see [`NetworkPlace::check`].
+    /// Runs a job with its files in `out` and reports progress to `say`. An interrupted run of the same job is resumed.
+    /// A trained network replaces an existing network; see [`NetworkPlace::check`].
     ///
     /// # Errors
-    /// What the job failed with.
+    /// Returns the job's error.
     pub fn run(
         &self,
         job: JobId,
@@ -202,15 +202,15 @@ impl<'a> LocalBench<'a> {
         let outcome = outcome.map_err(|error| error.error)?;
         match place {
             Some(place) => place.settle(outcome),
-            // Of games the segment is all there is to go on from.
+            // Self-play resumes from the segment alone, so there is nothing else to keep.
             None => Ok(outcome.made),
         }
     }
 
-    /// Does several jobs of equal kind at once, one thread each, and shows them as one bar of `total` of `unit`.
+    /// Runs jobs of one kind concurrently, one thread each, with a shared progress bar of `total` units.
     ///
     /// # Errors
-    /// The first error of any of them.
+    /// Returns the error of the first job that failed.
     pub fn run_all(
         &self,
         unit: &str,
@@ -241,8 +241,8 @@ impl<'a> LocalBench<'a> {
     }
 }
 
-/// The games that an earlier run has left in `out`: a segment, or one that was being written when the process was lost. The
-/// longer one has more, as each run begins with what it found.
+/// Returns the finished or partial segment that an earlier run left in `out`. If both exist the larger has more games,
+/// because each run starts by copying the games it found.
 fn latest_games(out: &Path) -> Option<PathBuf> {
     let names = ["games.segment", "games.segment.part"].map(|name| out.join(name));
     let files = names
@@ -270,7 +270,7 @@ mod tests {
         }
     }
 
-    /// A bench without a hand on this process's signals.
+    /// Creates a runner that installs no signal handlers.
     fn bench(args: &LocalArgs) -> LocalBench<'_> {
         LocalBench {
             args,
@@ -303,8 +303,7 @@ mod tests {
         }
     }
 
-    /// An interrupted command that is repeated plays the games that are missing, whether it had ended in time to finish its
-    /// segment or not.
+    /// A rerun plays only the missing games, whether or not the interrupted run closed its segment.
     #[test]
     fn self_play_goes_on_when_it_is_repeated() {
         let (desk, args) = (tempfile::tempdir().unwrap(), args());
@@ -335,8 +334,8 @@ mod tests {
         }
     }
 
-    /// An interrupted training that is repeated ends with the network of one that never was. With another learning rate it is
-    /// another run: its network takes the place of the one that is there when it is through, and not before.
+    /// Resumed training produces the same network as uninterrupted training. A different learning rate starts a new
+    /// run, which replaces the existing network only once it completes.
     #[test]
     fn training_goes_on_when_it_is_repeated() {
         let (desk, args) = (tempfile::tempdir().unwrap(), args());
@@ -397,12 +396,12 @@ mod tests {
         assert!(kept() == other.0, "the new network is not there");
     }
 
-    /// When a run is interrupted.
+    /// The point at which a run is interrupted.
     #[derive(Clone, Copy, PartialEq)]
     enum Stop {
         Never,
         AtOnce,
-        /// With its first report.
+        /// At the first progress report.
         Reported,
     }
 }

@@ -1,4 +1,4 @@
-//! Finding files on disk, replay segments above all.
+//! Finds files on disk, mainly replay segments.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
@@ -11,16 +11,16 @@ use riftmesh_learning::segment::SEGMENT_MAGIC;
 
 use crate::cli::talk;
 
-/// Folders in folders that are looked into.
+/// The maximum folder depth of a search.
 const DEPTH_MAX: usize = 8;
-/// Files looked at in one search.
+/// The maximum number of files in one search.
 const FILES_MAX: usize = 200_000;
 
-/// Segments as given, folders by the segments in them, the oldest first within a folder. A segment is known by its first
-/// bytes, so that a cluster's blobs are found too.
+/// Expands each folder in `given` to its segments, oldest first. Segments are recognized by their magic bytes, so a
+/// cluster's blobs are found too.
 ///
 /// # Errors
-/// A path does not exist or cannot be listed, or there is no segment at all.
+/// Fails if a path is missing or cannot be listed, or if no segment is found.
 pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in given {
@@ -49,11 +49,10 @@ pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Every file below `folder`, in the order of their paths. Links are followed, to files and to folders, but nothing is
-/// found twice: what a link leads to is left out if it was found without the link, or through another one.
+/// Returns every file below `folder`, sorted by path. Symlinks are followed, unless their target was already found.
 ///
 /// # Errors
-/// A folder cannot be listed, or there are more files than any run makes.
+/// Fails if a folder cannot be listed or there are too many files.
 pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut walk = Walk {
         root: folder,
@@ -67,7 +66,7 @@ pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         &fs::metadata(folder).with_context(context)?,
         DEPTH_MAX,
     )?;
-    // Not before everything else: what has a place of its own is called by it.
+    // Follow symlinks last, so that a file is listed under its direct path if it has one.
     while !walk.links.is_empty() {
         let mut links = std::mem::take(&mut walk.links);
         links.sort();
@@ -82,18 +81,18 @@ pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(walk.found)
 }
 
-/// A way through a folder.
+/// The state of a recursive directory walk.
 struct Walk<'a> {
     root: &'a Path,
-    /// Folders and files by device and number, which they have under whatever name.
+    /// The device and inode numbers of the visited folders and files.
     seen: BTreeSet<(u64, u64)>,
-    /// Links that were not followed yet, and how many folders deep they may lead.
+    /// The symlinks still to follow, each with its remaining depth.
     links: Vec<(PathBuf, usize)>,
     found: Vec<PathBuf>,
 }
 
 impl Walk<'_> {
-    /// Notes a file, or looks into a folder, unless it was met before.
+    /// Adds a file or descends into a folder, unless it was already visited.
     fn enter(&mut self, path: &Path, data: &Metadata, depth: usize) -> anyhow::Result<()> {
         if !self.seen.insert((data.dev(), data.ino())) {
             return Ok(());
@@ -115,7 +114,7 @@ impl Walk<'_> {
             if data.is_symlink() {
                 self.links.push((path, depth));
             } else if data.is_file() {
-                // A file with two names is there twice, as it is for every other program.
+                // Hard links are listed once per name, as other programs do.
                 self.seen.insert((data.dev(), data.ino()));
                 self.add(path)?;
             } else if depth > 0 {
@@ -136,7 +135,7 @@ impl Walk<'_> {
     }
 }
 
-/// Whether the file starts with these bytes; a file that cannot be read does not.
+/// True if the file is readable and starts with `magic`.
 pub fn starts_with(path: &Path, magic: &[u8; 4]) -> bool {
     let mut start = [0; 4];
     let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
@@ -153,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    /// Links lead to games elsewhere, to the same games, to nothing, and round in circles.
+    /// Covers links to other folders, duplicate links, dangling links and cycles.
     #[test]
     fn links_are_followed_and_nothing_is_found_twice() {
         let desk = tempfile::tempdir().unwrap();

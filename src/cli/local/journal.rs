@@ -1,5 +1,5 @@
-//! What runs without a cluster leave for `riftmesh report`: a line of JSON per training report and per match, in a file
-//! beside their results.
+//! The journal that local runs write for `riftmesh report`: one JSON line per training report or match, stored next to
+//! the results.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -10,37 +10,37 @@ use anyhow::Context;
 use riftmesh_base::{JobId, Seed};
 use serde::{Deserialize, Serialize};
 
-/// Name of the file.
+/// The journal's file name.
 pub const JOURNAL: &str = "journal.ndjson";
 /// Largest journal that is read.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 
-/// One line.
+/// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "entry", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Entry {
-    /// Mean losses since the line before.
+    /// Mean losses since the previous line.
     Training {
         /// Board and number of players.
         configuration: String,
-        /// The training's own seed, as in the manifest of what it made; older journals have none.
+        /// The training run's seed, as in the resulting manifest. Missing in older journals.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         run: Option<Seed>,
-        /// Optimiser steps since the fresh network.
+        /// The number of optimiser steps since the network was initialized.
         step: u64,
         /// Losses by head.
         losses: BTreeMap<String, f64>,
     },
-    /// A match.
+    /// The result of a match.
     Match {
         /// Board and number of players.
         configuration: String,
-        /// The same for the same games, however often they are played; older journals have none.
+        /// Identifies the games, so that a replayed match can be deduplicated. Missing in older journals.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         job: Option<JobId>,
-        /// Whose wins are counted.
+        /// The player whose wins are counted.
         player: String,
-        /// Against whom.
+        /// The other player.
         opponent: String,
         /// Games won.
         wins: u32,
@@ -49,18 +49,18 @@ pub enum Entry {
     },
 }
 
-/// A journal that is written to.
+/// A journal opened for appending.
 pub struct Journal {
     file: File,
-    /// Whether the last line has no end: the disk was full, or the power went.
+    /// True if the last line is incomplete, for example after a full disk or a power loss.
     torn: bool,
 }
 
 impl Journal {
-    /// Opens the journal of `folder`, made when missing.
+    /// Opens the journal in `folder`, creating both if needed.
     ///
     /// # Errors
-    /// It cannot be made or opened.
+    /// Fails if the journal cannot be created or opened.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
         let path = folder.join(JOURNAL);
@@ -73,10 +73,10 @@ impl Journal {
         open().with_context(|| path.display().to_string())
     }
 
-    /// Appends an entry, on a line of its own whatever happened to the one before.
+    /// Appends an entry on a new line, even if the previous line is incomplete.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// Fails if the write fails.
     pub fn add(&mut self, entry: &Entry) -> anyhow::Result<()> {
         let end = if self.torn { "\n" } else { "" };
         let line = format!("{end}{}\n", serde_json::to_string(entry)?);
@@ -96,19 +96,19 @@ fn is_torn(file: &mut File) -> std::io::Result<bool> {
     Ok(last != *b"\n")
 }
 
-/// What a journal says.
+/// The parsed contents of a journal.
 #[derive(Debug)]
 pub struct JournalText {
-    /// Its entries, in their order.
+    /// The entries, in file order.
     pub entries: Vec<Entry>,
-    /// The lines that are no entries, with the reason: torn ones, or those of a newer build.
+    /// An error message for each line that is torn or was written by a newer build.
     pub unreadable: Vec<String>,
 }
 
-/// Reads a journal.
+/// Reads a journal. An unterminated last line is ignored, because it is torn or still being written.
 ///
 /// # Errors
-/// The file cannot be read. A last line without an end was cut off, or is being written, and is left out.
+/// Fails if the file cannot be read or is too large.
 pub fn read(path: &Path) -> anyhow::Result<JournalText> {
     let context = || path.display().to_string();
     let length = fs::metadata(path).with_context(context)?.len();
@@ -123,11 +123,11 @@ pub fn read(path: &Path) -> anyhow::Result<JournalText> {
         entries: Vec::new(),
         unreadable: Vec::new(),
     };
-    // Bytes and not text: a line may be torn within a letter.
+    // Split bytes rather than text, because a line may be torn inside a UTF-8 character.
     for (number, line) in bytes[..end].split(|byte| *byte == b'\n').enumerate() {
         match serde_json::from_slice(line) {
             Ok(entry) => text.entries.push(entry),
-            // The end of a line that was torn before its first byte.
+            // A write that failed before its first byte leaves an empty line.
             Err(_) if line.is_empty() => {}
             Err(error) => text
                 .unreadable
@@ -150,7 +150,7 @@ mod tests {
         }
     }
 
-    /// A line that a full disk cut off, within a letter even, costs itself and nothing that is written after it.
+    /// A line torn by a full disk, even inside a character, does not affect later lines.
     #[test]
     fn a_torn_line_is_lost_alone() {
         let folder = tempfile::tempdir().unwrap();
@@ -171,7 +171,7 @@ mod tests {
         assert!(problem.starts_with("line 2: "), "{problem}");
     }
 
-    /// What builds wrote that knew of no runs and jobs.
+    /// Older builds wrote no `run` and `job` fields.
     #[test]
     fn older_journals_are_read() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! `match` and `tournament`: who plays better, with intervals.
+//! Plays the matches of `match` and `tournament`, and computes confidence intervals.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,20 +26,20 @@ use riftmesh_node::job::wire::Made;
 /// Settings that a match and a tournament share.
 #[derive(Debug, Args)]
 pub struct GamesArgs {
-    /// Games of each pairing: every opening is played in all seatings, so that it may become a few more
+    /// Games per pairing, rounded up so that every opening is played from all seats
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     games: u32,
     /// Shape of the untrained network
     #[arg(long, default_value_t = NetShape::Tiny)]
     shape: NetShape,
-    /// Folder whose journal takes the results, for `riftmesh report`
+    /// Folder in which to record the results for `riftmesh report`
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
     local: LocalArgs,
 }
 
-/// Two players.
+/// Options of `match`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A player is `random`, `heuristic`, `untrained` or a model's folder or manifest. `@64` behind it is
@@ -55,15 +55,15 @@ pub struct MatchArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]
     configuration: ConfigurationName,
-    /// Whose wins are counted
+    /// Player whose wins are counted
     candidate: PlayerArg,
-    /// Against whom
+    /// Player to compare with
     opponent: PlayerArg,
     #[command(flatten)]
     games: GamesArgs,
 }
 
-/// Many players.
+/// Options of `tournament`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -72,7 +72,7 @@ pub struct TournamentArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]
     configuration: ConfigurationName,
-    /// Two players or more, each as in `match`
+    /// Two or more players, written as for `match`
     #[arg(required = true, num_args = 2..=64)]
     players: Vec<PlayerArg>,
     #[command(flatten)]
@@ -83,19 +83,19 @@ pub struct TournamentArgs {
 #[derive(Debug, Serialize)]
 struct Played {
     configuration: ConfigurationName,
-    /// Where networks ran, if any played.
+    /// The device used for networks.
     device: Backend,
     player: String,
     opponent: String,
     wins: u32,
     losses: u32,
     rate: f64,
-    /// What it would be if both played equally well.
+    /// The expected win rate if both players were equally strong.
     chance: f64,
-    /// Wilson's 95 % interval of the rate.
+    /// The 95 % Wilson interval of the win rate.
     interval: (f64, f64),
     elo: f64,
-    /// Half the width of its 95 % interval.
+    /// Half the width of the 95 % interval of `elo`.
     elo_error: f64,
     seconds: f64,
     stopped: bool,
@@ -133,7 +133,7 @@ pub fn run_match(args: &MatchArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(!played.stopped))
 }
 
-/// Runs `tournament`: everybody against everybody, then ratings over all games.
+/// Runs `tournament`: plays a round robin, then fits ratings to all games.
 pub fn run_tournament(args: &TournamentArgs) -> anyhow::Result<Exit> {
     let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
     names.sort();
@@ -189,7 +189,7 @@ fn ratings(anchor: &str, matches: &[Played]) -> Vec<Place> {
     places
 }
 
-/// Where matches are played.
+/// The state shared by all matches of one command.
 struct Hall<'a> {
     bench: LocalBench<'a>,
     args: &'a GamesArgs,
@@ -208,7 +208,7 @@ impl<'a> Hall<'a> {
         })
     }
 
-    /// Plays the `number`th match and enters it in the journal.
+    /// Plays match `number` and records it in the journal.
     fn play(
         &mut self,
         player: &PlayerArg,

@@ -1,4 +1,4 @@
-//! `measure`: how fast networks run on a device, and whether it computes what the CPU computes.
+//! `measure`: benchmarks networks on a device and checks its results against the CPU.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,8 +20,8 @@ use crate::cli::{Exit, parse_configuration};
 use riftmesh_node::hardware;
 use riftmesh_node::job::run::{CONCURRENT, REVISION};
 
-/// Logits, chances and shares of a gradient further apart than this are computed wrongly, not rounded differently. With
-/// 16 bits rounding alone takes a gradient one hundredth of its length away.
+/// Returns the largest difference in logits, values or relative gradient that rounding can explain. With 16 bits,
+/// rounding alone moves a gradient by 1 % of its length.
 fn disagreement_max(precision: Precision) -> f64 {
     match precision {
         Precision::F32 => 1e-3,
@@ -29,13 +29,12 @@ fn disagreement_max(precision: Precision) -> f64 {
     }
 }
 
-/// Positions that are measured with, and on which a GPU is compared with the CPU.
+/// The number of positions used for benchmarks and for comparing a GPU with the CPU.
 const POSITIONS: usize = 64;
-/// Positions on which the CPU is compared with the definition of the network, which is computed some hundred times
-/// slower.
+/// The number of positions for comparing the CPU with the reference implementation, which is about 100 times slower.
 const POSITIONS_DEFINED: usize = 16;
 
-/// What to measure.
+/// Options of `measure`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 For each network on each board: whether it agrees with another implementation on the CPU (to
@@ -48,28 +47,28 @@ Examples:
   riftmesh measure --device cuda:0 --shapes parity --batches 512,2048 --out h200.json
   riftmesh measure --device cuda:0:bf16")]
 pub struct MeasureArgs {
-    /// What to measure: auto, cpu or cuda:<number>, with `:bf16` behind it in mixed precision
+    /// Device to measure: auto, cpu or cuda:<number>; append `:bf16` for mixed precision
     #[arg(long, default_value = "auto")]
     device: DeviceChoice,
     /// Boards and players [default: hex8_2p; on a GPU all four boards]
     #[arg(long, value_delimiter = ',', value_parser = parse_configuration)]
     configurations: Vec<ConfigurationName>,
-    /// Networks [default: tiny; on a GPU tiny, parity and large]
+    /// Network shapes [default: tiny; on a GPU tiny, parity and large]
     #[arg(long, value_delimiter = ',')]
     shapes: Vec<NetShape>,
-    /// Positions evaluated together [default: 1, 32; on a GPU 128, 512 and 2048]
+    /// Batch sizes for evaluation [default: 1, 32; on a GPU 128, 512 and 2048]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=65_536))]
     batches: Vec<u32>,
-    /// Rows of a training step [default: 128; on a GPU 1024]
+    /// Batch size for training [default: 128; on a GPU 1024]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     training_batch: Option<u32>,
     /// Simulations per decision in self-play
     #[arg(long, default_value_t = 64, value_parser = parse_budget)]
     simulations: u32,
-    /// Seconds that each figure is measured for; self-play takes five times as long
+    /// Seconds per measurement; self-play runs five times as long
     #[arg(long, default_value_t = 2.0, value_parser = parse_seconds)]
     seconds: f64,
-    /// File that takes the figures as JSON
+    /// File to write the results to, as JSON
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Print JSON instead of a table
@@ -77,20 +76,20 @@ pub struct MeasureArgs {
     json: bool,
 }
 
-/// Everything measured.
+/// The output of `measure`.
 #[derive(Debug, Serialize)]
 struct Measured {
     program: &'static str,
     device: String,
-    /// The device's own name, where it has a driver that tells.
+    /// The device's model name, if its driver reports it.
     model: Option<String>,
     threads: usize,
     figures: Vec<Figure>,
-    /// Whether the device computed what the CPU computes, everywhere.
+    /// True if all results matched the CPU's.
     agrees: bool,
 }
 
-/// Numbers about one thing.
+/// The results of one measurement.
 #[derive(Debug, Serialize)]
 struct Figure {
     what: &'static str,
@@ -98,7 +97,7 @@ struct Figure {
     configuration: Option<ConfigurationName>,
     #[serde(skip_serializing_if = "Option::is_none")]
     shape: Option<NetShape>,
-    /// Positions or rows at a time; rows and columns of the matrix product.
+    /// The batch size, or the side length for the matrix product.
     batch: usize,
     numbers: BTreeMap<&'static str, f64>,
 }
@@ -127,7 +126,7 @@ pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(measured.agrees))
 }
 
-/// The arguments with what they leave to the device.
+/// The benchmark settings, with the device's defaults filled in.
 struct Bench {
     backend: Backend,
     configurations: Vec<ConfigurationName>,
@@ -136,10 +135,10 @@ struct Bench {
     training_batch: u32,
     simulations: u32,
     time: Duration,
-    /// Of self-play.
+    /// The number of self-play threads.
     threads: usize,
     concurrent: usize,
-    /// Rows and columns of the matrices whose product is the measure.
+    /// The side length of the matrices that are multiplied to measure peak speed.
     side: usize,
 }
 
@@ -198,7 +197,7 @@ impl Bench {
         let agrees = |figure: &Figure| {
             let numbers = figure.numbers.values();
             let bound = disagreement_max(self.backend.precision());
-            // Anything that is not a number is no agreement.
+            // NaN counts as disagreement.
             figure.what != "difference" || numbers.into_iter().all(|number| *number <= bound)
         };
         Ok(Measured {
@@ -211,7 +210,7 @@ impl Bench {
         })
     }
 
-    /// Everything about one network on one board.
+    /// Runs all measurements for one network shape on one board.
     fn subject(
         &self,
         name: &ConfigurationName,
@@ -270,13 +269,13 @@ impl Bench {
         Ok(figures)
     }
 
-    /// What the driver says about the GPU. Its library counts GPUs in another order than CUDA and also those that are
-    /// hidden from CUDA, so that only the PCI address says which one is meant.
+    /// Returns the driver's report on the GPU. It is looked up by PCI address, because NVML numbers GPUs differently
+    /// from CUDA and includes GPUs hidden from CUDA.
     fn report(&self) -> Option<riftmesh_api::answers::DeviceReport> {
         hardware::device_at(&self.backend.pci_address()?)
     }
 
-    /// Memory in use: of a GPU as its driver says, else the most that this process ever had.
+    /// Returns the GPU memory in use according to the driver or, on the CPU, this process's peak resident memory.
     fn memory_mib(&self) -> Option<f64> {
         if self.backend != Backend::Cpu {
             let told = self.report().filter(|device| device.memory_mib > 0);
@@ -331,7 +330,7 @@ fn numbers(numbers: &BTreeMap<&'static str, f64>) -> String {
 mod tests {
     use super::*;
 
-    /// The whole program on the CPU, as short as it gets: it agrees, and every part has its figure.
+    /// A minimal run on the CPU passes the comparison and produces every measurement.
     #[test]
     fn the_cpu_is_measured() {
         let args = MeasureArgs {

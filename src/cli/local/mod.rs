@@ -1,5 +1,5 @@
-//! Self-play, training, matches and transfer without a cluster: the runners of a node's job children, called directly, on
-//! this machine and in this process.
+//! Self-play, training, matches and transfer without a cluster. These commands call the node's job runners directly, in
+//! this process.
 
 pub mod bar;
 pub mod bench;
@@ -15,17 +15,17 @@ pub mod transfer;
 
 use clap::Args;
 
-/// Where and how to run.
+/// Options shared by the commands that run without a cluster.
 #[derive(Debug, Clone, Args)]
 pub struct LocalArgs {
-    /// Run here, without a cluster: the only way these commands have so far, so that it may be left out
+    /// Run on this machine without a cluster; optional, because there is no other mode
     #[arg(long)]
     local: bool,
-    /// Where networks run: auto, cpu or cuda:<number>, with `:bf16` behind it in mixed precision; the result
-    /// says what auto became
+    /// Device for networks: auto, cpu or cuda:<number>; append `:bf16` for mixed precision. The result names the device
+    /// used
     #[arg(long, default_value = "auto")]
     device: riftmesh_learning::DeviceChoice,
-    /// Seed of everything drawn at random; the same seed gives the same result on the CPU
+    /// Random seed; the same seed gives the same result on the CPU
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Print the result as JSON

@@ -1,5 +1,5 @@
-//! The folder that a network is made for. What lies there may be the work of hours: only a network that is whole takes its
-//! place, and that of another command only when somebody said so.
+//! Protects the output folder of a training run, whose network may have taken hours to train. Another run's network is
+//! replaced only with `--replace`, and only once the new run has finished.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,23 +14,23 @@ use riftmesh_node::job::run::{JobOutcome, Left, Pause};
 use riftmesh_node::job::save::{PAUSE, latest_pause, write_pause};
 use riftmesh_node::job::wire::Made;
 
-/// Name of a network's weights in its folder.
+/// The file name of a network's weights.
 pub const WEIGHTS: &str = "weights";
-/// Name of its manifest.
+/// The file name of a network's manifest.
 pub const MANIFEST: &str = "manifest";
 
-/// A training run and the folder that its network is for.
+/// The output folder of one training run.
 #[derive(Debug)]
 pub struct NetworkPlace {
     out: PathBuf,
-    /// Where the run works and is written down: a folder inside, called by its job, so that it is in nobody's way.
+    /// The run's working directory, with its checkpoints. It is named after the job, so that runs do not collide.
     desk: PathBuf,
     seed: Seed,
     parent: Option<BlobHash>,
 }
 
 impl NetworkPlace {
-    /// The place in `out` of the training `job`, whose own seed is `seed` and which goes on from `parent`.
+    /// Describes the folder `out` for the training `job`, which has the seed `seed` and starts from `parent`.
     pub fn new(out: &Path, job: JobId, seed: Seed, parent: Option<BlobHash>) -> Self {
         Self {
             out: out.to_owned(),
@@ -40,34 +40,34 @@ impl NetworkPlace {
         }
     }
 
-    /// Where the run works.
+    /// Returns the run's working directory.
     pub fn desk(&self) -> &Path {
         &self.desk
     }
 
-    /// From where the run can go on, if it was interrupted.
+    /// Returns the checkpoint to resume from, if the run was interrupted.
     pub fn pause(&self) -> Option<PathBuf> {
         latest_pause(&self.desk)
     }
 
-    /// The network in the folder, if this run made it.
+    /// Returns the manifest in the folder, if this run produced it.
     fn own(&self) -> Option<Manifest> {
         let found = ModelFiles::find(&self.out, None).and_then(|files| files.read());
-        // A transferred network keeps the seed of the one it was made from, and has that as its parent.
+        // Compare the parent too, because a transferred network keeps its parent's seed.
         let own =
             |manifest: &Manifest| manifest.seed == self.seed && manifest.parent == self.parent;
         found.ok().map(|found| found.manifest).filter(own)
     }
 
-    /// What this run made, if it is through.
+    /// Returns the manifest of this run's network, if the run has finished.
     pub fn finished(&self) -> Option<Manifest> {
         self.own().filter(|_| self.pause().is_none())
     }
 
-    /// Refuses a folder with the network of another run.
+    /// Checks that this run may write its network to the folder.
     ///
     /// # Errors
-    /// There is one, and it may not be replaced.
+    /// Fails if the folder holds another run's network and `replace` is false.
     pub fn check(&self, replace: bool) -> anyhow::Result<()> {
         match self.own() {
             Some(_) => Ok(()),
@@ -75,10 +75,10 @@ impl NetworkPlace {
         }
     }
 
-    /// Puts away what the run came to. A network that is not through takes no place but that of its own beginnings.
+    /// Stores the run's outcome. An unfinished network only ever replaces an earlier network of the same run.
     ///
     /// # Errors
-    /// The disk does not take it. Then nothing has changed in the folder, and the run can go on from its last save.
+    /// Fails if a write fails. The folder is then unchanged, and the run can resume from its last checkpoint.
     pub fn settle(&self, outcome: JobOutcome) -> anyhow::Result<Made> {
         let mut made = outcome.made;
         let is_through = match outcome.left {
@@ -90,7 +90,7 @@ impl NetworkPlace {
                 }
                 false
             }
-            // Not a step was taken.
+            // No training step was taken.
             Left::Rest(Pause::Games(_)) | Left::All => return Ok(made),
         };
         put(&self.desk, &self.out)?;
@@ -109,10 +109,10 @@ impl NetworkPlace {
     }
 }
 
-/// Refuses a folder that has a network.
+/// Checks that a new network may be written to `out`.
 ///
 /// # Errors
-/// There is one, and it may not be replaced.
+/// Fails if the folder holds a network and `replace` is false.
 pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
     let taken = [WEIGHTS, MANIFEST]
         .iter()
@@ -125,10 +125,10 @@ pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves the network in the folder `from` into the folder `to`, on the same disk.
+/// Moves the network from the folder `from` to the folder `to`, on the same file system.
 ///
 /// # Errors
-/// The disk does not do it.
+/// Fails if a rename fails.
 pub fn put(from: &Path, to: &Path) -> anyhow::Result<()> {
     let rename = |name: &str| fs::rename(from.join(name), to.join(name));
     undivided(|| rename(WEIGHTS).and_then(|()| rename(MANIFEST)))

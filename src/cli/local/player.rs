@@ -11,10 +11,10 @@ use riftmesh_statemachine::job::Player;
 
 use super::bench::LocalBench;
 
-/// Simulations of a searching player that does not say how many.
+/// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
 
-/// A player as it was typed.
+/// A player as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlayerArg {
     who: Who,
@@ -22,7 +22,7 @@ pub struct PlayerArg {
     engines: EngineMix,
 }
 
-/// Who a player is, however it searches.
+/// A player's identity, without its search settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Who {
     /// Moves at random.
@@ -31,15 +31,15 @@ pub enum Who {
     Heuristic,
     /// A fresh network.
     Untrained,
-    /// The network in this folder, or of this manifest.
+    /// The network at this folder or manifest path.
     Model(PathBuf),
 }
 
 impl FromStr for PlayerArg {
     type Err = String;
 
-    /// Behind the last `@` stands how the player searches, unless that makes no sense and the whole text is the place
-    /// of a model.
+    /// The text after the last `@` is the search setting, unless that reading fails and the whole text is an existing
+    /// path.
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, search) = match text.rsplit_once('@') {
             Some((name, search)) => match parse_search(search) {
@@ -75,7 +75,7 @@ impl FromStr for PlayerArg {
     }
 }
 
-/// Reads a budget, and the engines behind it if they are named.
+/// Parses a simulation budget, optionally followed by a comma and engines.
 fn parse_search(text: &str) -> Result<(u32, EngineMix), String> {
     let (budget, engines) = text.split_once(',').unwrap_or((text, "gumbel"));
     let engines: EngineMix = engines.parse().map_err(|error| format!("{error}"))?;
@@ -99,10 +99,10 @@ impl fmt::Display for PlayerArg {
 }
 
 impl PlayerArg {
-    /// Who it is.
+    /// Returns the player's identity.
     ///
     /// # Errors
-    /// It is called by no known name, and there is no such model.
+    /// Fails if the name is neither a built-in player nor an existing path.
     pub fn who(&self) -> anyhow::Result<&Who> {
         if let Who::Model(path) = &self.who {
             anyhow::ensure!(
@@ -114,7 +114,7 @@ impl PlayerArg {
         Ok(&self.who)
     }
 
-    /// How it makes its decisions, if it has a network.
+    /// Returns the search settings, which apply if the player has a network.
     pub fn play(&self) -> Play {
         Play::Mix {
             engines: self.engines,
@@ -122,15 +122,15 @@ impl PlayerArg {
         }
     }
 
-    /// Whether it is the anchor of ratings.
+    /// True for the random player, which anchors the ratings.
     pub fn is_random(&self) -> bool {
         self.who == Who::Random
     }
 
-    /// The player as jobs know it; a model's files become inputs of the bench.
+    /// Converts to the [`Player`] used in jobs, and adds a model's files to the runner's inputs.
     ///
     /// # Errors
-    /// There is no such model.
+    /// Fails if the model does not exist.
     pub fn resolve(&self, bench: &mut LocalBench<'_>) -> anyhow::Result<Player> {
         let model = match self.who()? {
             Who::Random => return Ok(Player::Random),
@@ -146,7 +146,7 @@ impl PlayerArg {
 mod tests {
     use super::*;
 
-    /// A folder may have an `@` in its name. Where either reading makes sense, the budget is meant.
+    /// If both readings are valid, the suffix is taken as the budget.
     #[test]
     fn a_folder_with_an_at_sign_is_a_model() {
         let desk = tempfile::tempdir().unwrap();

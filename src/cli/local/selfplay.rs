@@ -1,4 +1,4 @@
-//! `selfplay`: games into segments.
+//! `selfplay`: plays games and records them in segments.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -18,7 +18,7 @@ use riftmesh_api::payload::{Beginner, Payload};
 use riftmesh_node::job::replay_check::PlayedAgain;
 use riftmesh_node::job::wire::Made;
 
-/// What to play.
+/// Options of `selfplay`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -30,16 +30,16 @@ pub struct SelfplayArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]
     configuration: ConfigurationName,
-    /// Folder for the segments
+    /// Folder for the segments (files of recorded games)
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Games in all
+    /// Total number of games
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     games: u32,
-    /// Who plays: a model's folder or manifest; without one the beginner
+    /// Folder or manifest of the model that plays [default: see --beginner]
     #[arg(long, value_name = "MODEL")]
     model: Option<PathBuf>,
-    /// Who plays without a model
+    /// Player to use if there is no --model
     #[arg(long, value_enum, default_value_t = Beginner::Heuristic)]
     beginner: Beginner,
     /// Shape of the untrained network
@@ -48,42 +48,43 @@ pub struct SelfplayArgs {
     /// Simulations of a full search: a number, or throughput (64), standard (150), quality (800) or ultimate (1600)
     #[arg(long, default_value_t = 16, value_parser = parse_budget)]
     simulations: u32,
-    /// Share of the decisions that get a full search and become training rows, in percent; the others get a quarter of it
+    /// Percentage of decisions that get a full search and become training rows; the others get a quarter of the
+    /// simulations
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..=100))]
     full_percent: u32,
-    /// Who decides: gumbel, mcts, nnue-guided, nn-descent, policy-only, heuristic, random or mixed, or several with shares
-    /// such as `gumbel=9,random=1`. Only decisions that were searched become training rows
+    /// Engine that chooses moves: gumbel, mcts, nnue-guided, nn-descent, policy-only, heuristic, random or mixed, or a
+    /// weighted list such as `gumbel=9,random=1`. Only searched decisions become training rows
     #[arg(long, default_value_t)]
     engine: EngineMix,
-    /// How the played moves are sampled, KIND:NUMBERS: constant:VALUE, linear:START:UNTIL, exponential:START:HALF_LIFE,
-    /// step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or curriculum:START:END:UNTIL, in decisions
-    /// [default: step:1:15, on large boards step:1:40]
+    /// Temperature schedule for sampling moves, with time counted in decisions: constant:VALUE, linear:START:UNTIL,
+    /// exponential:START:HALF_LIFE, step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or
+    /// curriculum:START:END:UNTIL [default: step:1:15, on large boards step:1:40]
     #[arg(long, value_name = "SCHEDULE")]
     temperature: Option<TemperatureSchedule>,
-    /// How far training has come, in percent, for the temperature kind `curriculum`
+    /// Training progress in percent, for the `curriculum` temperature schedule
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     progress_percent: u32,
-    /// Workers, each on a processor core of its own and with a segment of its own
+    /// Number of parallel workers; each uses one core and writes its own segment
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     workers: u32,
     #[command(flatten)]
     local: LocalArgs,
 }
 
-/// What was played.
+/// The output of `selfplay`.
 #[derive(Debug, Serialize)]
 struct Played {
     configuration: ConfigurationName,
-    /// Where the network ran, if one played.
+    /// The device used for the network.
     device: Backend,
     games: u64,
     games_asked: u64,
-    /// Of the games, those that an interrupted run of the same command had played.
+    /// The number of games taken over from an interrupted run of the same command.
     games_earlier: u64,
     rows: u64,
     seconds: f64,
     games_per_second: f64,
-    /// How well the device was used by all workers together; none if no network was asked.
+    /// Device utilization over all workers, or `None` if no network was evaluated.
     evaluator: Option<EvaluatorFigures>,
     played_again: PlayedAgain,
     segments: Vec<PathBuf>,

@@ -1,4 +1,4 @@
-//! `train`: a network from segments.
+//! `train`: trains a network on segments.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ use riftmesh_node::job::run::Advance;
 use riftmesh_node::job::training::TrainTuning;
 use riftmesh_node::job::wire::Made;
 
-/// What to train.
+/// Options of `train`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -40,16 +40,16 @@ it at once, and up to two minutes of training are lost. Given again when it is t
 command trains nothing. The network of another one, or of other games, is replaced only with
 --replace, and only when the new one is through.")]
 pub struct TrainArgs {
-    /// Segments, or folders of segments, oldest first
+    /// Segments (files of recorded games) or folders of them, oldest first
     #[arg(required = true, value_name = "SEGMENTS")]
     segments: Vec<PathBuf>,
     /// Folder for the network: `weights`, `manifest`, the optimiser's state and a journal
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Put the new network in the place of another one that lies in --out
+    /// Overwrite another run's network in --out
     #[arg(long)]
     replace: bool,
-    /// The model to go on from: its folder or manifest; without one a fresh network
+    /// Folder or manifest of the model to continue from [default: a new network]
     #[arg(long, value_name = "MODEL")]
     parent: Option<PathBuf>,
     /// Board and players [default: those of the first segment]
@@ -58,24 +58,24 @@ pub struct TrainArgs {
     /// Shape of the network [default: the parent's, or tiny]
     #[arg(long)]
     shape: Option<NetShape>,
-    /// Optimiser steps at most; validation may end it earlier
+    /// Maximum number of optimiser steps; validation may stop training earlier
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     steps: u64,
     /// Rows per step
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     batch: u32,
-    /// The highest learning rate: reached by a warm-up, held, and lowered in long runs [default: 0.002 for tiny networks,
-    /// 0.001 for others]
+    /// Peak learning rate, reached after a warm-up and lowered in long runs [default: 0.002 for tiny networks, 0.001
+    /// for others]
     #[arg(long, value_parser = parse_rate)]
     rate: Option<f32>,
-    /// Train on the newest segments that have so many rows together [default: all segments]
+    /// Train only on the newest segments that add up to this many rows [default: all segments]
     #[arg(long, value_name = "ROWS", value_parser = clap::value_parser!(u64).range(1..))]
     window: Option<u64>,
     #[command(flatten)]
     local: LocalArgs,
 }
 
-/// The highest rate that is taken for one. Beyond it AdamW diverges on any of the networks.
+/// The highest accepted learning rate. Above it, AdamW diverges on every network shape.
 const RATE_MAX: f32 = 0.1;
 
 fn parse_rate(text: &str) -> Result<f32, String> {
@@ -84,28 +84,28 @@ fn parse_rate(text: &str) -> Result<f32, String> {
         .ok_or_else(|| format!("expected a number above 0 and up to {RATE_MAX}"))
 }
 
-/// What was trained.
+/// The output of `train`.
 #[derive(Debug, Serialize)]
 struct Trained {
     configuration: ConfigurationName,
-    /// Where it was trained; not known of a run that was through before.
+    /// The device used, or `None` if the run had already finished.
     device: Option<Backend>,
     model: BlobHash,
     parent: Option<BlobHash>,
     shape: NetShape,
     segments: usize,
-    /// Segments and rows that trained, the games kept for validation included.
+    /// The number of segments in the training window, including validation games.
     window_segments: u64,
     window_rows: u64,
-    /// The highest learning rate.
+    /// The peak learning rate.
     rate: f32,
-    /// What may not have trained, and why; not known of a run that was through before.
+    /// The data excluded from training, with reasons, or `None` if the run had already finished.
     gate: Option<GateReport>,
-    /// Steps of this run.
+    /// The number of steps of this run.
     steps: u64,
-    /// Of these, the steps that earlier runs of the same command had taken.
+    /// The part of `steps` taken by earlier invocations of the same command.
     steps_earlier: u64,
-    /// Steps since the fresh network.
+    /// The number of steps since the network was initialized.
     steps_in_all: u64,
     seconds: f64,
     rows_per_second: f64,
@@ -166,17 +166,17 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(!trained.stopped))
 }
 
-/// A training as it was asked for.
+/// A requested training run.
 struct Training<'a> {
     args: &'a TrainArgs,
-    /// How many were given.
+    /// The number of input segments.
     segments: usize,
-    /// Steps that the parent had taken.
+    /// The parent's step count.
     first_step: u64,
 }
 
 impl Training<'_> {
-    /// Trains with a bar, and a line in the journal for every report.
+    /// Trains with a progress bar, and adds each progress report to the journal.
     fn run(&self, bench: &LocalBench<'_>, job: JobId, order: Payload) -> anyhow::Result<Trained> {
         let args = self.args;
         let mut journal = Journal::open(&args.out)?;
@@ -228,7 +228,7 @@ impl Training<'_> {
         })
     }
 
-    /// What there is to say of the network that was made, whenever that was.
+    /// Builds the part of the output that follows from the manifest alone.
     fn made(&self, manifest: Manifest) -> Trained {
         let steps = manifest.steps.saturating_sub(self.first_step);
         let usual = OptimizerSettings::of(manifest.shape).rate;

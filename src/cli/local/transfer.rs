@@ -1,4 +1,4 @@
-//! `transfer`: a network for another number of players.
+//! `transfer`: adapts a trained network to another number of players.
 
 use std::path::PathBuf;
 
@@ -15,25 +15,25 @@ use crate::cli::model::files::ModelFiles;
 use crate::cli::{Exit, parse_configuration};
 use riftmesh_node::job::run::REVISION;
 
-/// What to transfer.
+/// Options of `transfer`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
   riftmesh transfer runs/net-2p hex8_3p --out runs/net-3p-start
   riftmesh train runs/games-3p --parent runs/net-3p-start --out runs/net-3p")]
 pub struct TransferArgs {
-    /// The model: its folder or manifest
+    /// Folder or manifest of the trained model
     model: PathBuf,
-    /// Board and players of the new network: the same board
+    /// Board and players of the new network; the board must stay the same
     #[arg(value_parser = parse_configuration)]
     configuration: ConfigurationName,
     /// Folder for the new network
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Put the new network in the place of the one that lies in --out
+    /// Overwrite an existing network in --out
     #[arg(long)]
     replace: bool,
-    /// Run here, without a cluster: the only way so far
+    /// Run on this machine without a cluster; optional, because there is no other mode
     #[arg(long)]
     local: bool,
     /// Print the result as JSON
@@ -41,7 +41,7 @@ pub struct TransferArgs {
     json: bool,
 }
 
-/// What was made.
+/// The output of `transfer`.
 #[derive(Debug, Serialize)]
 struct Transferred {
     from: ConfigurationName,

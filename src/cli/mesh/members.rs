@@ -1,4 +1,4 @@
-//! `members`: the nodes of the mesh, once or as they change.
+//! `members`: lists or watches the members of the mesh.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::interrupt::end_with_reader;
 use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
 use riftmesh_api::client::{AskError, Asker};
 
-/// Fields of a member that change all the time and are no news.
+/// Member fields that change constantly and are not reported as changes.
 const RESTLESS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
 
-/// Which members to show, and for how long.
+/// Options of `members`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
@@ -36,38 +36,38 @@ Exit codes: 0 all that are shown are up or have left, 1 one is not, 3 no node an
 pub struct MembersArgs {
     #[command(flatten)]
     filter: MemberFilter,
-    /// Go on and show what changes, until Ctrl-C
+    /// Keep showing changes until Ctrl-C
     #[arg(long)]
     watch: bool,
-    /// Time between two looks with --watch
+    /// Polling interval for --watch
     #[arg(long, value_parser = parse_duration, default_value = "1s", requires = "watch")]
     every: Duration,
-    /// End after this many changes
+    /// Exit after this many changes
     #[arg(long, requires = "watch")]
     count: Option<u64>,
     #[command(flatten)]
     ask: AskArgs,
 }
 
-/// Which of the members. What is not given does not restrict.
+/// Options that select members. An omitted option matches every member.
 #[derive(Debug, Clone, Default, Args)]
 pub struct MemberFilter {
-    /// Only in these states
+    /// Only nodes in these states
     #[arg(long, value_enum, value_delimiter = ',')]
     state: Vec<StateArg>,
-    /// Only this kind
+    /// Only nodes with this role
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
-    /// Only with all of these labels
+    /// Only nodes with all of these labels
     #[arg(long, value_delimiter = ',')]
     label: Vec<String>,
-    /// Only in these zones
+    /// Only nodes in these zones
     #[arg(long, value_delimiter = ',')]
     zone: Vec<String>,
-    /// Only with this in their names
+    /// Only nodes whose name contains this text
     #[arg(long)]
     name: Option<String>,
-    /// Only those that are being left without new work
+    /// Only nodes that are draining (getting no new jobs)
     #[arg(long)]
     draining: bool,
 }
@@ -75,20 +75,20 @@ pub struct MemberFilter {
 /// States as `members` shows them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum StateArg {
-    /// It answers
+    /// Responding
     Up,
-    /// It has not answered somebody lately
+    /// Missed a recent probe
     Suspect,
-    /// It is gone without a word
+    /// Stopped responding
     Down,
-    /// It said goodbye
+    /// Announced that it was leaving
     Left,
-    /// In the roster, and never heard of
+    /// Registered in the cluster, but never seen by gossip
     Unknown,
 }
 
 impl MemberFilter {
-    /// Whether `member` is to be shown.
+    /// True if `member` passes the filter.
     pub fn admits(&self, member: &MemberAnswer) -> bool {
         let role = self.role.map(|role| match role {
             RoleArg::Voter => Role::Voter,
@@ -130,14 +130,14 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(envelope.answer.iter().all(fine)))
 }
 
-/// The members that the filter admits.
+/// Fetches the members that pass `filter`.
 pub fn look(asker: &Asker, filter: &MemberFilter) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
     let mut envelope: Envelope<Vec<MemberAnswer>> = asker.get("/v1/members")?;
     envelope.answer.retain(|member| filter.admits(member));
     Ok(envelope)
 }
 
-/// Looks again and again. A person sees the whole table, a program what has changed.
+/// Polls the members. Redraws the table on a terminal, and otherwise prints each change.
 fn watch(
     args: &MembersArgs,
     asker: &Asker,
@@ -221,7 +221,7 @@ fn row(member: &MemberAnswer) -> Vec<String> {
     ]
 }
 
-/// Where it is reached: its address, or the member that passes on what is for it.
+/// Formats the member's address, or its relay if it has one.
 pub fn reached(member: &MemberAnswer) -> String {
     match &member.relay {
         Some(relay) => format!("through {relay}"),
@@ -229,14 +229,14 @@ pub fn reached(member: &MemberAnswer) -> String {
     }
 }
 
-/// How busy its processors and its memory are.
+/// Formats CPU and memory usage.
 pub fn load(told: &ReportAnswer) -> String {
     let load = &told.report.load;
     let memory = 100 * u64::from(load.memory_used_mib) / u64::from(load.memory_mib.max(1));
     format!("{}% mem {memory}%", load.cpu_percent)
 }
 
-/// Its GPUs, alike ones together: `8x NVIDIA H200`.
+/// Formats the GPUs grouped by model, such as `8x NVIDIA H200`.
 pub fn devices(told: &ReportAnswer) -> Option<String> {
     let mut kinds: Vec<(&str, usize)> = Vec::new();
     for device in &told.report.devices {
@@ -252,7 +252,7 @@ pub fn devices(told: &ReportAnswer) -> Option<String> {
     (!kinds.is_empty()).then(|| kinds.join(", "))
 }
 
-/// Its state, and that it is being drained, if it is.
+/// Formats the member's state, including its drain status.
 pub fn standing(member: &MemberAnswer) -> String {
     match (member.draining, member.jobs) {
         (false, _) => member.state.clone(),
@@ -261,33 +261,33 @@ pub fn standing(member: &MemberAnswer) -> String {
     }
 }
 
-/// Microseconds as milliseconds for people.
+/// Formats microseconds as milliseconds, such as `1.23 ms`.
 pub fn micros(micros: u64) -> String {
     format!("{}.{:02} ms", micros / 1_000, micros % 1_000 / 10)
 }
 
-/// What became of a member between two looks.
+/// A change to a member between two polls.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct MemberChange {
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the poll, in milliseconds since the Unix epoch.
     at: Millis,
     node: NodeId,
     name: String,
     change: ChangeKind,
-    /// The fields that changed as they were, none of a newcomer.
+    /// The old values of the changed fields, or `None` if the member appeared or is gone.
     before: Option<Map<String, Value>>,
-    /// The same as they are now, all of a newcomer's; none of somebody who is gone.
+    /// The new values of the changed fields: all fields for a new member, `None` for a member that is gone.
     now: Option<Map<String, Value>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum ChangeKind {
-    /// It was not among those shown.
+    /// The member was not listed before.
     Appeared,
-    /// It is another.
+    /// Some of the member's fields changed.
     Changed,
-    /// It is not among those shown any more.
+    /// The member is no longer listed.
     Gone,
 }
 
@@ -318,14 +318,14 @@ impl std::fmt::Display for MemberChange {
     }
 }
 
-/// The fields of a member that mean something when they change.
+/// Returns the fields whose changes are reported.
 fn fields(member: &MemberAnswer) -> Map<String, Value> {
     match serde_json::to_value(member) {
         Ok(Value::Object(mut fields)) => {
             fields.retain(|name, _| !RESTLESS.contains(&name.as_str()));
             fields
         }
-        // Not with the types used here.
+        // A member always serializes to an object.
         _ => Map::new(),
     }
 }
@@ -407,7 +407,7 @@ mod tests {
         }
     }
 
-    /// A program that watches is told what changed, of whom, from what to what, and nothing that only ticks.
+    /// A change names the member and the old and new values. Timers and round-trip times are ignored.
     #[test]
     fn only_news_is_told() {
         let (a, mut b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
@@ -443,7 +443,7 @@ mod tests {
         filter: MemberFilter,
     }
 
-    /// Each filter alone lets through what it names; together they all have to.
+    /// Each filter selects the matching members, and combined filters must all match.
     #[test]
     fn filters_restrict() {
         let (a, mut b, mut c) = (member(1, "a"), member(2, "gpu-b"), member(3, "gpu-c"));
@@ -470,7 +470,6 @@ mod tests {
         assert!(Line::try_parse_from(["members", "--state", "asleep"]).is_err());
     }
 
-    /// What a person sees of a member.
     #[test]
     fn a_row_says_it_all() {
         let mut drained = member(1, "a");

@@ -1,4 +1,4 @@
-//! `mesh ping|events|leave`: the mesh as one node sees it. `mesh testify` is in `testify.rs`.
+//! `mesh`: diagnoses the SWIM membership from one node's point of view.
 
 pub mod members;
 mod testify;
@@ -28,15 +28,15 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::{AskError, Asker};
 
-/// A packet is lost when its answer takes longer.
+/// A ping counts as lost after this time.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Round trips of one command at most.
+/// The maximum value of `--count`.
 const PINGS_MAX: u32 = 10_000;
 
 /// The `mesh` family.
 #[derive(Debug, Subcommand)]
 pub enum MeshCommand {
-    /// Measure the way from the node that answers to another one, by round trips over QUIC
+    /// Measure QUIC round-trip times from the node at --addr to another node
     #[command(after_help = "\
 Examples:
   riftmesh mesh ping gpu-1
@@ -44,7 +44,7 @@ Examples:
 The connection is made first and does not count. A node is named by its name, its id, or the beginning of it.
 Exit codes: 0 every answer came, 1 one was lost or there is no such node, 3 no node answered this command")]
     Ping(PingArgs),
-    /// What the node that answers saw happen: joins, suspicions, deaths, goodbyes, other addresses
+    /// List the membership events a node has seen: joins, suspicions, failures, departures, address changes
     #[command(after_help = "\
 Examples:
   riftmesh mesh events                       the last thousand
@@ -52,26 +52,26 @@ Examples:
 Each node tells what it saw itself, since it was started. A line `gap` says that some were missed.
 Exit codes: 0 told, or the count was reached, 1 the node ended the stream, 3 no node answered")]
     Events {
-        /// Go on with what it sees from now on, until Ctrl-C
+        /// Keep printing new events until Ctrl-C
         #[arg(long)]
         follow: bool,
-        /// Only about the node with this name, or with an id that begins so
+        /// Only events about the node with this name or id prefix
         #[arg(long)]
         node: Option<String>,
-        /// End after this many lines
+        /// Exit after this many lines
         #[arg(long)]
         count: Option<u64>,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// How long the mesh waits before it takes a node for dead, and its jobs back
+    /// Show how long it takes to detect a failed node and requeue its jobs
     #[command(after_help = "\
 Example:
   riftmesh mesh timing
 All follows from --pause-tolerance of `node run`. Nodes that differ say so in their logs: the shortest counts for all.
 Exit codes: 0 told, 3 the node does not answer")]
     Timing(AskArgs),
-    /// Have the node that answers leave: its jobs are handed back, others are told, its process ends
+    /// Shut down the node at --addr gracefully: it returns its jobs, notifies the others and exits
     #[command(after_help = "\
 Example:
   riftmesh mesh leave --addr 127.0.0.1:7700    on the machine itself
@@ -79,13 +79,13 @@ It is `left` then, and nobody waits for it. Started again with its directory it 
 after a success (systemd with Restart=always) brings it back; `node retire` takes a node out for good.
 Exit codes: 0 it leaves, 1 refused: the voters could not do without it (--force), 3 it does not answer")]
     Leave {
-        /// Even if the voters that stay are no quorum, or that cannot be known
+        /// Leave even if the remaining voters may not form a quorum
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Tell the others that the process of a node on this machine has died, so that they need not find out
+    /// Announce that a node on this machine has crashed, so that the others need not wait for a timeout
     #[command(after_help = "\
 Example:
   riftmesh mesh testify --dir /var/lib/riftmesh/node --config /etc/riftmesh/node.toml
@@ -99,10 +99,10 @@ Exit codes: 0 somebody heard it, 1 nobody did, the node lives, or none has run t
 pub struct PingArgs {
     /// Name or id of the node, as `riftmesh members` lists it
     node: String,
-    /// How many round trips
+    /// Number of pings
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=i64::from(PINGS_MAX)))]
     count: u32,
-    /// Time between two
+    /// Time between pings
     #[arg(long, value_parser = parse_duration, default_value = "1s")]
     interval: Duration,
     #[command(flatten)]
@@ -130,7 +130,7 @@ pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// What `mesh ping --json` prints.
+/// The output of `mesh ping --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct PingReport {
     from: String,
@@ -139,11 +139,11 @@ struct PingReport {
     address: String,
     sent: u32,
     lost: u32,
-    /// In microseconds, of those that were answered.
+    /// The shortest round trip among the answered pings, in microseconds.
     min_us: Option<u64>,
     median_us: Option<u64>,
     max_us: Option<u64>,
-    /// What the two have sent each other since the one that was asked was started, these round trips included.
+    /// The traffic between the two nodes since the sender started, including these pings.
     traffic: Option<PeerTraffic>,
 }
 
@@ -248,7 +248,7 @@ fn events(
     ask: &AskArgs,
 ) -> anyhow::Result<Exit> {
     let asker = Asker::new(&ask.addr);
-    // The first lines about a node are older than the news of its name.
+    // Filter by id, because a node's first events are recorded before its name is known.
     let id = node.map(|wanted| known_as(&asker, wanted));
     let path = format!("/v1/mesh/events?follow={follow}");
     let lines = match asker.stream(&path) {
@@ -275,14 +275,15 @@ fn events(
     Ok(Exit::of(!follow))
 }
 
-/// The id of a node with that name, or the text itself: somebody whom only the mesh remembers, or the beginning of an id.
+/// Resolves a node name to its id. Falls back to the text itself, which may be an id prefix or the name of a former
+/// member.
 fn known_as(asker: &Asker, wanted: &str) -> String {
     let members = asker.get("/v1/members").ok();
     let found = members.and_then(|members| find(wanted, members.answer).ok());
     found.map_or_else(|| wanted.to_lowercase(), |found| found.node.to_string())
 }
 
-/// A gap concerns everybody.
+/// True if `line` is about the node `id`. A gap matches every node.
 fn concerns(line: &MeshLine, id: &str) -> bool {
     match line {
         MeshLine::Gap => true,
@@ -333,7 +334,7 @@ fn timing_lines(timing: &TimingAnswer) -> [String; 5] {
     ]
 }
 
-/// What a node that was asked to leave answers: its id.
+/// The response to a leave request: the node's id.
 #[derive(Debug, Serialize, Deserialize)]
 struct Leaving(NodeId);
 
@@ -352,7 +353,7 @@ fn leave(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// A worker may leave at any time, a voter if the others can do without it.
+/// Refuses to let a voter leave unless the other voters form a quorum. A worker may always leave.
 fn may_leave(asker: &Asker, force: bool) -> Result<(), AskError> {
     let own: Envelope<CertificateAnswer> = asker.get("/v1/certificate")?;
     if force || own.answer.role != Role::Voter {
@@ -390,7 +391,7 @@ mod tests {
         }
     }
 
-    /// The report counts what was lost and measures what was not.
+    /// Lost pings are counted, and excluded from the round-trip times.
     #[test]
     fn pings_are_summed_up() {
         let mut pings = [Some(900), None, Some(12_345), Some(1_000)].map(ping);
@@ -417,7 +418,7 @@ mod tests {
         assert_eq!(report.lines(), ["1 sent, 1 lost (100 %)"]);
     }
 
-    /// Lines are chosen by name or by the beginning of the id, and gaps are never kept quiet.
+    /// Events are filtered by name or id prefix, and gaps are always shown.
     #[test]
     fn events_are_chosen() {
         let line = MeshLine::Seen {

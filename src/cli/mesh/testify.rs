@@ -1,4 +1,4 @@
-//! `mesh testify`: a goodbye in the name of a node whose process has died, for whatever runs nodes.
+//! `mesh testify`: lets a process supervisor announce a crashed node's departure on its behalf.
 
 use std::path::PathBuf;
 
@@ -13,21 +13,21 @@ use riftmesh_node::exit_evidence::Supervision;
 /// Options of `mesh testify`.
 #[derive(Debug, Args)]
 pub struct TestifyArgs {
-    /// The dead node's data directory. Default: that of the file, or `riftmesh-node`
+    /// Data directory of the crashed node. Default: the one in --config, or `riftmesh-node`
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The file with the node's options that `node run --config` was given: what is said goes to its seeds too
+    /// The node's `node run --config` file; the seeds in it are notified too
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The cluster's credential, if the node was started with it and the file does not say so
+    /// The cluster's credential, if the node was started with it and --config does not name it
     #[arg(long)]
     credential: Option<PathBuf>,
-    /// Print as JSON how many members heard it
+    /// Print the number of notified members as JSON
     #[arg(long)]
     json: bool,
 }
 
-/// What `mesh testify --json` prints.
+/// The output of `mesh testify --json`.
 #[derive(Debug, Serialize)]
 struct Testimony {
     heard: usize,

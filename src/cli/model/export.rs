@@ -1,4 +1,4 @@
-//! `model export`: a network comes home from the cluster, as the files that it was trained into.
+//! `model export`: downloads a model's manifest and weights from the cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use riftmesh_api::answers::{Envelope, ModelAnswer};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, unpack};
 
-/// What came, and where it is.
+/// The output of `model export --json`.
 #[derive(Debug, Serialize)]
 struct Exported {
     model: BlobHash,
@@ -24,7 +24,7 @@ struct Exported {
     folder: PathBuf,
 }
 
-/// Writes the files of the model that is meant into the folder `out`.
+/// Downloads the model `wanted` into the folder `out`.
 pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
     let (manifest_path, weights_path) = (out.join("manifest"), out.join("weights"));
     for path in [&manifest_path, &weights_path] {
@@ -49,7 +49,7 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
     }
     std::fs::create_dir_all(out)
         .map_err(|error| anyhow::anyhow!("cannot make the folder {}: {error}", out.display()))?;
-    // A folder with a manifest is whole.
+    // Write the manifest last, so that a folder with a manifest is complete.
     replace_file(&HostDisk, &weights_path, &[weights])?;
     replace_file(&HostDisk, &manifest_path, &[manifest])?;
     let exported = Exported {

@@ -1,4 +1,4 @@
-//! The two files of a model on disk.
+//! Finds and reads a model's manifest and weights on disk.
 
 use std::path::{Path, PathBuf};
 
@@ -11,18 +11,18 @@ use crate::cli::common::json_text;
 /// The files of a model.
 #[derive(Debug)]
 pub struct ModelFiles {
-    /// Its manifest.
+    /// The path of the manifest.
     pub manifest: PathBuf,
-    /// Its weights.
+    /// The path of the weights.
     pub weights: PathBuf,
 }
 
 impl ModelFiles {
-    /// Finds the files of the model at `path`: a folder with the two files, or a manifest with the weights beside it. The
-    /// weights are `weights`, or called by their hash as in a node's blobs.
+    /// Finds the files of the model at `path`, which is a folder or a manifest. The weights are next to the manifest,
+    /// named `weights` or by their hash as in a node's blob store.
     ///
     /// # Errors
-    /// Says which file is missing or is no manifest.
+    /// Fails if a file is missing or the manifest is invalid.
     pub fn find(path: &Path, weights: Option<&Path>) -> anyhow::Result<Self> {
         let manifest = if path.is_dir() {
             path.join("manifest")
@@ -56,7 +56,7 @@ impl ModelFiles {
     /// Reads both files.
     ///
     /// # Errors
-    /// A file is missing or damaged, or they do not belong together.
+    /// Fails if a file is missing or damaged, or the weights do not match the manifest.
     pub fn read(&self) -> anyhow::Result<Checkpoint> {
         Checkpoint::read(&self.manifest, &self.weights)
             .with_context(|| self.manifest.display().to_string())
@@ -66,7 +66,7 @@ impl ModelFiles {
 /// Reads a manifest without its weights.
 ///
 /// # Errors
-/// The file is missing, too large, or no manifest.
+/// Fails if the file is missing, too large or invalid.
 pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     anyhow::ensure!(
@@ -89,8 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// A network is read though somebody opened its manifest in an editor. Weights whose copy ended early are called
-    /// that.
+    /// A manifest saved by an editor is still read. Truncated weights are reported as damaged.
     #[test]
     fn damaged_weights_are_named_and_edited_manifests_read() {
         let folder = tempfile::tempdir().unwrap();

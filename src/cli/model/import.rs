@@ -1,4 +1,4 @@
-//! `model import`: a network that was trained at a desk comes into the cluster.
+//! `model import`: uploads a locally trained network to the cluster.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_api::model_bundle::pack;
 
-/// Reads the network strictly, so that what is wrong with it is said here, and sends it to a node.
+/// Validates the model locally, so that errors are reported early, then uploads it.
 pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<Exit> {
     let files = ModelFiles::find(path, weights)?;
     files.read()?;

@@ -1,4 +1,4 @@
-//! `model inspect`: what the files of a model say.
+//! `model inspect`: describes the files of a model.
 
 use std::path::{Path, PathBuf};
 
@@ -11,29 +11,29 @@ use super::files::ModelFiles;
 use crate::cli::Exit;
 use crate::cli::common::output::{data, json, table};
 
-/// A tensor with the size of its numbers.
+/// A tensor's shape and the magnitude of its values.
 #[derive(Debug, Serialize)]
 struct TensorLine {
     name: String,
     shape: Vec<usize>,
-    /// Root of the mean square of its numbers.
+    /// The root mean square of the values.
     rms: f64,
     largest: f32,
 }
 
-/// What was found.
+/// The output of `model inspect`.
 #[derive(Debug, Serialize)]
 struct Inspection {
     manifest_file: PathBuf,
     weights_file: PathBuf,
     manifest: Manifest,
     parameters: usize,
-    /// Why this build cannot play with it, if it cannot.
+    /// The reason this build cannot use the model, if any.
     unfit: Option<String>,
     tensors: Vec<TensorLine>,
 }
 
-/// Reads a model strictly and prints what it is. Fails when a file is damaged or this build cannot play with it.
+/// Validates and describes a model. Fails if a file is damaged or this build cannot use the model.
 pub fn run(path: &Path, weights: Option<&Path>, as_json: bool) -> anyhow::Result<Exit> {
     let files = ModelFiles::find(path, weights)?;
     let checkpoint = files.read()?;

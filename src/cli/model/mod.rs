@@ -1,4 +1,4 @@
-//! `model list|show|lineage|import|export|promote|reject|rollback|inspect`.
+//! `model`: inspects and changes the model registry.
 
 mod export;
 pub mod files;
@@ -25,7 +25,7 @@ use riftmesh_api::orders::Order;
 /// The `model` family.
 #[derive(Debug, Subcommand)]
 pub enum ModelCommand {
-    /// Models, newest first
+    /// List models, newest first
     #[command(after_help = "\
 Examples:
   riftmesh model list
@@ -35,30 +35,30 @@ Exit codes: 0 listed, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Everything about one model
+    /// Show the details of one model
     #[command(after_help = "\
 Examples:
   riftmesh model show 7
   riftmesh model show champion --json
 Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
     Show {
-        /// The start of its hash, its number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`
         model: String,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// A model, the one it was trained from, and so on back to the oldest that is known
+    /// List a model and the ancestors it was trained from
     #[command(after_help = "\
 Example:
   riftmesh model lineage 7
 Exit codes: 0 told, 1 there is no such model, 3 no node answered")]
     Lineage {
-        /// The start of its hash, its number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`
         model: String,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Enter a network that was trained outside the cluster; as a candidate, whose matches decide
+    /// Upload a network trained outside the cluster; it becomes a candidate and is evaluated in matches
     #[command(after_help = "\
 Examples:
   riftmesh model import runs/net
@@ -68,13 +68,13 @@ Exit codes: 0 entered, or known already, 1 something is wrong with the files, 3 
     Import {
         /// The network's folder or manifest
         path: PathBuf,
-        /// The weights; looked for beside the manifest if not given
+        /// Weights file [default: next to the manifest]
         #[arg(long, value_name = "FILE")]
         weights: Option<PathBuf>,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Bring a network of the cluster home, as the files that `train` writes
+    /// Download a model in the format that `train` writes
     #[command(after_help = "\
 Examples:
   riftmesh model export champion --out runs/champion
@@ -82,45 +82,45 @@ Examples:
 The state of its optimiser stays behind.
 Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no node answered")]
     Export {
-        /// The start of its hash, its number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`
         model: String,
-        /// Folder for `weights` and `manifest`; a network that is there is not overwritten
+        /// Folder for `weights` and `manifest`; an existing network is not overwritten
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Have the promotion rule look at a candidate now; it alone decides
+    /// Apply the promotion rule to a candidate now; it becomes champion only if it passes
     #[command(after_help = DECIDE_EXAMPLES)]
     Promote {
-        /// The start of its hash, its number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`
         model: String,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// Reject a candidate, whatever its evidence
+    /// Reject a candidate regardless of its match results
     #[command(after_help = DECIDE_EXAMPLES)]
     Reject {
-        /// The start of its hash, its number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`
         model: String,
-        /// Why, for those who come after
+        /// Reason to record
         #[arg(long)]
         reason: String,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// Make a former champion champion again
+    /// Reinstate a former champion
     #[command(after_help = DECIDE_EXAMPLES)]
     Rollback {
-        /// The former champion: the start of its hash, or its number
+        /// Hash prefix or number of the former champion
         model: String,
-        /// Why, for those who come after
+        /// Reason to record
         #[arg(long)]
         reason: String,
         #[command(flatten)]
         ask: OrderArgs,
     },
-    /// Read a model's files, without a cluster
+    /// Describe a model's files, without a cluster
     #[command(after_help = "\
 Examples:
   riftmesh model inspect runs/net
@@ -129,7 +129,7 @@ Exit codes: 0 all is well, 1 something is wrong with the files")]
     Inspect {
         /// The model's folder or manifest
         path: PathBuf,
-        /// The weights; looked for beside the manifest if not given
+        /// Weights file [default: next to the manifest]
         #[arg(long, value_name = "FILE")]
         weights: Option<PathBuf>,
         /// Print the result as JSON
@@ -199,10 +199,11 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     }
 }
 
-/// Where nodes tell about the model that is meant. They know it by its number and its hash; by its standing it is looked up here.
+/// Returns the API path of the model `wanted`. Nodes accept numbers and hashes; the aliases `champion` and `latest` are
+/// resolved here.
 ///
 /// # Errors
-/// See [`AskError`]; no model has that standing, or several have.
+/// Fails if the request fails, or an alias does not match exactly one model.
 pub(super) fn place_of(asker: &Asker, wanted: &str) -> Result<String, AskError> {
     let known = match wanted {
         "champion" | "latest" => {
@@ -214,10 +215,10 @@ pub(super) fn place_of(asker: &Asker, wanted: &str) -> Result<String, AskError> 
     Ok(format!("/v1/models/{known}"))
 }
 
-/// The hash of the one that is `champion` or `latest`. Each configuration has one.
+/// Resolves `champion` or `latest` to a hash. Each configuration has its own, so the alias may be ambiguous.
 fn standing(models: &[ModelAnswer], wanted: &str) -> Result<String, String> {
     let mut found = BTreeMap::new();
-    // The newest of a configuration comes first.
+    // Each configuration's models are listed newest first.
     for model in models {
         if wanted == "latest" || model.champion {
             let hash = model.entry.record.hash;
@@ -243,8 +244,8 @@ fn standing(models: &[ModelAnswer], wanted: &str) -> Result<String, String> {
     }
 }
 
-/// Finds the model that is meant and the champion of its configuration, then gives the order about them. The order names
-/// both by hash: if the champion changes in between, the cluster refuses instead of deciding about something else.
+/// Looks up the model and its configuration's champion, then sends the order built by `make`. The order names both by
+/// hash, so the cluster refuses it if the champion has changed meanwhile.
 fn decide(
     ask: &OrderArgs,
     wanted: &str,
@@ -277,7 +278,7 @@ fn decide(
     Ok(exit)
 }
 
-/// A state in a word and its reason.
+/// Returns a state's display name and reason.
 fn state(state: &ModelState) -> (&'static str, &str) {
     match state {
         ModelState::Candidate => ("candidate", ""),
@@ -390,7 +391,7 @@ mod tests {
         serde_json::from_value(answer).unwrap()
     }
 
-    /// Two configurations have two champions: neither is taken for the one that was meant.
+    /// With two configurations, `champion` is ambiguous and is refused.
     #[test]
     fn a_standing_names_one_model() {
         let (newer, older) = (model("hex8_2p", "b", false), model("hex8_2p", "a", true));

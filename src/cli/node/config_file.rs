@@ -1,6 +1,6 @@
-//! `node run --config FILE`: options of a node in a file (TOML), under the names they have on the command line.
+//! `node run --config FILE`: reads a node's options from a TOML file whose keys are the option names.
 //!
-//! What the file says is put behind what was typed, so that one parser checks both.
+//! The file's options are appended to the command line, so that one parser validates both.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -20,18 +20,18 @@ use crate::cli::common::typed::tidy_lists;
 use crate::cli::{Cli, Command as Family};
 use riftmesh_node::NodeConfig;
 
-/// Longest file that is read.
+/// The maximum size of the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
-/// The option that names the file. It cannot stand in one.
+/// The option that names the file. It is not allowed inside the file.
 const CONFIG: &str = "config";
 
-/// The command line `typed`, and behind it what the file says that its `node run --config` names, but for options
-/// that were typed or come from the environment. Any other command line as it is.
+/// Appends the options from the `node run --config` file to the command line `typed`, except for those already given
+/// there or in the environment. Other command lines only have their lists normalized.
 ///
 /// # Errors
-/// The file cannot be read, or something in it is wrong: which key on which line, and what belongs there.
+/// Fails if the file is unreadable or invalid. The error names the line, the key and the expected value.
 pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
-    // What is wrong with what was typed is said by whoever parses it in earnest.
+    // Errors in the command line are left for the final parse to report.
     let typed = tidy_lists(&root, typed);
     let Ok(matches) = root.try_get_matches_from(&typed) else {
         return Ok(typed);
@@ -52,10 +52,10 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
     Ok(typed.into_iter().chain(said).collect())
 }
 
-/// What `node run` makes of a file alone.
+/// Returns the node configuration that `node run` would build from this file alone.
 ///
 /// # Errors
-/// As [`complete`], and what is wrong with the whole.
+/// Fails like [`complete`], or if the options are inconsistent.
 pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
     let typed = ["riftmesh", "node", "run", "--config"].map(OsString::from);
     let typed = typed.into_iter().chain([path.into()]).collect();
@@ -78,7 +78,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// What is wrong with a file.
+/// An error in the file.
 #[derive(Debug, PartialEq, Eq)]
 struct Mistake {
     line: usize,
@@ -101,7 +101,7 @@ impl Options {
         Self(RunArgs::augment_args(Command::new("node run")))
     }
 
-    /// What a file says, as options; what `typed` has already is checked and left out.
+    /// Converts the file to arguments. Options already in `typed` are validated but omitted.
     fn read(&self, text: &str, typed: &ArgMatches) -> Result<Vec<OsString>, Mistake> {
         let table = DeTable::parse(text).map_err(|error| {
             let reason = format!("this is no TOML: {}", error.message());
@@ -122,12 +122,12 @@ impl Options {
         Ok(options.into_iter().map(OsString::from).collect())
     }
 
-    /// An option of the file as it would be typed.
+    /// Converts one key and value to arguments.
     fn option(&self, key: &str, value: &DeValue<'_>) -> Result<(&Arg, Vec<String>), String> {
         let option = self.known().find(|option| option.get_long() == Some(key));
         let option = option.ok_or_else(|| self.unknown(key))?;
         let words = self.tidy(words(option, key, value)?);
-        // By itself, so that what is wrong with it can be said of its line.
+        // Parse the option alone, so that an error can be attributed to its line.
         let alone = [self.0.get_name(), "--config=-"].map(str::to_owned);
         let tried = alone.into_iter().chain(words.iter().cloned());
         match self.0.clone().try_get_matches_from(tried) {
@@ -140,12 +140,12 @@ impl Options {
         }
     }
 
-    /// The same with the lists in it as clap reads them.
+    /// Applies [`tidy_lists`] to `words`.
     fn tidy(&self, words: Vec<String>) -> Vec<String> {
         let program = [OsString::from(self.0.get_name())].into_iter();
         let typed = program.chain(words.into_iter().map(OsString::from));
         let tidy = tidy_lists(&self.0, typed.collect()).into_iter().skip(1);
-        // They were text.
+        // The conversion cannot fail, because the words were strings.
         tidy.filter_map(|word| word.into_string().ok()).collect()
     }
 
@@ -221,7 +221,7 @@ fn is_about_the_value(error: &clap::Error) -> bool {
     )
 }
 
-/// What clap says before it names `--help`, in one line.
+/// Returns the first paragraph of a clap error as one line.
 fn first_part(text: &str) -> String {
     let part = text.split("\n\n").next().unwrap_or(text);
     let lines: Vec<_> = part.lines().map(str::trim).collect();
@@ -242,7 +242,7 @@ mod tests {
 
     use super::*;
 
-    /// What `node run` makes of a file and of what was typed besides.
+    /// Builds a node configuration from a file and extra arguments.
     fn run(file: &str, typed: &[&str]) -> anyhow::Result<NodeConfig> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("node.toml");
@@ -259,7 +259,7 @@ mod tests {
 
     fn refused(file: &str) -> String {
         let error = format!("{:#}", run(file, &[]).unwrap_err());
-        // Its folder is another one each time.
+        // Strip the temporary folder's path.
         let (_, said) = error.split_once("node.toml").unwrap();
         said.to_owned()
     }
@@ -277,8 +277,8 @@ dial-out = true
 zone = "rack-7"
 "#;
 
-    /// Each kind of option can stand in the file, under its name on the command line; what is typed wins, lists
-    /// included; what neither says has the default.
+    /// Every kind of option works in the file. The command line overrides the file, lists included, and the rest keep
+    /// their defaults.
     #[test]
     fn a_file_says_what_could_be_typed() {
         let config = run(WHOLE, &[]).unwrap();
@@ -307,13 +307,13 @@ zone = "rack-7"
         let config = run("seeds = 'node-a, node-b:7701, '", &[]).unwrap();
         let seeds = config.seeds.hosts().iter().map(ToString::to_string);
         assert_eq!(Vec::from_iter(seeds), ["node-a:7700", "node-b:7701"]);
-        // What is needed may come from either side.
+        // A required option may come from the file or the command line.
         let file = "dial-out = false\nlisten = '10.0.0.9:7700'";
         let config = run(file, &["--seeds", "10.0.0.1:7700"]).unwrap();
         assert!(!config.dial_out);
     }
 
-    /// Notepad saves "Unicode" and PowerShell's `>` as UTF-16.
+    /// Notepad's "Unicode" format and PowerShell's `>` both write UTF-16.
     #[test]
     fn a_file_may_come_from_windows() {
         let folder = tempfile::tempdir().unwrap();
@@ -326,7 +326,7 @@ zone = "rack-7"
         }
     }
 
-    /// What is wrong is said with the line, the key, and what belongs there.
+    /// An error names the line, the key and the expected value.
     #[test]
     fn mistakes_in_a_file_are_named() {
         let cases = [
@@ -390,7 +390,7 @@ zone = "rack-7"
         assert!(error.contains("--seeds"), "{error}");
     }
 
-    /// Other command lines are left alone, wrong ones too.
+    /// This includes invalid command lines.
     #[test]
     fn the_rest_is_not_touched() {
         for line in [

@@ -17,7 +17,7 @@ use riftmesh_api::answers::{
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::{Order, OrderAnswer};
 
-/// Time between two looks at a node that is being drained.
+/// The interval at which a draining node is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Options of `node list`.
@@ -30,14 +30,14 @@ Exit codes: 0 listed, 3 no node answered")]
 pub struct ListArgs {
     #[command(flatten)]
     filter: MemberFilter,
-    /// Leave out those that are drained, down, or have left
+    /// Omit nodes that are drained, down or have left
     #[arg(long)]
     active: bool,
     #[command(flatten)]
     ask: AskArgs,
 }
 
-/// Which node, and whom to ask.
+/// Options of a command that acts on one node.
 #[derive(Debug, Clone, Args)]
 pub struct NamedNode {
     /// Name or id of the node, as `riftmesh members` lists it
@@ -52,15 +52,15 @@ pub struct NamedNode {
 pub struct DrainArgs {
     #[command(flatten)]
     target: NamedNode,
-    /// Take back what it still holds after this time, such as 10m. Default: it finishes what it holds
+    /// Requeue the node's remaining jobs after this time, such as 10m. Default: let them finish
     #[arg(long, value_parser = parse_duration)]
     within: Option<Duration>,
-    /// Wait this long until it holds no job any more
+    /// Wait up to this long for the node to become idle
     #[arg(long, value_parser = parse_duration)]
     wait: Option<Duration>,
 }
 
-/// What is printed below the help on draining.
+/// The examples in the help of `node drain` and `node undrain`.
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:
   riftmesh node drain gpu-1                        no new work; its jobs end when they end
@@ -82,18 +82,18 @@ Exit codes: 0 it is out, 1 refused or not in time (the same command goes on), 3 
 pub struct RetireArgs {
     #[command(flatten)]
     target: NamedNode,
-    /// Why, for the record
+    /// Reason to record
     #[arg(long)]
     reason: String,
-    /// How long it has for the jobs it holds
+    /// Time allowed for the node's running jobs to finish
     #[arg(long, value_parser = parse_duration, default_value = "10m")]
     within: Duration,
-    /// How much longer than that to wait for it
+    /// Extra time to wait for the node after --within
     #[arg(long, value_parser = parse_duration, default_value = "1m")]
     wait: Duration,
 }
 
-/// `node list`
+/// Runs `node list`.
 pub fn list(args: &ListArgs) -> anyhow::Result<Exit> {
     let mut envelope = match look(&Asker::new(&args.ask.addr), &args.filter) {
         Ok(envelope) => envelope,
@@ -140,7 +140,7 @@ fn row(member: &MemberAnswer) -> Vec<String> {
     ]
 }
 
-/// `node show`
+/// Runs `node show`.
 pub fn show(args: &NamedNode) -> anyhow::Result<Exit> {
     let shown = members(&args.ask).and_then(|envelope| {
         let member = known(&args.node, envelope.answer.clone())?;
@@ -252,7 +252,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     lines
 }
 
-/// What became of the jobs that a node held.
+/// Formats the outcome counts of a node's jobs.
 fn outcomes(work: &WorkAnswer) -> String {
     format!(
         "{} jobs done, {} failed, {} lost, {} given back",
@@ -293,7 +293,7 @@ fn gpu(device: &DeviceReport) -> String {
     )
 }
 
-/// `node drain`
+/// Runs `node drain`.
 pub fn drain(args: &DrainArgs) -> anyhow::Result<Exit> {
     let ask = &args.target.ask;
     let end = args.wait.map(|wait| Instant::now() + wait);
@@ -327,7 +327,7 @@ pub fn drain(args: &DrainArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(end.is_none() || member.jobs == 0))
 }
 
-/// `node undrain`
+/// Runs `node undrain`.
 pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
     let placed = target(args).and_then(|member| {
         let envelope = place(&args.ask, Order::UndrainNode(member.node))?;
@@ -343,7 +343,7 @@ pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
     }
 }
 
-/// `node retire`
+/// Runs `node retire`.
 pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
     match take_out(args) {
         Ok(Some(envelope)) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
@@ -359,7 +359,7 @@ pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
     }
 }
 
-/// Step by step, each of which may have been taken by an earlier command; none while the node holds jobs.
+/// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node still holds jobs.
 fn take_out(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
     let ask = &args.target.ask;
     let found = find(&args.target.node, members(ask)?.answer).map_err(AskError::Refused)?;
@@ -369,7 +369,7 @@ fn take_out(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError
     if member.role == Some(Role::Voter) {
         check_no_member(ask, &member)?;
     }
-    // Drained already with less time left than this: that time stands.
+    // Keep an existing drain deadline if it is earlier.
     let within = Millis::from(args.within);
     if !member.draining || member.drained_in_ms.is_none_or(|left| left > within.0) {
         let within = Some(within);
@@ -386,7 +386,7 @@ fn take_out(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError
     place(ask, Order::ForgetNode(node)).map(Some)
 }
 
-/// A member of the voters' group is more than a row in the roster.
+/// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
 fn check_no_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
     let raft: RaftAnswer = Asker::new(&ask.addr).get("/v1/raft")?.answer;
     let members = &raft.status.members;
@@ -399,7 +399,7 @@ fn check_no_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError>
     Ok(())
 }
 
-/// Waits until the node holds no job; as it is then, or when the time is over.
+/// Waits until the node holds no job or `end` has passed, and returns its latest state.
 fn wait_until_idle(ask: &AskArgs, node: NodeId, end: Instant) -> Result<MemberAnswer, AskError> {
     loop {
         let member = member_of(ask, node)?;
@@ -426,12 +426,12 @@ fn target(args: &NamedNode) -> Result<MemberAnswer, AskError> {
     named(&args.ask, &args.node)
 }
 
-/// The node that is called `wanted`, or has an id that begins so.
+/// Fetches the member whose name or id prefix is `wanted`.
 pub(in crate::cli) fn named(ask: &AskArgs, wanted: &str) -> Result<MemberAnswer, AskError> {
     known(wanted, members(ask)?.answer)
 }
 
-/// The node that was named, which has to be one that is listed.
+/// Finds `wanted` in `members`, and fails if it is not listed.
 fn known(wanted: &str, members: Vec<MemberAnswer>) -> Result<MemberAnswer, AskError> {
     listed(wanted, find(wanted, members).map_err(AskError::Refused)?)
 }
@@ -445,7 +445,7 @@ fn listed(wanted: &str, found: Found) -> Result<MemberAnswer, AskError> {
 mod tests {
     use super::*;
 
-    /// A GPU that is divided into instances tells neither its memory nor how busy it is, and is listed all the same.
+    /// A GPU split into instances reports neither memory nor utilization, but is still listed.
     #[test]
     fn a_gpu_that_tells_little_is_shown() {
         let mut device = DeviceReport {

@@ -1,4 +1,4 @@
-//! `node run`: one node in the foreground. The other commands of the family are in `manage.rs`.
+//! `node`: runs a node, and lists, drains and retires nodes.
 
 pub mod config_file;
 pub mod manage;
@@ -38,20 +38,20 @@ pub enum NodeCommand {
     /// Run a node until it is interrupted
     #[command(after_help = RUN_EXAMPLES)]
     Run(Box<RunArgs>),
-    /// The nodes of the cluster, and which are being drained
+    /// List the nodes and their drain status
     List(ListArgs),
-    /// Everything about one node
+    /// Show the details of one node
     #[command(after_help = "\
 Example:
   riftmesh node show gpu-1 --json
 Exit codes: 0 shown, 1 there is no such node, 3 no node answered")]
     Show(NamedNode),
-    /// Give a node no new work; what it holds it finishes, or gives back in time
+    /// Stop giving a node new jobs; its running jobs finish, or are requeued after --within
     Drain(DrainArgs),
-    /// Give a drained node work again
+    /// Let a drained node take jobs again
     #[command(after_help = DRAIN_EXAMPLES)]
     Undrain(NamedNode),
-    /// Take a node out of the cluster for good: drained, trusted no more, forgotten
+    /// Remove a node permanently: drain it, revoke its certificate and unregister it
     Retire(RetireArgs),
 }
 
@@ -76,91 +76,91 @@ What it logs (to stderr) is a matter of the environment:
 /// Options of `node run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// A file (TOML) with options that are not given here, under the names they have here: `listen = "10.0.0.1:7700"`,
-    /// `seeds = ["10.0.0.1:7700"]`, `dial-out = true`
+    /// TOML file of further options, with the option names as keys: `listen = "10.0.0.1:7700"`, `seeds =
+    /// ["10.0.0.1:7700"]`, `dial-out = true`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Data directory; made when missing. The node's identity lives in it
+    /// Data directory, created if missing. It holds the node's identity
     #[arg(long, default_value = "riftmesh-node")]
     dir: PathBuf,
-    /// Name for people. Default: the machine's name
+    /// Display name of the node. Default: the host name
     #[arg(long, value_parser = parse_name)]
     name: Option<String>,
-    /// Where to listen for other nodes (QUIC, UDP), and where they reach this one; `0.0.0.0:7700` listens on all of the
-    /// machine's addresses. Default: port 7700 of the address from which this machine reaches the first seed
+    /// Address to listen on for other nodes (QUIC, UDP), also advertised to them; `0.0.0.0:7700` listens on all
+    /// addresses. Default: port 7700 of the address from which this machine reaches the first seed
     #[arg(long)]
     listen: Option<HostAddress>,
-    /// Where else other nodes reach this one, such as `203.0.113.7:7700` from outside; they stay with the address
-    /// that answers. Needed when --listen is not where they reach it. Up to three, besides --listen
+    /// Up to three more addresses at which other nodes can reach this node, such as a public `203.0.113.7:7700`; they
+    /// keep using the address that responds. Required if they cannot reach --listen
     #[arg(long, value_delimiter = ',')]
     advertise: Vec<HostAddress>,
-    /// Nobody can dial this machine (it is behind NAT or a firewall): it dials out, and others reach it through a
-    /// node that relays for it. Only for workers
+    /// Make outgoing connections only, for a machine behind NAT or a firewall; other nodes reach it through a relay.
+    /// Workers only
     #[arg(long, conflicts_with = "advertise")]
     dial_out: bool,
-    /// How long a machine may be frozen before its node is given up and its jobs are taken back, from 6s to 30s. The
-    /// same on every node: the shortest counts for all. `riftmesh mesh timing` shows what follows from it
+    /// Time a machine may be unresponsive before its node is declared down and its jobs are requeued, 6s to 30s. Use
+    /// the same value on every node, because the shortest applies to all. See `riftmesh mesh timing`
     #[arg(long, value_parser = parse_tolerance, default_value = "16s")]
     pause_tolerance: Millis,
-    /// Where to answer people and programs on this machine (HTTP, TCP)
+    /// Address of the HTTP API, which this command line and other programs use
     #[arg(long, value_parser = parse_http, default_value = "127.0.0.1:7700")]
     http: SocketAddr,
-    /// Let --http be an address that other machines reach. It asks for no password and encrypts nothing: whoever
-    /// reaches it may read everything, give orders, and on a voter make tokens with which machines join. Only behind
-    /// a firewall, or a proxy that asks
+    /// Allow --http on an address that other machines can reach. The API has no authentication or encryption: anyone
+    /// who reaches it can read everything, change the cluster and, on a voter, create join tokens. Use only behind a
+    /// firewall or an authenticating proxy
     #[arg(long)]
     http_open: bool,
-    /// What the node is for. Default: voter with --credential, worker without
+    /// Role of the node. Default: voter with --credential, worker without
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
-    /// Nodes to meet, by name or address, the same list on every node: `node-a:7700,10.0.0.2`. The port is 7700
-    /// unless given, and a name may stand for several nodes
+    /// Nodes to contact at startup, by host name or address, the same list on every node: `node-a:7700,10.0.0.2`. The
+    /// default port is 7700, and a name may resolve to several nodes
     #[arg(long, value_delimiter = ',', required_unless_present = "config")]
     seeds: Vec<HostAddress>,
-    /// Form a new cluster when exactly this many empty voters have met; give the same number on each voter
+    /// Form a new cluster once exactly this many new voters have found each other; use the same number on each voter
     #[arg(long)]
     bootstrap_expect: Option<u16>,
-    /// The cluster's credential, from `riftmesh cluster create`; for machines that are trusted with it, voters above
-    /// all
+    /// Credential file from `riftmesh cluster create`; only for trusted machines, mainly voters
     #[arg(long, conflicts_with = "join")]
     credential: Option<PathBuf>,
-    /// A join token from `riftmesh token create`, or @FILE with one in it; needed until the node has joined
+    /// Join token from `riftmesh token create`, or @FILE to read it from a file; needed until the node has joined
     #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
     join: Option<Unprinted>,
     /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: the cores of a worker, 0 on a voter
     #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
-    /// CUDA devices for jobs, such as `cuda:0` or `cuda:0,cuda:1`; jobs are spread over them. `cuda:0:bf16` computes
-    /// in mixed precision. None runs jobs on the CPU
+    /// CUDA devices to spread jobs over, such as `cuda:0` or `cuda:0,cuda:1`; `cuda:0:bf16` uses mixed precision.
+    /// Default: jobs run on the CPU
     #[arg(long, value_delimiter = ',', value_parser = parse_cuda)]
     cuda: Vec<String>,
-    /// Memory of a CUDA device in MiB that jobs may be promised; of the smallest if there are several
+    /// MiB of memory per CUDA device that jobs may reserve; with several devices, use the smallest
     #[arg(long, default_value_t = 0)]
     gpu_memory_mib: u32,
     /// Labels that jobs can ask for, such as `big-memory`
     #[arg(long = "label", value_delimiter = ',', value_parser = parse_label)]
     labels: Vec<String>,
-    /// Give a job to another node when its process has shown no progress for so long, and for ten times its usual step
+    /// Give a job to another node after it has made no progress for this long, and for ten times its usual step
     #[arg(long, value_parser = parse_silence, default_value = "15m")]
     job_silence: Millis,
-    /// What a voter keeps its log in. A log that is there already is moved. Default: where it is; a new one is on sled
+    /// Storage engine of a voter's Raft log; an existing log is migrated. Default: the current engine, or sled for a
+    /// new log
     #[arg(long, value_enum)]
     log_engine: Option<LogEngineArg>,
-    /// Where the machine stands, such as `rack-3` or `eu-west`; shown by `members`, which can choose by it
+    /// Where the machine is located, such as `rack-3` or `eu-west`; `members` shows it and filters by it
     #[arg(long, value_parser = parse_zone)]
     zone: Option<String>,
-    /// What the cluster learns; give the same on each voter
+    /// Boards and player counts to train; use the same on each voter
     #[arg(long, value_delimiter = ',', default_value = "hex8_2p", value_parser = super::parse_configuration)]
     configuration: Vec<ConfigurationName>,
-    /// How it learns it
+    /// Preset for the training settings
     #[arg(long, value_enum, default_value_t = Preset::Tiny)]
     preset: Preset,
     #[command(flatten)]
     tuning: Tuning,
-    /// Seed of the run
+    /// Random seed of the training run
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Leave when stdin closes (used by `up`)
+    /// Exit when stdin closes (used by `up`)
     #[arg(long, hide = true)]
     lifeline: bool,
 }
@@ -177,9 +177,9 @@ pub enum RoleArg {
 /// A log engine on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogEngineArg {
-    /// The embedded database of that name
+    /// The sled embedded database
     Sled,
-    /// Plain files that are only appended to: less work for each command
+    /// Append-only files, with less overhead per command
     Segments,
 }
 
@@ -192,7 +192,7 @@ impl From<LogEngineArg> for LogKind {
     }
 }
 
-/// A token, or where it is, as it was typed: kept out of whatever is printed.
+/// The value of `--join`: a token or `@FILE`. Redacted in `Debug` output.
 #[derive(Clone)]
 struct Unprinted(String);
 
@@ -222,12 +222,11 @@ impl Unprinted {
     }
 }
 
-/// Longest file looked at for a token.
+/// The maximum number of bytes read from a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 4 << 10;
-/// Shortest silence of a job that can tell of anything.
+/// The minimum `--job-silence`. Healthy jobs are silent for several seconds.
 const SILENCE_MIN: Millis = Millis::from_secs(10);
 
-/// A node's name as it is typed.
 fn parse_name(text: &str) -> Result<String, String> {
     let name = text.trim();
     let fits = (1..=NODE_NAME_BYTES_MAX).contains(&name.len());
@@ -239,14 +238,13 @@ fn parse_name(text: &str) -> Result<String, String> {
     ))
 }
 
-/// A label as it is typed. Jobs cannot ask for others, and the log would refuse the sessions of a worker that has them.
+/// Validates a label at startup, because the state machine would refuse the sessions of a worker with an invalid label.
 fn parse_label(text: &str) -> Result<String, String> {
     let checked = check_label("a label", text);
     checked.map_err(|refusal| format!("{refusal}, such as `big-memory`"))?;
     Ok(text.to_owned())
 }
 
-/// The address of the HTTP API as it is typed.
 fn parse_http(text: &str) -> Result<SocketAddr, String> {
     match text.parse() {
         Ok(HostAddress::Ip(address)) => Ok(address),
@@ -260,7 +258,6 @@ fn parse_http(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// A zone's name as it is typed.
 fn parse_zone(text: &str) -> Result<String, String> {
     let fits = (1..=ZONE_BYTES_MAX).contains(&text.len());
     let plain = |c: char| c.is_alphanumeric() || "-_./".contains(c);
@@ -272,7 +269,6 @@ fn parse_zone(text: &str) -> Result<String, String> {
     ))
 }
 
-/// A pause tolerance as it is typed.
 fn parse_tolerance(text: &str) -> Result<Millis, String> {
     let tolerance = Millis::from(parse_duration(text)?);
     if PAUSE_TOLERANCES.contains(&tolerance) {
@@ -284,7 +280,6 @@ fn parse_tolerance(text: &str) -> Result<Millis, String> {
     ))
 }
 
-/// How long a job may be silent, as it is typed.
 fn parse_silence(text: &str) -> Result<Millis, String> {
     let silence = Millis::from(parse_duration(text)?);
     if silence >= SILENCE_MIN {
@@ -295,7 +290,6 @@ fn parse_silence(text: &str) -> Result<Millis, String> {
     ))
 }
 
-/// A CUDA device as it is typed.
 fn parse_cuda(text: &str) -> Result<String, String> {
     match text.parse() {
         Ok(device @ DeviceChoice::Cuda(_)) => Ok(device.to_string()),
@@ -306,7 +300,7 @@ fn parse_cuda(text: &str) -> Result<String, String> {
     }
 }
 
-/// Whether this program and this machine have the devices. Without them each job that the node claims would come back.
+/// Checks that this build and machine can use the devices. Otherwise the node would return every job it claims.
 fn find_devices(cuda: &[String]) -> anyhow::Result<()> {
     let mut known = BTreeSet::new();
     for name in cuda {
@@ -438,7 +432,7 @@ mod tests {
         }
     }
 
-    /// The HTTP API obeys whoever reaches it, so that other machines reach it only if somebody has said so.
+    /// The HTTP API has no authentication, so exposing it requires `--http-open`.
     #[test]
     fn http_stays_on_the_machine() {
         for own in [
@@ -478,7 +472,7 @@ mod tests {
         assert_ne!(refused(b"sesame"), plain);
     }
 
-    /// What follows from it has to hold, so there are bounds.
+    /// The tolerance is bounded so that the timeouts derived from it stay valid.
     #[test]
     fn pauses_are_tolerated_within_reason() {
         let default = run("").unwrap().pause_tolerance;
@@ -490,7 +484,7 @@ mod tests {
         }
     }
 
-    /// A node with a device that cannot be had started, and every job that it claimed was dead.
+    /// Otherwise the node would claim jobs that it cannot run.
     #[cfg(not(feature = "cuda"))]
     #[test]
     fn a_node_without_its_device_does_not_start() {
@@ -520,8 +514,7 @@ mod tests {
         runtime.block_on(Reach::find(&config))
     }
 
-    /// A node is reached where it listens and where else it says, and never at what stands for all of its machine's
-    /// addresses.
+    /// A node advertises its `--listen` and `--advertise` addresses, but never a wildcard address.
     #[test]
     fn a_node_says_where_it_is_reached() {
         let cases = [
@@ -569,8 +562,7 @@ mod tests {
         }
     }
 
-    /// Each of these started, was listed as up, and never worked: the log refused its sessions. Or its name broke
-    /// tables.
+    /// With these values a node would appear up while its sessions are refused, or its name would break tables.
     #[test]
     fn a_node_that_jobs_cannot_use_is_refused_at_the_command() {
         let refused = |option: &str, value: &str| {

@@ -1,13 +1,13 @@
-//! What a typed line means.
+//! Parses the lines typed at the game prompt.
 
 use std::path::PathBuf;
 
 use riftmesh_rules::{Action, NotationError, Position, notation};
 
-/// Moves named as suggestions.
+/// The maximum number of suggested moves.
 const SUGGESTIONS: usize = 8;
 
-/// What can be typed besides moves; `help` prints it.
+/// The text that `help` prints at the prompt.
 pub const HELP: &str =
     "  a move       in notation (P12x1, M12-14, C12x13-14, sp ...) or, once listed, by its number
   moves TEXT   list the legal moves, only those with TEXT in them if it is given
@@ -22,36 +22,36 @@ pub const HELP: &str =
 /// A typed line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TypedLine {
-    /// Nothing: show where things stand.
+    /// An empty line: show the current state.
     Empty,
     /// Draw the board.
     Board,
     /// List moves that contain the text.
     Moves(String),
-    /// Take back.
+    /// Undo the user's last move.
     Undo,
-    /// Save, to the file used before if none is named.
+    /// Save the game.
     Save {
-        /// The file.
+        /// The file to write, or `None` for the file used last.
         path: Option<PathBuf>,
-        /// Whether a file that is there may be replaced.
+        /// True if an existing file may be overwritten.
         replace: bool,
     },
-    /// Load.
+    /// Load a saved game.
     Load(Option<PathBuf>),
     /// Ask for advice.
     Hint,
-    /// Show the canonical text.
+    /// Print the position in its canonical text form.
     Text,
-    /// Show what can be typed.
+    /// List the commands.
     Help,
-    /// Leave.
+    /// Quit the game.
     Quit,
-    /// Anything else is meant as a move.
+    /// Any other line, which is treated as a move.
     Move(String),
 }
 
-/// Reads a line.
+/// Parses a line.
 pub fn read(line: &str) -> TypedLine {
     let line = line.trim();
     let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -79,12 +79,12 @@ pub fn read(line: &str) -> TypedLine {
     }
 }
 
-/// Whether `text` picks from the list.
+/// True if `text` is a number, which selects from the move list.
 pub fn is_number(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The legal action that `text` means, or why there is none and what there is instead.
+/// Returns the legal action that `text` names, or an error message with alternatives.
 pub fn choose(position: &Position, legal: &[Action], text: &str) -> Result<Action, String> {
     if is_number(text) {
         let number: Option<usize> = text.parse().ok();
@@ -110,11 +110,11 @@ pub fn choose(position: &Position, legal: &[Action], text: &str) -> Result<Actio
         .ok_or_else(|| refusal(position, &texts, text))
 }
 
-/// Why `text` is no legal move, and the legal ones that are nearest.
+/// Explains why `text` is not a legal move, and suggests similar moves.
 fn refusal(position: &Position, legal: &[String], text: &str) -> String {
     let shown: String = text.chars().take(40).collect();
     let upper = text.to_uppercase();
-    // The notation has capitals, but for the `x` of placements and captures; people may type as they like.
+    // Accept any case. The notation is upper case, except for the `x` of placements and captures.
     let capitals = upper.replace('X', "x");
     let read = notation::parse(position, text).or_else(|_| notation::parse(position, &capitals));
     let reason = match read {
@@ -140,7 +140,7 @@ fn refusal(position: &Position, legal: &[String], text: &str) -> String {
     }
 }
 
-/// Legal moves that begin with the text or, failing that, contain it.
+/// Returns the legal moves that start with the text or, failing that, contain it.
 fn near<'a>(legal: &'a [String], upper: &str) -> Vec<&'a str> {
     let matching = |test: &dyn Fn(&str) -> bool| -> Vec<&'a str> {
         legal
@@ -162,7 +162,7 @@ fn near<'a>(legal: &'a [String], upper: &str) -> Vec<&'a str> {
     found
 }
 
-/// What kinds of moves there are, each with an example.
+/// Summarizes the legal moves by kind, with an example of each.
 pub fn kinds(legal: &[String]) -> String {
     let mut kinds: Vec<(String, usize, &str)> = Vec::new();
     for text in legal {

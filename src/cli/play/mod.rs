@@ -1,5 +1,5 @@
-//! `play`: a person at the terminal against the computer. This file only reads lines, asks the computer's players and
-//! touches files; what lines mean and what is answered is decided in [`session`].
+//! `play`: an interactive game against the computer. This file does the terminal and file I/O and runs the computer's
+//! players; [`session`] interprets the input and produces the replies.
 
 mod input;
 mod players;
@@ -27,7 +27,7 @@ use crate::cli::rules::records::read_game;
 use players::Opponent;
 use session::{PlaySession, Wish};
 
-/// How to play.
+/// Options of `play`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -39,31 +39,31 @@ At the prompt, `help` lists what can be typed.")]
 pub struct PlayArgs {
     /// Board and players, such as `hex8_2p`
     configuration: Configuration,
-    /// Who plays the other seats: random, heuristic, a model such as `runs/net@64` (`riftmesh match --help` tells how to name
-    /// one), or nobody, so that you move for every seat
+    /// Opponent in the other seats: random, heuristic, a model such as `runs/net@64` (see `riftmesh match --help`), or
+    /// `nobody` to play every seat yourself
     #[arg(long, value_name = "PLAYER", default_value = "heuristic")]
     against: Against,
-    /// Your seat, from 1
+    /// Your seat, starting at 1
     #[arg(long, default_value_t = 1)]
     seat: u8,
     /// Play with the pie rule (two players)
     #[arg(long)]
     swap: bool,
-    /// Where a network runs: auto, cpu or cuda:<number>
+    /// Device for the network: auto, cpu or cuda:<number>
     #[arg(long, default_value = "auto")]
     device: DeviceChoice,
-    /// Seed of the computer's choices, for a game that can be repeated
+    /// Random seed for the computer's moves, to make a game repeatable
     #[arg(long)]
     seed: Option<u64>,
-    /// Go on with a saved game
+    /// Resume a saved game
     #[arg(long, value_name = "FILE")]
     load: Option<PathBuf>,
 }
 
-/// Who plays the seats that are not yours.
+/// The value of `--against`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Against {
-    /// You do.
+    /// The user plays every seat.
     Nobody,
     Player(PlayerArg),
 }
@@ -96,7 +96,7 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
     let seed = args.seed.unwrap_or_else(rand::random);
     let mut table = Table {
         opponent: match &args.against {
-            // Nobody's seats never ask.
+            // A placeholder: the computer has no seat.
             Against::Nobody => Opponent::Heuristic,
             Against::Player(player) => {
                 Opponent::new(player, args.configuration, args.device, Seed(seed))?
@@ -118,14 +118,14 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
     table.play()
 }
 
-/// Which seats a person moves for, as they are at the start.
+/// Returns, for each seat, whether the user plays it at the start.
 fn humans(args: &PlayArgs) -> Vec<bool> {
     (1..=args.configuration.players())
         .map(|seat| args.against == Against::Nobody || seat == usize::from(args.seat))
         .collect()
 }
 
-/// The session with what it needs from outside.
+/// A session together with the computer opponent and its random generator.
 struct Table {
     session: PlaySession,
     opponent: Opponent,
@@ -133,7 +133,7 @@ struct Table {
 }
 
 impl Table {
-    /// Until the user leaves or the input ends.
+    /// Runs the game until the user quits or the input ends.
     fn play(&mut self) -> anyhow::Result<Exit> {
         let mut lines = std::io::stdin().lock().lines();
         self.computer_moves();
@@ -144,7 +144,7 @@ impl Table {
                 talk("\nthe input has ended; the game was not saved");
                 return Ok(Exit::Ok);
             };
-            // Bytes that are no text are a line nobody understands, not the end of the game.
+            // Treat invalid UTF-8 as an unknown command rather than ending the game.
             let line = line.unwrap_or_else(|_| "\u{fffd}".to_owned());
             let reply = self.session.input(&line);
             if !reply.text.is_empty() {

@@ -16,7 +16,7 @@ use crate::cli::local::player::{PlayerArg, Who};
 use crate::cli::model::files::ModelFiles;
 use riftmesh_node::job::run::REVISION;
 
-/// A player that needs no person.
+/// A computer player.
 pub enum Opponent {
     /// Uniform choice over the legal actions.
     Random,
@@ -24,18 +24,17 @@ pub enum Opponent {
     Heuristic,
     /// A network, searched without noise.
     Network {
-        /// The network.
         evaluator: Box<NetEvaluator>,
-        /// How its decisions are made.
+        /// The search settings.
         play: Play,
     },
 }
 
 impl Opponent {
-    /// The player that was typed, with its network. An untrained one is drawn by `seed`.
+    /// Creates the player and loads its network. An untrained network is initialized from `seed`.
     ///
     /// # Errors
-    /// A file is missing, damaged, or of a model for something else; the device cannot be had.
+    /// Fails if the model is missing, damaged or for another configuration, or if the device is unavailable.
     pub fn new(
         player: &PlayerArg,
         configuration: Configuration,
@@ -57,7 +56,7 @@ impl Opponent {
         })
     }
 
-    /// The choice in `position`, which is not over.
+    /// Chooses an action in `position`, which must not be a finished game.
     pub fn action(&mut self, position: &Position, rng: &mut impl Rng) -> Action {
         let mut legal = Vec::new();
         position.legal(&mut legal);
@@ -65,7 +64,7 @@ impl Opponent {
             Self::Random => random_action(&legal, rng),
             Self::Heuristic => heuristic_action(position, &legal, rng),
             Self::Network { evaluator, play } => decided(position, evaluator, play, rng)
-                // A position with a choice always has a decision; its first action is as legal as any.
+                // The search always decides in an unfinished game, so this fallback only avoids a panic.
                 .unwrap_or(legal[0]),
         }
     }

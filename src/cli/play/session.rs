@@ -1,4 +1,5 @@
-//! A game between a person and the computer, without terminal and files: lines in, text and wishes out.
+//! The logic of an interactive game, without I/O. It takes input lines and returns text and effects for the caller to
+//! perform.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -9,42 +10,38 @@ use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 
 use super::input::{self, HELP, TypedLine};
 
-/// Moves listed with their meaning, one a line; more are listed by notation alone.
+/// Up to this many moves are listed with descriptions. Longer lists show only the notation.
 const LINES_MAX: usize = 24;
 /// Columns of a long list of moves.
 const LIST_COLUMNS: usize = 6;
 
-/// What the session wants done outside.
+/// An effect for the caller to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wish {
     /// Nothing: read the next line.
     Nothing,
     /// Let the computer play if it is to move, then show the board.
     Continue,
-    /// Ask a player for advice and tell it by [`PlaySession::hint`].
+    /// Compute a suggested move and pass it to [`PlaySession::hint`].
     Hint,
     /// Save the record.
     Save {
-        /// Where.
         path: PathBuf,
-        /// Whether a file that is there may be replaced.
+        /// True if an existing file may be overwritten.
         replace: bool,
     },
     /// Load a record and hand it to [`PlaySession::resume`].
-    Load {
-        /// From where.
-        path: PathBuf,
-    },
-    /// Leave.
+    Load { path: PathBuf },
+    /// Quit the game.
     Quit,
 }
 
-/// The answer to a line.
+/// The session's reply to an input line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlayReply {
-    /// What to print; may be empty.
+    /// The text to print, possibly empty.
     pub text: String,
-    /// What to do.
+    /// The effect to perform after printing.
     pub wish: Wish,
 }
 
@@ -64,24 +61,24 @@ impl PlayReply {
     }
 }
 
-/// The game so far.
+/// A game in progress, with its history.
 #[derive(Debug, Clone)]
 pub struct PlaySession {
     options: RuleOptions,
     /// The start and the positions after each move.
     positions: Vec<Position>,
     actions: Vec<Action>,
-    /// Which seats a person holds before any exchange of seats.
+    /// True for each seat that the user plays, before any pie-rule swap.
     humans: Vec<bool>,
     ink: Ink,
-    /// Whether the moves of this position were listed.
+    /// True if the user has listed the moves of the current position.
     listed: bool,
     /// The file last saved or loaded.
     file: Option<PathBuf>,
 }
 
 impl PlaySession {
-    /// A game from `start`; `humans` says for each seat whether a person moves for it.
+    /// Starts a game at `start`. `humans` is true for each seat that the user plays.
     pub fn new(start: Position, options: RuleOptions, humans: Vec<bool>, ink: Ink) -> Self {
         Self {
             options,
@@ -94,20 +91,20 @@ impl PlaySession {
         }
     }
 
-    /// The position now.
+    /// Returns the current position.
     pub fn position(&self) -> &Position {
-        // There is always the start.
+        // `positions` includes the start, so it is one longer than `actions`.
         &self.positions[self.actions.len()]
     }
 
-    /// Whether the computer has to choose.
+    /// True if it is the computer's turn.
     pub fn computer_to_move(&self) -> bool {
         self.position()
             .to_move()
             .is_some_and(|seat| !self.is_human(self.position(), seat))
     }
 
-    /// Whether a person holds `seat`: the pie rule exchanges the first two.
+    /// True if the user plays `seat`. The pie rule swaps the first two seats.
     fn is_human(&self, position: &Position, seat: Seat) -> bool {
         let person = match seat.index() {
             seat @ 0..2 if position.swapped() => 1 - seat,
@@ -129,7 +126,7 @@ impl PlaySession {
             .collect()
     }
 
-    /// What is said first.
+    /// Returns the opening message.
     pub fn greeting(&self) -> String {
         let configuration = self.position().configuration();
         let seats: Vec<String> = configuration
@@ -143,7 +140,7 @@ impl PlaySession {
         )
     }
 
-    /// What stands before the cursor.
+    /// Returns the input prompt.
     pub fn prompt(&self) -> String {
         match self.position().to_move() {
             Some(seat) => format!(
@@ -154,7 +151,7 @@ impl PlaySession {
         }
     }
 
-    /// The board, and what can be done.
+    /// Draws the board, followed by the legal moves.
     pub fn board(&self) -> String {
         let mut text = Diagram::of(self.position()).draw(self.ink);
         let legal = self.legal();
@@ -174,7 +171,7 @@ impl PlaySession {
         text.trim_end().to_owned()
     }
 
-    /// Answers a line.
+    /// Handles one input line.
     pub fn input(&mut self, line: &str) -> PlayReply {
         match input::read(line) {
             TypedLine::Empty => PlayReply::say("type a move, `moves` or `help`"),
@@ -204,7 +201,7 @@ impl PlaySession {
         if legal.is_empty() {
             return PlayReply::say("the game is over: `undo`, `save FILE` or `quit`");
         }
-        // A number is easily meant as a cell: it counts only for who has seen the list.
+        // The user may mean a cell, so a number selects a move only once the list has been shown.
         if input::is_number(text) && !self.listed && legal.len() > LINES_MAX {
             return PlayReply::say(format!(
                 "a number picks from the list: type `moves` first to see it, or a move, such as {}",
@@ -224,7 +221,7 @@ impl PlaySession {
         }
     }
 
-    /// Plays the computer's choice; says what it was.
+    /// Plays the computer's action and returns its description.
     pub fn computer_plays(&mut self, action: Action) -> String {
         let seat = self
             .position()
@@ -235,12 +232,12 @@ impl PlaySession {
         text.trim_end().to_owned()
     }
 
-    /// What a player would do here.
+    /// Formats `action` as a hint.
     pub fn hint(&self, action: Action) -> String {
         format!("the heuristic player would play {}", self.shown(action))
     }
 
-    /// Notation and meaning of an action.
+    /// Formats an action's notation and meaning.
     fn shown(&self, action: Action) -> String {
         format!(
             "{} ({})",
@@ -249,7 +246,7 @@ impl PlaySession {
         )
     }
 
-    /// Plays a legal action; gives what it is called.
+    /// Plays a legal action and returns its description.
     fn play(&mut self, action: Action) -> String {
         let shown = self.shown(action);
         let mut next = self.position().clone();
@@ -260,7 +257,7 @@ impl PlaySession {
         shown
     }
 
-    /// Plays what has no alternative, whoever's turn it is. Moves that do nothing are not worth a line.
+    /// Plays forced moves for any player and describes them in `text`, except for moves that do nothing.
     fn settle(&mut self, text: &mut String) {
         while let [only] = self.legal()[..] {
             let seat = self.position().to_move().map_or(0, Seat::number);
@@ -275,7 +272,7 @@ impl PlaySession {
         }
     }
 
-    /// Back to the last position at which a person had a choice.
+    /// Goes back to the last position in which the user had a choice.
     fn undo(&mut self) -> PlayReply {
         let choice = |position: &Position| {
             let mut legal = Vec::new();
@@ -302,7 +299,7 @@ impl PlaySession {
         }
     }
 
-    /// The moves whose notation contains `filter`, with their numbers.
+    /// Lists the moves whose notation contains `filter`, with their numbers.
     fn list(&self, legal: &[Action], filter: &str) -> String {
         let upper = filter.to_uppercase();
         let texts = self.texts(legal);
@@ -333,10 +330,10 @@ impl PlaySession {
         rows.collect::<Vec<_>>().join("\n")
     }
 
-    /// The game as a line of a file of recorded games.
+    /// Serializes the game as one line of a record file.
     ///
     /// # Errors
-    /// Never for moves that this session has played.
+    /// Fails on an illegal move, which a session never plays.
     pub fn record(&self) -> anyhow::Result<String> {
         let id = format!("play-{:016x}", self.position().text_hash());
         let start = &self.positions[0];
@@ -344,21 +341,21 @@ impl PlaySession {
         Ok(game.to_line() + "\n")
     }
 
-    /// Whether this session saved to or loaded from `path`.
+    /// True if this session last saved to or loaded from `path`.
     pub fn owns(&self, path: &Path) -> bool {
         self.file.as_deref() == Some(path)
     }
 
-    /// Notes that the game was saved; says so.
+    /// Records that the game was saved, and returns the confirmation message.
     pub fn saved(&mut self, path: &Path) -> String {
         self.file = Some(path.to_owned());
         format!("saved {} moves to {}", self.actions.len(), path.display())
     }
 
-    /// Goes on with a loaded game.
+    /// Replaces the current game with a loaded game.
     ///
     /// # Errors
-    /// It is a game of another board or number of players; nothing has changed then.
+    /// Fails without changing anything if the board or the number of players differs.
     pub fn resume(&mut self, game: RecordedMoves, path: &Path) -> anyhow::Result<String> {
         let (here, there) = (self.position().configuration(), game.start.configuration());
         anyhow::ensure!(

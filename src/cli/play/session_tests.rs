@@ -1,4 +1,4 @@
-//! The play session by what people type: lines in, text and wishes out.
+//! Tests of the play session, driven by typed lines.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ fn alone() -> PlaySession {
     session("hex8_2p", &[true, true], false)
 }
 
-/// What is said to a line that changes nothing.
+/// Returns the reply to `line`, and asserts that the line changes nothing.
 fn answer(session: &mut PlaySession, line: &str) -> String {
     let before = session.position().clone();
     let reply = session.input(line);
@@ -28,14 +28,14 @@ fn answer(session: &mut PlaySession, line: &str) -> String {
     reply.text
 }
 
-/// Plays the first legal move of whoever is to move.
+/// Plays the middle legal move for the current player.
 fn any_move(session: &mut PlaySession) {
     let mut legal = Vec::new();
     session.position().legal(&mut legal);
     session.computer_plays(legal[legal.len() / 2]);
 }
 
-/// Every wrong line is answered with what was wrong and what would be right, and changes nothing.
+/// Invalid input gets an explanation with alternatives, and changes nothing.
 #[test]
 fn wrong_input_is_answered_kindly() {
     let mut session = alone();
@@ -102,7 +102,7 @@ fn wrong_input_is_answered_kindly() {
     }
 }
 
-/// A move by notation in any case and by its number; both do the same, and undo takes it back.
+/// A move can be entered in notation, in any case, or by number. Undo reverts it.
 #[test]
 fn moves_by_notation_and_number() {
     let (mut one, mut two) = (alone(), alone());
@@ -119,14 +119,14 @@ fn moves_by_notation_and_number() {
     assert_eq!(one.position(), alone().position());
 }
 
-/// What has no alternative is played at once and told only when it does something.
+/// Forced moves are played automatically, and announced only if they have an effect.
 #[test]
 fn forced_moves_are_played() {
     let mut session = alone();
     session.input("P0x1");
     let reply = session.input("1");
     assert!(reply.text.starts_with("you play M0-"), "{}", reply.text);
-    // The line and region phases had nothing to offer: it is player 2's placement.
+    // The line and region phases offered no choice, so player 2 places next.
     assert!(
         session.prompt().starts_with("player 2, place rings"),
         "{}",
@@ -134,7 +134,7 @@ fn forced_moves_are_played() {
     );
 }
 
-/// The computer's turn is the computer's: undo goes back over it to the person's last choice.
+/// Undo also reverts the computer's moves.
 #[test]
 fn undo_goes_back_to_a_choice_of_the_person() {
     let mut session = session("square8_3p", &[true, false, false], false);
@@ -149,7 +149,7 @@ fn undo_goes_back_to_a_choice_of_the_person() {
     assert!(!session.computer_to_move());
 }
 
-/// The pie rule exchanges the persons: who swapped plays the first seat from then on.
+/// Under the pie rule, the player who swaps takes over the first seat.
 #[test]
 fn swapping_exchanges_the_seats() {
     let mut session = session("square8_2p", &[false, true], true);
@@ -169,7 +169,7 @@ fn swapping_exchanges_the_seats() {
     );
 }
 
-/// A saved game is a record that verifies, and loading it gives the same game; one of another board is refused.
+/// A saved game passes verification and loads unchanged. A game on another board is refused.
 #[test]
 fn saved_games_verify_and_load() {
     let mut played = alone();
@@ -201,7 +201,7 @@ fn saved_games_verify_and_load() {
     );
 }
 
-/// After the end only looking, undoing, saving and leaving make sense, and that is said.
+/// Once the game is over, moves and hints are refused with an explanation.
 #[test]
 fn a_finished_game_says_so() {
     let mut session = alone();

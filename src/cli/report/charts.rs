@@ -1,4 +1,4 @@
-//! Drawings as SVG texts.
+//! Renders charts as SVG.
 
 use std::ops::Range;
 
@@ -6,60 +6,51 @@ use plotters::prelude::*;
 
 /// Width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (900, 520);
-/// Series with a colour and a name of their own; more could not be told from each other.
+/// The maximum number of series with their own colour and legend entry. More would be indistinguishable.
 const NAMED_MAX: usize = 10;
-/// Points of a line in a drawing; longer ones are thinned out.
+/// The maximum number of points per line. Longer lines are downsampled.
 const POINTS_MAX: usize = 2_000;
 
-/// Title and names of the axes.
+/// A chart's title and axis labels.
 pub struct Axes {
-    /// Above the drawing.
     pub title: String,
-    /// Below it.
     pub x: &'static str,
-    /// To its left.
     pub y: &'static str,
 }
 
-/// What has one name and one colour.
+/// Lines that share a legend entry and a colour.
 pub struct Series {
-    /// Its name.
     pub name: String,
-    /// Its lines, with their points from left to right. A single point is a dot.
+    /// Each line's points, from left to right. A single point is drawn as a dot.
     pub lines: Vec<Vec<(f64, f64)>>,
 }
 
 /// A named interval.
 pub struct Spread {
-    /// Its name.
     pub name: String,
-    /// Its middle.
     pub centre: f64,
-    /// From the middle to either end.
+    /// The distance from the centre to either end.
     pub half_width: f64,
 }
 
-/// Something to draw.
+/// A chart and its data.
 pub enum ReportChart {
     /// Lines through points.
     Lines {
-        /// Title and axes.
         axes: Axes,
         /// The lines, the most important ones first.
         series: Vec<Series>,
-        /// Both axes go from 0 to 1, and the line of equality is drawn.
+        /// If true, both axes run from 0 to 1 and the line y = x is drawn.
         diagonal: bool,
     },
-    /// Bars side by side: start, end, height.
+    /// A histogram.
     Bars {
-        /// Title and axes.
         axes: Axes,
-        /// The bars.
+        /// The start, end and height of each bar.
         bars: Vec<(f64, f64, u64)>,
     },
     /// Intervals one below the other.
     Spreads {
-        /// Title and axes.
         axes: Axes,
         /// The intervals, from the top.
         spreads: Vec<Spread>,
@@ -68,10 +59,10 @@ pub enum ReportChart {
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
 
-/// Draws charts, one below the other.
+/// Renders `charts` into one SVG, stacked vertically.
 ///
 /// # Errors
-/// Never: drawing into a text cannot fail, but the library's types allow for it.
+/// Passes on errors from plotters, which do not occur when rendering to a string.
 pub fn draw(charts: &[ReportChart]) -> anyhow::Result<String> {
     let mut svg = String::new();
     {
@@ -94,7 +85,7 @@ pub fn draw(charts: &[ReportChart]) -> anyhow::Result<String> {
     Ok(svg)
 }
 
-/// A range that has both ends and some room; `least` is the least width it has.
+/// Returns an axis range that covers the finite `values` with a margin and is at least `least` wide.
 fn range(values: impl Iterator<Item = f64>, least: f64) -> Range<f64> {
     let finite = values.filter(|value| value.is_finite());
     let (low, high) = finite.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| {
@@ -109,7 +100,7 @@ fn range(values: impl Iterator<Item = f64>, least: f64) -> Range<f64> {
     low - room..high + room
 }
 
-/// Where the lines are: all chances, or what there is.
+/// Returns the axis ranges: 0 to 1 with `diagonal`, otherwise fitted to the data.
 fn extent(series: &[Series], diagonal: bool) -> (Range<f64>, Range<f64>) {
     if diagonal {
         return (0.0..1.0, 0.0..1.0);
@@ -160,7 +151,7 @@ fn draw_lines(
         0..NAMED_MAX => Palette99::pick(number).stroke_width(2),
         _ => BLACK.mix(0.2).stroke_width(1),
     };
-    // From the last one, so that the first ones lie above the others.
+    // Draw in reverse, so that the first series end up on top.
     for (number, series) in series.iter().enumerate().rev() {
         for points in &series.lines {
             chart.draw_series(line(points, style(number)))?;
@@ -267,8 +258,8 @@ mod tests {
         }
     }
 
-    /// Every kind of chart becomes a whole SVG with its title, its names escaped, and no coordinate that is no number:
-    /// also with nothing in it, a single point, or an interval without end.
+    /// Every kind of chart gives a complete SVG with escaped text and finite coordinates, even with no data, a single
+    /// point or an infinite interval.
     #[test]
     fn charts_are_drawn_whatever_is_in_them() {
         let line = |points: Vec<(f64, f64)>| Series {
@@ -315,7 +306,7 @@ mod tests {
             );
         }
     }
-    /// Of many trainings the first ones have names, and the others are there without.
+    /// Only the first series get legend entries; the rest are drawn unnamed.
     #[test]
     fn many_lines_stay_legible() {
         let series = |number: usize| Series {

@@ -17,78 +17,77 @@ use crate::cli::local::files::{files, starts_with};
 use crate::cli::local::journal::{self, Entry, JOURNAL};
 use crate::cli::model::files::read_manifest;
 
-/// Bars of the drawing of lengths, and classes of expected chances.
+/// The number of bins for game lengths and for calibration.
 const BINS: usize = 20;
-/// Classes with fewer decisions say nothing.
+/// Calibration bins with fewer samples are dropped as noise.
 const CLASS_MIN: u64 = 20;
 
-/// Everything that was found.
+/// The statistics collected from a folder.
 pub struct Collected {
-    /// By configuration.
     pub configurations: Vec<ConfigurationFacts>,
-    /// What could not be read, and why.
+    /// An error message for each unreadable file or journal line.
     pub unreadable: Vec<String>,
 }
 
-/// What is known about one configuration.
+/// The statistics of one configuration.
 #[derive(Debug, Default, Serialize)]
 pub struct ConfigurationFacts {
-    /// Such as `hex8_2p`.
+    /// The configuration's name, such as `hex8_2p`.
     pub configuration: String,
-    /// Different games in segments.
+    /// The number of distinct games.
     pub games: u64,
-    /// Moves of a game on average.
+    /// The mean number of moves per game.
     pub moves_mean: f64,
-    /// Start, end and count of classes of lengths, in moves.
+    /// The histogram of game lengths in moves: start, end and count of each bin.
     pub lengths: Vec<(f64, f64, u64)>,
-    /// Manifests.
+    /// The number of distinct networks.
     pub networks: u64,
-    /// Matches in journals; one that was played again counts once.
+    /// The number of matches in journals. A replayed match counts once.
     pub matches: u64,
-    /// Losses by training.
+    /// The loss curves of each training run.
     pub losses: Vec<Training>,
     /// Ratings over all matches, the best first.
     pub ratings: Vec<RatedPlayer>,
-    /// How often players won of whom searches expected about the same.
+    /// The actual win rate for each bin of predicted win probability.
     pub calibration: Vec<CalibrationClass>,
-    /// Mean distance of the two, weighted by decisions.
+    /// The mean gap between predicted and actual win rate, weighted by sample count.
     pub calibration_error: f64,
 }
 
 /// A player with its rating.
 #[derive(Debug, Serialize)]
 pub struct RatedPlayer {
-    /// As it was called on the command line.
+    /// The name used on the command line.
     pub player: String,
-    /// Elo points over random, or over the first player where random did not play.
+    /// Elo relative to the random player or, if it did not play, to the first match's opponent.
     pub elo: f64,
-    /// Its standard error.
+    /// The standard error of `elo`.
     pub standard_error: f64,
-    /// Games behind it.
+    /// The number of games played.
     pub games: u32,
 }
 
-/// Expectations that are about the same.
+/// A bin of similar predicted win probabilities.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct CalibrationClass {
-    /// Mean expected chance.
+    /// The mean predicted win probability.
     pub expected: f64,
-    /// Share that won.
+    /// The actual win rate.
     pub won: f64,
-    /// Decisions times players.
+    /// The number of samples: one per decision and player.
     pub count: u64,
 }
 
-/// What is being put together for one configuration.
+/// Accumulates the data of one configuration.
 #[derive(Default)]
 struct Heap {
     lengths: Vec<usize>,
-    /// Sums of expectations and wins, and counts.
+    /// For each calibration bin: the sum of predictions, the wins and the sample count.
     classes: [(f64, f64, u64); BINS],
     networks: u64,
     losses: Trainings,
     pairings: Vec<Pairing<String>>,
-    /// Which pairing a job is.
+    /// Maps a job to its index in `pairings`.
     played: HashMap<JobId, usize>,
 }
 
@@ -100,10 +99,10 @@ struct Collector {
     unreadable: Vec<String>,
 }
 
-/// Reads everything below `folder`.
+/// Reads everything below `folder`. Unreadable files are listed in the result.
 ///
 /// # Errors
-/// The folder cannot be listed. Files that cannot be read are named in the result.
+/// Fails if the folder cannot be listed.
 pub fn collect(folder: &Path) -> anyhow::Result<Collected> {
     let mut collector = Collector::default();
     for path in files(folder)? {
@@ -156,7 +155,7 @@ impl Collector {
             }
             let heap = self.heap(header.configuration.as_str());
             heap.lengths.push(game.moves.len());
-            // Under the pie rule a seat's value is not about the person who ends there.
+            // Under the pie rule players may swap seats, so a seat's value does not predict the winning seat.
             if !header.swap {
                 heap.calibrate(game, configuration.players());
             }
@@ -194,7 +193,7 @@ impl Collector {
     }
 }
 
-/// The folder of a file as somebody calls it who stands in `root`.
+/// Returns the folder of `file`, relative to `root`.
 fn name_of_folder(root: &Path, file: &Path) -> String {
     let folder = file.parent().unwrap_or(root);
     match folder.strip_prefix(root).unwrap_or(folder) {
@@ -203,7 +202,7 @@ fn name_of_folder(root: &Path, file: &Path) -> String {
     }
 }
 
-/// Whether the file may be a manifest: a small JSON object that names weights. Everything else is none of our business.
+/// True if the file looks like a manifest: a small JSON object that mentions weights and an encoder.
 fn is_manifest(path: &Path) -> bool {
     if !std::fs::metadata(path).is_ok_and(|data| data.len() <= MANIFEST_BYTES_MAX as u64) {
         return false;
@@ -213,7 +212,7 @@ fn is_manifest(path: &Path) -> bool {
 }
 
 impl Heap {
-    /// Takes a match. The same job is the same games: where it was interrupted and played again, the longer one has them all.
+    /// Adds a match. Runs of the same job play the same games, so only the longest run is kept.
     fn add_match(&mut self, job: Option<JobId>, pairing: Pairing<String>) {
         let known = job.and_then(|job| self.played.get(&job));
         if let Some(at) = known {
@@ -292,7 +291,7 @@ fn calibration_error(classes: &[CalibrationClass]) -> f64 {
     classes.iter().map(distance).sum::<f64>() / count.max(1) as f64
 }
 
-/// Ratings by name; a network that was trained on in the same folder between two matches counts as one player.
+/// Fits ratings by player name. A network that was retrained in the same folder between matches counts as one player.
 fn ratings(pairings: &[Pairing<String>]) -> Vec<RatedPlayer> {
     let Some(first) = pairings.first() else {
         return Vec::new();
@@ -335,7 +334,7 @@ mod tests {
         assert_eq!((classes[0].0, classes[classes.len() - 1].1), (100.0, 300.0));
     }
 
-    /// A search that says what happens has no error; one that is sure of the loser has the largest.
+    /// Accurate predictions give an error of 0, and confidently wrong predictions an error of 1.
     #[test]
     fn calibration_compares_expectations_with_winners() {
         let class = |expected, won, count| CalibrationClass {
@@ -355,8 +354,7 @@ mod tests {
         assert!((mixed - 0.075).abs() < 1e-9, "{mixed}");
     }
 
-    /// A match that was interrupted and then played whole, or simply repeated, counts once; others and those of older journals,
-    /// which do not say what they are, each for themselves.
+    /// A resumed or repeated match counts once. Matches with different job ids, or with none, count separately.
     #[test]
     fn the_same_games_count_once() {
         let mut heap = Heap::default();

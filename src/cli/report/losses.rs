@@ -1,4 +1,4 @@
-//! Losses by training: two trainings of one configuration say nothing about each other, so that each has lines of its own.
+//! Collects loss curves, separately for each training run.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,35 +7,36 @@ use riftmesh_base::Seed;
 use riftmesh_learning::checkpoint::Manifest;
 use serde::Serialize;
 
-/// Losses worth drawing: the others are weighted far below them.
+/// The losses that are charted. The other heads have much lower weights.
 pub const HEADS: [&str; 3] = ["policy", "value", "policy_entropy"];
-/// A cluster keeps its networks as blobs without folders of their own, and trains each from the one before.
+/// The name of the single curve for a cluster's networks, which have no folders and are each trained from the previous
+/// network.
 const CLUSTER: &str = "networks of a cluster";
 
-/// By head: losses by steps. Of a step that was taken again after a crash the last one counts.
+/// Losses by head and step. If a step was repeated after a crash, the last value wins.
 type Heads = BTreeMap<&'static str, BTreeMap<u64, f64>>;
 
-/// A training of which there is something to say.
+/// The loss curves of one training run.
 #[derive(Debug, Serialize)]
 pub struct Training {
-    /// Its folder in the one that is reported, with a number where that has seen several.
+    /// The run's folder relative to the report's root, numbered if it held several runs.
     pub name: String,
     #[serde(skip)]
     folder: String,
     #[serde(skip)]
     seed: Option<Seed>,
-    /// Mean losses while it trained, by head and optimiser steps.
+    /// Mean training losses.
     pub training: Heads,
-    /// Losses on the games kept for validation, of each network there is.
+    /// Validation losses, one point per saved network.
     pub validation: Heads,
 }
 
-/// The trainings of a configuration.
+/// The training runs of a configuration.
 #[derive(Debug, Default)]
 pub struct Trainings(Vec<Training>);
 
 impl Trainings {
-    /// Takes a line of the journal in `folder`.
+    /// Adds a line of the journal in `folder`.
     pub fn add_report(
         &mut self,
         folder: &str,
@@ -48,7 +49,7 @@ impl Trainings {
         });
     }
 
-    /// Takes the manifest that lies at `path` in `folder`.
+    /// Adds the validation losses of the manifest at `path` in `folder`.
     pub fn add_manifest(&mut self, folder: &str, path: &Path, manifest: &Manifest) {
         let training = if path.file_name().is_some_and(|name| name == "manifest") {
             self.training(folder, Some(manifest.seed))
@@ -62,7 +63,7 @@ impl Trainings {
 
     fn training(&mut self, folder: &str, seed: Option<Seed>) -> &mut Training {
         let is_it = |one: &Training| one.folder == folder && one.seed == seed;
-        // From the end: the lines of a journal come training by training.
+        // Search from the end, because a run's journal lines are consecutive.
         let at = self.0.iter().rposition(is_it).unwrap_or_else(|| {
             let before = self.0.iter().filter(|one| one.folder == folder).count();
             self.0.push(Training {
@@ -80,7 +81,7 @@ impl Trainings {
         &mut self.0[at]
     }
 
-    /// All that have losses, the one with the least policy loss at its end first.
+    /// Returns the runs that have losses, lowest final policy loss first.
     pub fn ranked(self) -> Vec<Training> {
         let mut all = self.0;
         all.retain(|one| !(one.training.is_empty() && one.validation.is_empty()));
@@ -96,7 +97,7 @@ impl Training {
         end.unwrap_or(f64::INFINITY)
     }
 
-    /// The lines of a head, for a drawing.
+    /// Returns the training and validation curves of `head`.
     pub fn lines(&self, head: &str) -> Vec<Vec<(f64, f64)>> {
         let points = |line: &BTreeMap<u64, f64>| {
             let point = |(step, loss): (&u64, &f64)| (*step as f64, *loss);
@@ -121,7 +122,7 @@ fn note<'a>(heads: &mut Heads, step: u64, loss: impl Fn(&str) -> Option<&'a f64>
 mod tests {
     use super::*;
 
-    /// Trainings in two folders, and two in one, have lines of their own; a step that was taken twice is one point.
+    /// Each run gets its own curve, even within one folder. A repeated step is one point.
     #[test]
     fn every_training_has_its_line() {
         let mut trainings = Trainings::default();

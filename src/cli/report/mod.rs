@@ -1,4 +1,4 @@
-//! `report`: what a folder of games, networks and matches has to say, as numbers and as drawings.
+//! `report`: summarizes a folder of games, networks and matches in numbers and charts.
 
 mod charts;
 mod collect;
@@ -17,7 +17,7 @@ use charts::{Axes, ReportChart, Series, Spread};
 use collect::{Collected, ConfigurationFacts, RatedPlayer};
 use losses::HEADS;
 
-/// What to report.
+/// Options of `report`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Segments and manifests are known by their contents, so that the folder of a cluster (`riftmesh up`) will do as well as
@@ -27,9 +27,9 @@ the rules check them.
 Example:
   riftmesh report runs")]
 pub struct ReportArgs {
-    /// Folder to look into
+    /// Folder to summarize
     folder: PathBuf,
-    /// Folder for the drawings [default: `report` in the folder]
+    /// Folder for the charts [default: `report` inside FOLDER]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Print the result as JSON
@@ -37,11 +37,11 @@ pub struct ReportArgs {
     json: bool,
 }
 
-/// The numbers behind the drawings.
+/// The output of `report --json`.
 #[derive(Debug, Serialize)]
 struct Report {
     configurations: Vec<ConfigurationFacts>,
-    /// Files that look like ours and cannot be read.
+    /// Files that look like riftmesh files but cannot be read.
     unreadable: Vec<String>,
     drawings: Vec<PathBuf>,
 }
@@ -119,7 +119,7 @@ fn print(facts: &ConfigurationFacts) {
     );
 }
 
-/// Draws what there is something to draw of.
+/// Writes each chart that has data, and returns the paths.
 fn draw(facts: &ConfigurationFacts, out: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let name = &facts.configuration;
     let charts = [
@@ -144,7 +144,7 @@ fn axes(title: String, x: &'static str, y: &'static str) -> Axes {
     Axes { title, x, y }
 }
 
-/// One for each head, with a colour for each training.
+/// Returns one chart per head, with one colour per training run.
 fn loss_charts(facts: &ConfigurationFacts) -> Vec<ReportChart> {
     let chart = |head: &str| {
         let series = facts.losses.iter().map(|training| Series {

@@ -1,4 +1,4 @@
-//! The `rules` family: verify, perft, show.
+//! `rules`: checks and explores the game's rules.
 
 mod perft;
 pub mod records;
@@ -14,13 +14,12 @@ use super::Exit;
 /// The `rules` family.
 #[derive(Debug, Subcommand)]
 pub enum RulesCommand {
-    /// Replay recorded games and compare every legal list, position and result
+    /// Replay recorded games and check their legal moves, positions and results
     #[command(
         after_help = "Example:\n  riftmesh rules verify games/ more.jsonl.gz contract/vectors.json"
     )]
     Verify {
-        /// Recorded games, one a line (JSON Lines), files of single-move cases, or folders of them; packed with gzip or
-        /// not
+        /// Files of recorded games (JSON Lines) or single-move test cases, or folders of them; may be gzipped
         #[arg(required = true)]
         files: Vec<PathBuf>,
         /// Print the result as JSON

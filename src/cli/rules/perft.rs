@@ -1,4 +1,4 @@
-//! `rules perft`: how many sequences of moves there are.
+//! `rules perft`: counts move sequences.
 
 use clap::Args;
 use rayon::iter::{IntoParallelRefIterator, ParallelIterator};
@@ -8,21 +8,21 @@ use serde::Serialize;
 use crate::cli::Exit;
 use crate::cli::common::output::{data, json, table};
 
-/// What to count.
+/// Options of `rules perft`.
 #[derive(Debug, Args)]
 pub struct PerftArgs {
     /// Board and players, such as `hex8_2p`
     configuration: Configuration,
-    /// Moves per sequence; every move more multiplies the time by about a hundred
+    /// Moves per sequence; each extra move takes about a hundred times longer
     #[arg(value_parser = clap::value_parser!(u32).range(1..=12))]
     depth: u32,
-    /// Count from this canonical text instead of the start position
+    /// Position to count from, as the one-line text that `rules show` prints [default: the start position]
     #[arg(long, value_name = "TEXT")]
     from: Option<String>,
     /// Play with the pie rule
     #[arg(long)]
     swap: bool,
-    /// Count for every first move on its own
+    /// Show a separate count for each first move
     #[arg(long)]
     divide: bool,
     /// Print the counts as JSON

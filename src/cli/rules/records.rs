@@ -1,4 +1,4 @@
-//! Files of recorded games and of single-move cases. Their contents say which they are, and not their names.
+//! Reads files of recorded games and single-move test cases. The format is detected from the contents, not the name.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -15,13 +15,13 @@ use crate::cli::common::json_text::{JsonMistake, parse, parts};
 use crate::cli::common::text_file::text_of;
 use crate::cli::local::files::files;
 
-/// Longest line; a game of the largest board has a few megabytes.
+/// The maximum line length. A game on the largest board takes a few megabytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;
-/// Longest file whose values go over several lines: it is held in memory.
+/// The maximum size of a file with multi-line values, which is read into memory.
 const WHOLE_BYTES_MAX: u64 = 512 << 20;
-/// Bytes at the beginning of a file in which a field of a record shows.
+/// The number of leading bytes searched for a record's field names.
 const START_BYTES: u64 = 64 << 10;
-/// Endings of names that promise records, packed with gzip or not.
+/// File extensions of record files, optionally followed by `.gz`.
 const ENDINGS: [&str; 3] = [".jsonl", ".ndjson", ".json"];
 
 /// A file of records.
@@ -32,26 +32,26 @@ pub enum RecordFile {
     Cases(String),
 }
 
-/// A game as it stands in a file.
+/// An unparsed game from a file.
 #[derive(Debug, Clone)]
 pub struct GameText {
-    /// The line on which it begins, from 1.
+    /// The number of the game's first line, starting at 1.
     line: usize,
-    /// Its JSON, or the place of a byte that is no text.
+    /// The game's JSON, or the position of invalid UTF-8.
     text: Result<String, JsonMistake>,
 }
 
-/// The games of a file, read as they are asked for.
+/// Reads the games of a file on demand.
 #[derive(Default)]
 pub struct GameTexts {
     ready: VecDeque<GameText>,
-    /// The other games, one a line; none in a file that was read as a whole.
+    /// The remaining games, one per line. `None` once the whole file has been read.
     lines: Option<Lines>,
-    /// The reason why there are no more lines. It is told after the games in front of it.
+    /// A read error, returned after the games that precede it.
     broken: Option<anyhow::Error>,
 }
 
-/// Tells single-move cases from games.
+/// Distinguishes single-move cases from games.
 #[derive(Deserialize)]
 struct CaseFile {
     #[serde(rename = "vectors")]
@@ -62,7 +62,7 @@ impl RecordFile {
     /// Opens the file at `path`.
     ///
     /// # Errors
-    /// The file cannot be read, or is no text.
+    /// Fails if the file cannot be read as text.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         Self::read(file).with_context(|| path.display().to_string())
@@ -71,7 +71,7 @@ impl RecordFile {
     /// Reads an open file.
     ///
     /// # Errors
-    /// The file cannot be read, or is no text.
+    /// Fails if the file cannot be read as text.
     pub fn read(file: impl Read + 'static) -> anyhow::Result<Self> {
         let mut lines = Lines {
             text: text_of(file)?,
@@ -83,7 +83,7 @@ impl RecordFile {
         let start = first.text.as_deref().unwrap_or_default();
         let is_line = match serde_json::from_str::<IgnoredAny>(start) {
             Ok(_) => !start.trim_start().starts_with('['),
-            // Programs break long values behind these; a line that ends anywhere else was cut off.
+            // Pretty-printers break lines after these characters. A line that ends elsewhere was truncated.
             Err(error) => !(error.is_eof() && start.trim_end().ends_with(['{', '[', ','])),
         };
         if is_line && serde_json::from_str::<CaseFile>(start).is_err() {
@@ -102,7 +102,7 @@ impl RecordFile {
 }
 
 impl GameTexts {
-    /// The games of a text whose values go over several lines.
+    /// Splits a text with multi-line values into games.
     fn of_whole(text: &str) -> anyhow::Result<Self> {
         let (mut line, mut counted) = (1, 0);
         let game = |part: std::ops::Range<usize>| {
@@ -119,10 +119,10 @@ impl GameTexts {
         })
     }
 
-    /// The next games, at most `count`; none at the end.
+    /// Returns up to `count` games, or an empty list at the end of the file.
     ///
     /// # Errors
-    /// The file cannot be read, is no text, or has a line longer than any game.
+    /// Fails if the file cannot be read or a line is too long.
     pub fn next_games(&mut self, count: usize) -> anyhow::Result<Vec<GameText>> {
         while self.ready.len() < count
             && let Some(lines) = &mut self.lines
@@ -144,10 +144,10 @@ impl GameTexts {
 }
 
 impl GameText {
-    /// The game. Places of mistakes are told as they are in the file.
+    /// Parses the game.
     ///
     /// # Errors
-    /// This is no recorded game.
+    /// Fails if the text is not a recorded game. The position is relative to the file.
     pub fn parse(&self) -> Result<RecordedGame, JsonMistake> {
         let text = self.text.as_ref().map_err(Clone::clone)?;
         parse(text).map_err(|mistake| JsonMistake {
@@ -157,15 +157,15 @@ impl GameText {
     }
 }
 
-/// The lines of a text.
+/// A line reader that tracks line numbers.
 struct Lines {
     text: Box<dyn BufRead>,
-    /// How many were read.
+    /// The number of lines read.
     number: usize,
 }
 
 impl Lines {
-    /// The next line that is not blank.
+    /// Returns the next non-blank line.
     fn next_line(&mut self) -> anyhow::Result<Option<GameText>> {
         loop {
             let mut bytes = Vec::new();
@@ -190,7 +190,7 @@ impl Lines {
         }
     }
 
-    /// The whole text, of which `first` is the first line that is not blank.
+    /// Returns the whole text, given its first non-blank line `first`, which was already read.
     fn rest(&mut self, first: &GameText) -> anyhow::Result<String> {
         let mut bytes = vec![b'\n'; first.line - 1];
         bytes.extend(first.text.as_deref().unwrap_or_default().as_bytes());
@@ -204,7 +204,7 @@ impl Lines {
     }
 }
 
-/// Names the place of the first byte that is no text in bytes that begin on `line`.
+/// Creates an error at the first invalid UTF-8 byte. The bytes start on `line`.
 fn not_text(error: &FromUtf8Error, line: usize) -> JsonMistake {
     let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
     let line = line + before.iter().filter(|byte| **byte == b'\n').count();
@@ -220,7 +220,7 @@ fn not_text(error: &FromUtf8Error, line: usize) -> JsonMistake {
     }
 }
 
-/// Whether a file in a folder is one of records: it is called like one, or has the fields of one.
+/// True if the file has a record file's extension or contains a record's field names.
 pub fn is_record_file(path: &Path) -> bool {
     let name = path.to_string_lossy().to_lowercase();
     let name = name.strip_suffix(".gz").unwrap_or(&name);
@@ -242,10 +242,10 @@ pub fn is_record_file(path: &Path) -> bool {
             .any(|field| start.contains(field))
 }
 
-/// The game called `wanted` in the file, by its number from 1 or by its name.
+/// Reads the game `wanted`, given by its name or by its number starting at 1.
 ///
 /// # Errors
-/// The file cannot be read, or has no such game.
+/// Fails if the file cannot be read or has no such game.
 pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
     let RecordFile::Games(mut games) = RecordFile::open(path)? else {
         anyhow::bail!("{} has single-move cases and no games", path.display());
@@ -273,10 +273,10 @@ pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
     }
 }
 
-/// Files as given, folders by the files of records in them, in a stable order.
+/// Expands each folder in `given` to its record files, in a stable order.
 ///
 /// # Errors
-/// A path does not exist, or a folder cannot be listed.
+/// Fails if a path is missing or a folder cannot be listed.
 pub fn record_files(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in given {

@@ -12,18 +12,19 @@ use super::records::read_game;
 use crate::cli::Exit;
 use crate::cli::common::output::{data, ink, json, table};
 
-/// How every canonical text begins.
+/// The prefix of a position's canonical text.
 const TEXT_START: &str = "RR1;";
 
-/// What to show.
+/// Options of `rules show`.
 #[derive(Debug, Args)]
 pub struct ShowArgs {
-    /// A canonical text, a file of recorded games, or a configuration such as `hex8_2p` for its start position
+    /// A position as text (`RR1;...`), a file of recorded games, or a configuration such as `hex8_2p` for its start
+    /// position
     position: String,
-    /// In a file: which game, by number from 1 or by name
+    /// Game to show from a file, by name or by number starting at 1
     #[arg(long, default_value = "1")]
     game: String,
-    /// In a file: after how many moves; the last position if not given
+    /// Show the position after this many moves of that game [default: the last position]
     #[arg(long)]
     ply: Option<usize>,
     /// List the legal moves
@@ -34,7 +35,7 @@ pub struct ShowArgs {
     json: bool,
 }
 
-/// A position for programs.
+/// The output of `rules show --json`.
 #[derive(Debug, Serialize)]
 struct ShownPosition {
     configuration: Configuration,
@@ -82,7 +83,7 @@ pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// The position that the arguments mean, and its canonical text.
+/// Returns the position that the arguments select, and its canonical text.
 fn find(args: &ShowArgs) -> anyhow::Result<(Diagram, String)> {
     let named = args.position.trim();
     if named.starts_with(TEXT_START) {

@@ -1,4 +1,4 @@
-//! `rules verify`: replays recorded games and compares everything they say with our rules.
+//! `rules verify`: replays recorded games and checks them against this implementation of the rules.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,11 +18,11 @@ use crate::cli::Exit;
 use crate::cli::common::json_text::{self, JsonMistake};
 use crate::cli::common::output::{Colour, data, ink, json, paint, table, talk};
 
-/// Games verified at a time, and so held in memory.
+/// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
-/// Mismatches, and things that cannot be read, printed in full.
+/// The maximum number of mismatches, and of read errors, that are printed.
 const PROBLEMS_SHOWN: usize = 20;
-/// Work that takes less has no progress bar.
+/// The delay before the progress bar appears.
 const BAR_AFTER: Duration = Duration::from_secs(2);
 
 /// The result of a verification.
@@ -32,17 +32,17 @@ struct Verification {
     games: u64,
     moves: u64,
     decisions: u64,
-    /// Single-move cases that hold.
+    /// The number of single-move cases that pass.
     cases: u64,
-    /// Games and cases that are read and differ from our rules.
+    /// The number of readable games and cases that disagree with the rules.
     mismatches: u64,
-    /// Games, files of cases and whole files that cannot be read: nothing is known about them.
+    /// The number of games and files that could not be read, and so were not checked.
     unreadable: u64,
     configurations: BTreeMap<String, Counts>,
     first_mismatches: Vec<String>,
-    /// The first things that cannot be read, with file, line, column and cause.
+    /// The first read errors, with file, line, column and cause.
     first_unreadable: Vec<String>,
-    /// Files in which there is nothing.
+    /// Files without games or cases.
     empty_files: Vec<PathBuf>,
     /// The positions around the first difference within a game.
     first_divergence: Option<Divergence>,
@@ -56,7 +56,7 @@ struct Counts {
     decisions: u64,
 }
 
-/// Where a game first differs, as canonical texts.
+/// The positions around a game's first mismatch, as canonical texts.
 #[derive(Debug, Serialize)]
 struct Divergence {
     game: String,
@@ -78,10 +78,10 @@ pub fn run(files: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
     Ok(Exit::of(found.mismatches + found.unreadable == 0))
 }
 
-/// Verifies every game and every case of the files.
+/// Verifies every game and case in the files.
 ///
 /// # Errors
-/// There is nothing to verify: a path does not exist, or all files are empty.
+/// Fails if a path is missing or all files are empty.
 fn verify(given: &[PathBuf]) -> anyhow::Result<Verification> {
     let files = record_files(given)?;
     let bar = LateBar::new(&files)?;
@@ -108,7 +108,7 @@ fn verify(given: &[PathBuf]) -> anyhow::Result<Verification> {
     Ok(found)
 }
 
-/// A bar over the bytes of the files, on stderr, on terminals only, and only once the work takes a while.
+/// A progress bar over the bytes read, shown on a terminal after [`BAR_AFTER`].
 struct LateBar {
     bar: ProgressBar,
     start: Instant,
@@ -129,7 +129,7 @@ impl LateBar {
     }
 
     fn say(&self, message: String) {
-        // Hidden it stays where stderr is no terminal: indicatif looks at that itself.
+        // indicatif keeps the bar hidden if stderr is not a terminal.
         if self.bar.is_hidden() && self.start.elapsed() > BAR_AFTER {
             self.bar.set_draw_target(ProgressDrawTarget::stderr());
         }
@@ -178,7 +178,7 @@ fn verify_games(
 }
 
 impl Verification {
-    /// Everything that was met so far, whether it could be read or not.
+    /// Returns a count that grows with every game or case encountered, readable or not.
     fn seen(&self) -> u64 {
         self.games + self.cases + self.mismatches + self.unreadable
     }
@@ -226,7 +226,7 @@ impl Verification {
     }
 }
 
-/// Keeps what is said of a file, if not too much was said before.
+/// Records a problem, up to [`PROBLEMS_SHOWN`].
 fn note(problems: &mut Vec<String>, path: &Path, text: &str) {
     if problems.len() < PROBLEMS_SHOWN {
         problems.push(format!("{}: {text}", path.display()));
@@ -294,7 +294,7 @@ fn print(found: &Verification) {
 }
 
 impl Divergence {
-    /// Both sides drawn, with their texts and the cells that differ.
+    /// Draws the recorded and computed positions, and lists the cells that differ.
     fn lines(&self) -> Vec<String> {
         let ply = self
             .ply
@@ -337,7 +337,7 @@ impl Divergence {
     }
 }
 
-/// A position under a title; a text that cannot be drawn is still shown.
+/// Draws a position under a title. The text is shown even if it cannot be drawn.
 fn drawn(title: &str, text: &str) -> [String; 3] {
     let drawing = match Diagram::read(text) {
         Ok(diagram) => diagram.draw(ink()),

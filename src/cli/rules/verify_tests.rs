@@ -7,7 +7,7 @@ use riftmesh_rules::{Configuration, Position, RuleOptions};
 
 use super::*;
 
-/// The beginning of a game: the middle one of the legal moves each time.
+/// Records the first 20 moves of a game, always choosing the middle legal move.
 fn game(id: &str, configuration: Configuration) -> RecordedGame {
     let options = RuleOptions::default();
     let start = Position::start(configuration, options);
@@ -21,7 +21,7 @@ fn game(id: &str, configuration: Configuration) -> RecordedGame {
     record_game(id, "middle", &start, options, &played).unwrap()
 }
 
-/// Two games, a line each.
+/// Returns two games, one per line.
 fn games() -> String {
     let game = |id, name: &str| game(id, name.parse().unwrap()).to_line();
     format!(
@@ -31,7 +31,7 @@ fn games() -> String {
     )
 }
 
-/// A folder for files that people might bring.
+/// A temporary folder of input files.
 struct Desk(tempfile::TempDir);
 
 impl Desk {
@@ -51,7 +51,7 @@ impl Desk {
     }
 }
 
-/// The same games, whatever the file is called and however it was saved.
+/// The result does not depend on the file's name, encoding or compression.
 #[test]
 fn the_contents_of_a_file_decide_how_it_is_read() {
     let desk = Desk::new();
@@ -96,7 +96,7 @@ fn the_contents_of_a_file_decide_how_it_is_read() {
     assert_eq!((all.files, all.games), (11, 22), "a folder has them all");
 }
 
-/// Nothing is known about a line that cannot be read; the rules may be as they should.
+/// An unreadable line says nothing about the rules, so it is counted separately.
 #[test]
 fn a_line_that_cannot_be_read_is_no_mismatch() {
     let desk = Desk::new();
@@ -129,7 +129,7 @@ fn a_line_that_cannot_be_read_is_no_mismatch() {
     assert_eq!((other.games, other.mismatches, other.unreadable), (2, 1, 0));
 }
 
-/// A failed export leaves an empty file, which must not pass as one whose games are all right.
+/// A failed export leaves an empty file, which must not pass verification silently.
 #[test]
 fn a_file_without_games_is_named() {
     let desk = Desk::new();
@@ -145,7 +145,6 @@ fn a_file_without_games_is_named() {
     assert_eq!((both.games, &both.empty_files[..]), (2, &[empty][..]));
 }
 
-/// Single-move cases are known by their contents too.
 #[test]
 fn single_move_cases_are_told_from_games() {
     let desk = Desk::new();
