@@ -173,7 +173,7 @@ pub fn undivided<T>(act: impl FnOnce() -> T) -> T {
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
-    reason = "the main thread is busy with what is to be ended"
+    reason = "the main thread is busy with the work being interrupted"
 )]
 fn end(code: i32) {
     std::process::exit(code)

@@ -27,7 +27,7 @@ pub enum CertCommand {
     #[command(after_help = "\
 Example:
   riftmesh cert show --json
-Exit codes: 0 told, 3 no node answered")]
+Exit codes: 0 shown, 3 no node answered")]
     Show {
         #[command(flatten)]
         ask: AskArgs,
@@ -36,7 +36,7 @@ Exit codes: 0 told, 3 no node answered")]
     #[command(after_help = "\
 Example:
   riftmesh cert list --json
-Exit codes: 0 told, 3 no node answered")]
+Exit codes: 0 shown, 3 no node answered")]
     List {
         #[command(flatten)]
         ask: AskArgs,
@@ -44,8 +44,8 @@ Exit codes: 0 told, 3 no node answered")]
     /// Renew the certificate of the node at --addr now
     #[command(after_help = "\
 Example:
-  riftmesh cert renew                  on the machine itself; it is renewed at half of its life anyway
-Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 not known")]
+  riftmesh cert renew                  on the node's machine; renewal is automatic at half the lifetime
+Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 outcome unknown")]
     Renew {
         #[command(flatten)]
         ask: AskArgs,
@@ -54,7 +54,7 @@ Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 not known")]
     #[command(after_help = "\
 Example:
   riftmesh cert revoke 4f1c9a0b12d3e4f5 --reason 'stolen from the rack'
-Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 not known")]
+Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
     Revoke {
         /// Node id, as shown by `members`
         node: NodeId,
@@ -90,13 +90,13 @@ pub struct RotateArgs {
 
 const ROTATE_EXAMPLES: &str = "\
 Examples:
-  riftmesh cert rotate-ca              begins, or goes on, and waits until it is done
-  riftmesh cert rotate-ca --status     which nodes are waited for, and for what
-  riftmesh cert rotate-ca --force      without those: they are gone for good, or get a new token
-First every node trusts both authorities, then every node gets a certificate of the next, then the other is trusted no
-more. Join tokens made before stop working at the end. The next authority's key goes from voter to voter, encrypted, and
-lies in their data directories (`authority.credential`): new voters are given that file from then on.
-Exit codes: 0 it is done, or was given up, 1 refused or not done in time (the same command goes on), 3 no node answered, 4 not known";
+  riftmesh cert rotate-ca              start or resume, and wait for completion
+  riftmesh cert rotate-ca --status     show the phase and the remaining nodes
+  riftmesh cert rotate-ca --force      skip the remaining nodes
+First every node trusts both authorities, then every node gets a certificate from the new authority, and finally the old
+authority is dropped. Older join tokens stop working at that point. The new key is sent between voters encrypted and
+stored in their data directories (`authority.credential`); give that file to new voters from then on.
+Exit codes: 0 done or aborted, 1 refused or not done in time (run it again to resume), 3 no node answered, 4 outcome unknown";
 
 /// Runs a `cert` command.
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {

@@ -25,8 +25,8 @@ Exit codes: 0 written, 1 the file is there already or cannot be written")]
     /// Enable a new build's features once every voter runs that build. This cannot be undone
     #[command(after_help = "\
 Example:
-  riftmesh cluster upgrade             one level further; again for the next
-Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node answered, 4 not known")]
+  riftmesh cluster upgrade             raise the feature level by one
+Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node answered, 4 outcome unknown")]
     Upgrade {
         #[command(flatten)]
         ask: OrderArgs,
@@ -44,7 +44,7 @@ pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
 fn create(out: &Path) -> anyhow::Result<Exit> {
     anyhow::ensure!(
         !out.exists(),
-        "{} exists; a cluster has one credential for life",
+        "{} exists; a credential is never overwritten",
         out.display()
     );
     riftmesh_node::make_credential(out)?;

@@ -21,7 +21,7 @@ pub enum ConfigCommand {
 Examples:
   riftmesh config get
   riftmesh config get autopilot.voters               the bare value, for scripts
-Exit codes: 0 told, 1 there is no such setting, 3 no node answered")]
+Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
     Get {
         /// Show only this setting
         key: Option<String>,
@@ -55,7 +55,7 @@ Exit codes: 0 told, 1 there is no such setting, 3 no node answered")]
 Examples:
   riftmesh config history
   riftmesh config history autopilot.voters --json
-Exit codes: 0 told, 3 no node answered")]
+Exit codes: 0 shown, 3 no node answered")]
     History {
         /// Show only changes of this setting
         key: Option<String>,
@@ -69,7 +69,7 @@ Examples:
   riftmesh config set autopilot.replace-after 10m --by ana
   riftmesh config set window open --if-revision 4    only if nobody has changed it since
   riftmesh config unset window
-Exit codes: 0 done, 1 refused: a condition does not hold, 3 no node answered, 4 not known";
+Exit codes: 0 done, 1 refused: a condition does not hold, 3 no node answered, 4 outcome unknown";
 
 /// Conditions of a write.
 #[derive(Debug, Clone, Args)]

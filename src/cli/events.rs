@@ -20,7 +20,7 @@ Examples:
   riftmesh events tail
   riftmesh events tail --json --count 100 > events.ndjson
   riftmesh events tail --after 4711
-A line `gap` says that some were missed: the node installed a snapshot, or this program was too slow or away for too long.
+A `gap` line marks missed events: the node installed a snapshot, or this program was too slow or disconnected for too long.
 Exit codes: 0 the count was reached, 1 the node ended the stream or keeps no state, 3 no node answered")]
     Tail {
         /// Start after this log index, to resume an earlier tail at any voter; voters keep the last 1,024 lines

@@ -11,7 +11,7 @@ Exit codes:
   1   degraded, or a check or command failed
   2   no quorum
   3   no node could be reached, or none of them a leader; nothing was done
-  4   not known: it may have been done; what is printed says how to find out
+  4   outcome unknown: it may have been done; the output says how to find out
   64  the command line is wrong";
 
 /// The outcome of a command, which determines the exit code.

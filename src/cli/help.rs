@@ -10,19 +10,19 @@ const WELCOME: &str = "\
 riftmesh: a self-play training cluster for the board game RingRift.
 
   riftmesh up              start a cluster on this machine and watch it learn
-  riftmesh status          how it is, from another terminal
+  riftmesh status          show its health, from another terminal
   riftmesh play hex8_2p    play against the computer
   riftmesh help            all commands";
 
 /// All commands, grouped by purpose.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("To begin with", &["up", "status", "play", "help"]),
+    ("Getting started", &["up", "status", "play", "help"]),
     (
         "A running cluster",
         &["leader", "quorum", "members", "node", "mesh", "events"],
     ),
     (
-        "What it works on",
+        "Jobs, models and settings",
         &["job", "queue", "model", "config", "lock"],
     ),
     (

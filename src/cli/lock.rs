@@ -21,7 +21,7 @@ pub enum LockCommand {
 Examples:
   riftmesh lock list
   riftmesh lock list --json
-Exit codes: 0 told, 3 no node answered")]
+Exit codes: 0 shown, 3 no node answered")]
     List {
         #[command(flatten)]
         ask: AskArgs,
@@ -53,11 +53,11 @@ Exit codes: 0 told, 3 no node answered")]
 }
 
 const ACQUIRE_EXAMPLES: &str = "\
-Example, a setting that one at a time changes:
+Example, changing a setting under a lock:
   token=$(riftmesh lock acquire maintenance --for 10m --by ana)
   riftmesh config set window open --lock maintenance --token $token
   riftmesh lock release maintenance $token
-Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 not known";
+Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 outcome unknown";
 
 /// Runs a `lock` command.
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {

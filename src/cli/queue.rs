@@ -18,7 +18,7 @@ pub enum QueueCommand {
 Examples:
   riftmesh queue status
   riftmesh queue status --json
-Exit codes: 0 told, 3 no node answered")]
+Exit codes: 0 shown, 3 no node answered")]
     Status {
         #[command(flatten)]
         ask: AskArgs,
@@ -55,8 +55,8 @@ Examples:
   riftmesh queue share ana --weight 3               three slots where others get one
   riftmesh queue share ana --jobs 1000 --slots 16
   riftmesh queue unshare ana
-Whose a job is, `job submit --tenant` says.
-Exit codes: 0 done, 1 refused, 3 no node answered, 4 not known";
+Set a job's tenant with `job submit --tenant`.
+Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 
 /// Runs a `queue` command.
 pub fn run(command: &QueueCommand) -> anyhow::Result<Exit> {

@@ -28,7 +28,7 @@ pub enum RaftCommand {
     /// Show the voters and learners, their replication progress, and the responding node's log
     #[command(after_help = "\
 Example:
-  riftmesh raft status --addr 127.0.0.1:7701    what that voter knows; lags are known to the leader alone
+  riftmesh raft status --addr 127.0.0.1:7701    that voter's view; only the leader knows the lags
 Exit codes: 0 all voters answer, 1 one is missing or a change is half done, 2 no quorum, 3 no node answered")]
     Status(AskArgs),
     /// Add a node that replicates the log but does not vote
@@ -41,14 +41,14 @@ Exit codes: 0 all voters answer, 1 one is missing or a change is half done, 2 no
     #[command(after_help = "\
 Example:
   riftmesh raft remove-voter v2    then stop it; to come back it needs a new data directory
-It is refused when the voters that stay could not go on without it.
-Exit codes: 0 it is no member, 1 refused or not done in time, 3 no node answered, 4 not known")]
+The removal is refused if the remaining voters could not form a quorum.
+Exit codes: 0 removed, 1 refused or not done in time, 3 no node answered, 4 outcome unknown")]
     RemoveVoter(ChangeArgs),
     /// Hand leadership to another voter
     #[command(after_help = "\
 Example:
-  riftmesh raft transfer-leader v3    or without a name, to the voter that is closest behind
-Exit codes: 0 it leads, 1 refused, 3 no node answered or none could say, 4 not known")]
+  riftmesh raft transfer-leader v3    or without a name, to the most up-to-date follower
+Exit codes: 0 it leads, 1 refused, 3 no node answered or none could say, 4 outcome unknown")]
     TransferLeader {
         /// Name or id of the voter [default: the most up-to-date follower]
         node: Option<String>,
@@ -64,12 +64,12 @@ Exit codes: 0 it is on disk, 1 that node has no state, 3 no node answered or it 
 }
 
 const ADD_EXAMPLES: &str = "\
-Example, a fourth machine instead of the second:
+Example, replacing voter b with a new machine:
   riftmesh node run --dir data --name d --credential cluster.credential --listen 10.0.0.4:7700 \\
       --seeds 10.0.0.1:7700,10.0.0.3:7700     on the new machine, without --bootstrap-expect
   riftmesh raft add-voter d
   riftmesh raft remove-voter b
-Exit codes: 0 done, 1 refused or not done in time (the same command goes on), 3 no node answered, 4 not known";
+Exit codes: 0 done, 1 refused or not done in time (run it again to resume), 3 no node answered, 4 outcome unknown";
 
 /// Options of the commands that change the Raft membership.
 #[derive(Debug, Clone, Args)]
@@ -134,7 +134,7 @@ impl Found {
             return Ok(());
         }
         Err(format!(
-            "that may be {}; give the id of the one that is to go",
+            "that may be {}; give the id of the node to remove",
             self.fitting.join(" or ")
         ))
     }
@@ -263,7 +263,7 @@ fn carry_out(
             };
             printed.map_err(|error| AskError::Refused(error.to_string()))?;
             if !answer.done {
-                talk("not done yet; the same command goes on from here");
+                talk("not done yet; run the same command again to resume");
             }
             return Ok(if answer.done { Exit::Ok } else { Exit::Failed });
         }
@@ -368,7 +368,7 @@ fn print_status(answer: &RaftAnswer) {
 fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
     match (&report.problem, &report.last) {
         _ if !report.enabled => data("autopilot off (setting autopilot.enabled)"),
-        _ if role != RaftRole::Leader => data("autopilot on; the leader tells what it does"),
+        _ if role != RaftRole::Leader => data("autopilot on; ask the leader for details"),
         (Some(problem), _) => data(&paint(Colour::Yellow, &format!("autopilot on; {problem}"))),
         (None, Some(last)) => data(&format!("autopilot on; last: {last}")),
         (None, None) => data("autopilot on; nothing to do"),

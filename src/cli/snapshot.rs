@@ -32,7 +32,7 @@ pub enum SnapshotCommand {
     #[command(after_help = "\
 Example:
   riftmesh snapshot save backup.snapshot
-It makes a snapshot first, so everything acknowledged before is in it if the voter that answers is up to date.
+A new snapshot is taken first, so it includes every acknowledged change if the responding voter is up to date.
 Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node answered")]
     Save {
         /// File to write; an existing file is not overwritten
@@ -44,7 +44,7 @@ Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node answe
     #[command(after_help = "\
 Example:
   riftmesh snapshot inspect backup.snapshot
-Exit codes: 0 it is whole, 1 it is not")]
+Exit codes: 0 the file is intact, 1 it is not")]
     Inspect {
         /// A saved snapshot
         file: PathBuf,
@@ -58,7 +58,7 @@ Example, with every voter lost and a backup at hand:
   riftmesh snapshot restore backup.snapshot --dir data --listen 10.0.0.1:7700
   riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 --seeds 10.0.0.1:7700
   riftmesh raft add-voter b        once other nodes run on empty directories
-The cluster keeps its credential. Its epoch is a new one: nodes of the old one are refused.
+The cluster keeps its credential. It starts a new epoch, and nodes from the old epoch are refused.
 Exit codes: 0 restored, 1 refused, and nothing was changed")]
     Restore {
         /// A saved snapshot
@@ -102,7 +102,7 @@ struct FileAnswer {
 
 impl FileAnswer {
     fn of(file: &Path, bytes: &[u8]) -> anyhow::Result<Self> {
-        let damaged = || format!("{} is no whole saved snapshot", file.display());
+        let damaged = || format!("{} is not an intact saved snapshot", file.display());
         let saved = SavedFile::from_bytes(bytes).with_context(damaged)?;
         let standing = inspect::snapshot(&saved.snapshot).with_context(damaged)?;
         Ok(Self {
@@ -232,7 +232,7 @@ fn has_content(dir: &Path) -> std::io::Result<bool> {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example, with two of three voters lost for good:
-  riftmesh recover data --peers 10.0.0.1:7700          on the survivor with the highest entry: what would be done
+  riftmesh recover data --peers 10.0.0.1:7700          on the survivor with the highest entry: a dry run
   riftmesh recover data --peers 10.0.0.1:7700 --yes    it becomes the only voter
   riftmesh node run --dir data ... as before           then `riftmesh raft add-voter` for nodes on empty directories
 Commands that the lost voters acknowledged and this node does not hold are lost. The cluster gets a new epoch, in which
@@ -263,7 +263,7 @@ struct RecoverAnswer {
 pub fn recover(args: &RecoverArgs) -> anyhow::Result<Exit> {
     let [peer] = &args.peers[..] else {
         anyhow::bail!(
-            "--peers takes the one address of this node: logs of several survivors may differ, so one of them begins anew and the others follow it from empty directories"
+            "--peers takes the one address of this node: logs of several survivors may differ, so one starts a new epoch and the others rejoin with empty directories"
         );
     };
     let address = own_address(peer).context("--peers")?;

@@ -41,7 +41,7 @@ pub enum TokenCommand {
     #[command(after_help = "\
 Example:
   riftmesh token list --json
-Exit codes: 0 told, 3 no node answered")]
+Exit codes: 0 shown, 3 no node answered")]
     List {
         #[command(flatten)]
         ask: AskArgs,
@@ -50,7 +50,7 @@ Exit codes: 0 told, 3 no node answered")]
     #[command(after_help = "\
 Example:
   riftmesh token revoke ID                             as `token list` shows it
-Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 no node answered, 4 not known")]
+Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 no node answered, 4 outcome unknown")]
     Revoke {
         /// Token id, as shown by `token list`
         id: JoinTokenId,
@@ -65,7 +65,7 @@ Examples:
   riftmesh token create --uses 8 --expires 24h --json
 Then, on the machine that is to join:
   riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
-A token on a command line is seen by everybody on that machine: --join @FILE reads it from a file.";
+A token on a command line is visible to every user of that machine: --join @FILE reads it from a file.";
 
 /// Roles a token can give.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

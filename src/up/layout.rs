@@ -284,12 +284,12 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<C
     if let Some(saved) = saved {
         ensure!(
             saved.voters == layout.voters,
-            "this directory's cluster has {} voters; leave --voters away or use another --dir",
+            "this directory's cluster has {} voters; omit --voters or use another --dir",
             saved.voters
         );
         ensure!(
             saved.configuration == layout.configuration,
-            "this directory's cluster learns {}; leave --configuration away or use another --dir",
+            "this directory's cluster learns {}; omit --configuration or use another --dir",
             saved.configuration
         );
     }

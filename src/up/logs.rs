@@ -19,7 +19,7 @@ pub fn keep_short(logs: Vec<PathBuf>) -> io::Result<()> {
         loop {
             for log in &logs {
                 if let Err(error) = shorten(log, LOG_BYTES_MAX) {
-                    tracing::debug!(%error, log = %log.display(), "a log stays as long as it is");
+                    tracing::debug!(%error, log = %log.display(), "cannot rotate the log");
                 }
             }
             std::thread::park_timeout(LOOK_EVERY);

@@ -177,7 +177,7 @@ impl Keeper {
             tracing::debug!(
                 error = format!("{error:#}"),
                 node = self.command.name,
-                "no testimony"
+                "cannot announce the node's exit to its peers"
             );
         }
     }
@@ -195,7 +195,10 @@ impl Keeper {
             })
             .is_err()
         {
-            tracing::debug!(node = self.command.name, "nobody listens");
+            tracing::debug!(
+                node = self.command.name,
+                "dropped a notice: the channel is full or closed"
+            );
         }
     }
 }
@@ -224,7 +227,9 @@ fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("left with code {code}"),
         // The kernel's OOM killer uses this signal.
-        (None, Some(9)) => "was killed by signal 9: by `kill -9`, or for want of memory".to_owned(),
+        (None, Some(9)) => {
+            "was killed by signal 9: by `kill -9`, or because memory ran out".to_owned()
+        }
         (None, Some(signal)) => format!("was killed by signal {signal}"),
         (None, None) => "ended".to_owned(),
     }

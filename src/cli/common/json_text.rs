@@ -62,9 +62,9 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
         if is_array && rest.starts_with(']') && !after_comma {
             at = skip(at + 1);
             let more = text[at..].is_empty();
-            return more
-                .then_some(parts)
-                .ok_or_else(|| at_place(text, at, "there is more behind the end of the array"));
+            return more.then_some(parts).ok_or_else(|| {
+                at_place(text, at, "there is more text after the end of the array")
+            });
         }
         if rest.is_empty() && !is_array {
             return Ok(parts);
@@ -119,15 +119,15 @@ fn mistake(text: &str, part: Range<usize>, error: &serde_json::Error) -> JsonMis
             "JSON has no comments: remove this one"
         }
         Some('\'' | '‘' | '’' | '“' | '”' | '„') => {
-            "texts and names stand in straight double quotation marks: \"like this\""
+            "strings and names need straight double quotation marks: \"like this\""
         }
         Some('`') => "this is Markdown: remove the lines with ```",
-        Some('\u{feff}' | '\u{200b}') => "an invisible character stands here: remove it",
+        Some('\u{feff}' | '\u{200b}') => "there is an invisible character here: remove it",
         Some(space) if space.is_whitespace() && !space.is_ascii() => {
             "this is no ordinary space, though it looks like one: type it again"
         }
         Some(letter) if letter.is_alphabetic() && cause.starts_with("key must be") => {
-            "names stand in double quotation marks; if they do, the shell has taken them away: put the JSON in a file"
+            "names need double quotation marks; if you typed them, the shell has taken them away: put the JSON in a file"
         }
         Some(letter) if letter.is_alphabetic() && cause == "expected value" => {
             "a value is a number, true, false, null, or a text in double quotation marks"
@@ -231,7 +231,7 @@ mod tests {
             ),
             (
                 "{\n  “games”: 2}",
-                "line 2, column 3: texts and names stand in straight double quotation marks: \"like this\"",
+                "line 2, column 3: strings and names need straight double quotation marks: \"like this\"",
             ),
             (
                 "{\n  \"games\": \"2\"\n}",

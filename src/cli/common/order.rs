@@ -29,7 +29,7 @@ impl OrderArgs {
     pub fn check_repeat(&self, orders: usize) -> anyhow::Result<()> {
         ensure!(
             self.repeat.is_none() || orders == 1,
-            "--repeat goes with one order, and these are {orders}: name the one alone that was not answered"
+            "--repeat goes with one order, and these are {orders}: repeat only the one that got no response"
         );
         Ok(())
     }
@@ -79,9 +79,9 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
     }
     talk(&format!(
         "error: it is not known whether this was done: {why}\n\
-         It may have been, or be done yet. To find out, type the same command with\n  \
+         It may have been applied, or may still be. To find out, type the same command with\n  \
          --repeat {id}\n\
-         behind it: it is done once all the same, and you are told what came of it."
+         appended: the change is applied only once, and its result is shown."
     ));
     Ok(Exit::NotKnown)
 }
@@ -110,11 +110,11 @@ pub fn failed(error: &AskError) -> Exit {
             Exit::Unreachable
         }
         CallFailure::Unknown(_) => {
-            talk("it may have been done, or be done yet: look before you give the command again");
+            talk("it may have been done, or may still be: check before you run the command again");
             Exit::NotKnown
         }
         CallFailure::Forgotten(_) => {
-            talk("look whether it was done; if not, give the command again without --repeat");
+            talk("check whether it was done; if not, run the command again without --repeat");
             Exit::NotKnown
         }
     }

@@ -48,12 +48,12 @@ fn peek<R: Read>(mut file: R) -> io::Result<(Vec<u8>, impl Read + use<R>)> {
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
     let wrong = |problem: &str| io::Error::new(ErrorKind::InvalidData, problem);
     if bytes.len() as u64 > UTF16_BYTES_MAX {
-        return Err(wrong("a text in UTF-16 that is too long: save it as UTF-8"));
+        return Err(wrong("the UTF-16 text is too long: save it as UTF-8"));
     }
     let (pairs, rest) = bytes.as_chunks::<2>();
     let units: Vec<_> = pairs.iter().map(|pair| unit(*pair)).collect();
     let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-    let text = text.ok_or_else(|| wrong("a damaged text in UTF-16: save it as UTF-8"))?;
+    let text = text.ok_or_else(|| wrong("invalid UTF-16 text: save it as UTF-8"))?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 

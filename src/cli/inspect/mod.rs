@@ -26,8 +26,8 @@ pub enum InspectCommand {
 Examples:
   riftmesh inspect log data                     the last twenty entries
   riftmesh inspect log data --from 4711 --count 3
-Every entry is read and its checksum checked, also of those that are not shown.
-Exit codes: 0 all is well, 1 the node runs, the directory is none of ours, or something is damaged")]
+The checksum of every entry is verified, including entries that are not shown.
+Exit codes: 0 all is well, 1 the node is running, this is not a data directory, or something is damaged")]
     Log {
         #[command(flatten)]
         node: NodeArgs,
@@ -43,21 +43,21 @@ Exit codes: 0 all is well, 1 the node runs, the directory is none of ours, or so
 Example:
   riftmesh inspect state data
 Two nodes whose states have the same index must show the same hash. The last entries may not have been committed:
-`inspect log` says up to where they surely were.
-Exit codes: 0 all is well, 1 the node runs, something is damaged, or an invariant does not hold")]
+`inspect log` shows the known commit index.
+Exit codes: 0 all is well, 1 the node is running, something is damaged, or an invariant does not hold")]
     State(NodeArgs),
     /// Show the snapshot: its last entry, hashes and state
     #[command(after_help = "\
 Example:
   riftmesh inspect snapshot data
-Exit codes: 0 all is well, 1 there is none, the node runs, or it is damaged")]
+Exit codes: 0 all is well, 1 there is none, the node is running, or it is damaged")]
     Snapshot(NodeArgs),
     /// Check that the archive of finished jobs is complete, intact and in order
     #[command(after_help = "\
 Example:
   riftmesh inspect archive data
-The chain is followed from the last batch that the state knows to the first. At a break it says which file and what to do.
-Exit codes: 0 every link holds or there is none, 1 a batch is missing or damaged, the node runs or never voted")]
+The hash chain is checked from the newest batch to the oldest. A break is reported with its file and repair advice.
+Exit codes: 0 the archive is intact or empty, 1 a batch is missing or damaged, the node is running or never voted")]
     Archive(NodeArgs),
 }
 

@@ -17,9 +17,9 @@ use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, Histo
 pub const EXAMPLES: &str = "\
 Examples:
   riftmesh job history                          the last thirty that ended
-  riftmesh job history j42                      one of them, however long ago
+  riftmesh job history j42                      one job, however old
   riftmesh job history --kind train --state dead --limit 500
-  riftmesh job history --from j42               go on where an earlier list stopped
+  riftmesh job history --from j42               continue an earlier listing
 The state keeps the last ten thousand jobs that ended; older ones are read from the archive of the voter that answers.
 Exit codes: 0 done, 1 there is no such job, or a part of the archive is missing or damaged there, 3 no node answered";
 
@@ -75,7 +75,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     }
     if let Some(broken) = &answer.broken {
         talk(&format!(
-            "error: the archive of {} cannot be read on from {broken}; ask another voter with --addr, or see what is \
+            "error: the archive of {} cannot be read past {broken}; ask another voter with --addr, or see what is \
              wrong there with `inspect archive`",
             envelope.name
         ));
@@ -83,7 +83,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     match args.id {
         Some(job) if answer.jobs.is_empty() && answer.broken.is_none() => {
             talk(&format!(
-                "error: no job {job} has ended; `job show {job}` knows the live ones"
+                "error: no job {job} has ended; `job show {job}` shows unfinished jobs"
             ));
             Ok(Exit::Failed)
         }

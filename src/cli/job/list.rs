@@ -94,7 +94,7 @@ fn look(args: &JobListArgs) -> Result<(Envelope<Vec<JobRecord>>, Option<String>)
     let rest = if jobs.len() > args.limit as usize {
         Some(format!("there are more: --limit takes up to {LISTED_MAX}"))
     } else {
-        let older = "there may be older ones: --kind and --state reach further back, and `job history` has what is over";
+        let older = "there may be older ones: --kind and --state reach further back, and `job history` lists finished jobs";
         (!is_all).then(|| format!("these are from the newest {LISTED_MAX}; {older}"))
     };
     jobs.truncate(args.limit as usize);

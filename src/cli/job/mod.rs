@@ -82,10 +82,10 @@ const CHANGE_EXAMPLES: &str = "\
 Examples:
   riftmesh job cancel j42 j43
   riftmesh job release j42                       its worker is stuck: another one gets it
-  riftmesh job retry j42                         it is dead or cancelled, and the reason is mended
-Each job is an order of its own, and --repeat goes with one alone.
-Exit codes: 0 done, 1 one is refused: there is no such job, or it is in no state for that,
-3 no node answered, 4 not known";
+  riftmesh job retry j42                         it is dead or cancelled, and the cause is fixed
+Each job is a separate request, so --repeat works with one job only.
+Exit codes: 0 done, 1 one is refused: there is no such job, or its state does not allow it,
+3 no node answered, 4 outcome unknown";
 
 /// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]
@@ -158,7 +158,7 @@ fn change(
             lost => {
                 let rest: Vec<_> = ids[given..].iter().map(JobId::to_string).collect();
                 if ids.len() > 1 {
-                    talk(&format!("this was about {id} alone"));
+                    talk(&format!("this error concerns only {id}"));
                 }
                 if !rest.is_empty() {
                     talk(&format!("not tried: {}", rest.join(" ")));
@@ -281,6 +281,9 @@ mod tests {
             cancel(&["j1", "j2", "--addr", &refusing]).unwrap(),
             Exit::Failed
         );
-        assert!(cancel(&["--addr", &refusing]).is_err(), "no job is none");
+        assert!(
+            cancel(&["--addr", &refusing]).is_err(),
+            "a job id is required"
+        );
     }
 }

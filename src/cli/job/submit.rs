@@ -35,13 +35,13 @@ pub const EXAMPLES: &str = r#"Examples:
     '{"do":"selfplay","seed":7,"games":16,"simulations":16,"shape":"tiny"}'
   riftmesh job submit --configuration hex8_2p --payload @train.json --after j41,j42 --gives-way
   riftmesh job submit --configuration hex8_2p --payload @train.json --time-limit 2h
-  riftmesh job submit --configuration hex8_2p --payload @yardstick.json --every 1h --key nightly --scope configuration
+  riftmesh job submit --configuration hex8_2p --payload @baseline.json --every 1h --key nightly --scope configuration
   riftmesh job submit --file jobs.json
   generate-jobs | riftmesh job submit --file - --json
-A file holds an array of objects, or one object after the other. The fields of an object are the options without the
-dashes, the payload being an object: {"configuration": "hex8_2p", "payload": {"do": ...}, "after": ["j41"], "delay": "10m"}.
-Of a file all jobs are entered or none, at most 256. A key that a live job has gives that job instead of a new one.
-Exit codes: 0 entered, 1 refused or a file that cannot be read, 3 no node answered, 4 not known (see --repeat), 64 the command line is wrong"#;
+A file holds an array or a sequence of objects. The fields of an object are the option names without the leading
+dashes, and the payload is an object: {"configuration": "hex8_2p", "payload": {"do": ...}, "after": ["j41"], "delay": "10m"}.
+A file's jobs, at most 256, are submitted atomically. If an unfinished job has the same key, its id is returned instead.
+Exit codes: 0 submitted, 1 refused or a file that cannot be read, 3 no node answered, 4 outcome unknown (see --repeat), 64 the command line is wrong"#;
 
 /// Options of `job submit`.
 #[derive(Debug, Args)]
@@ -297,11 +297,11 @@ fn read_file(path: &Path) -> anyhow::Result<String> {
     let bytes = read().with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
         bytes.len() as u64 <= FILE_BYTES_MAX,
-        "{} is longer than {} MB, more than one submission can be; part it",
+        "{} is longer than {} MB, the limit for one submission; split it",
         path.display(),
         FILE_BYTES_MAX >> 20
     );
-    String::from_utf8(bytes).with_context(|| format!("{} is no text in UTF-8", path.display()))
+    String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8 text", path.display()))
 }
 
 #[cfg(test)]

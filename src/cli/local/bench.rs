@@ -51,7 +51,9 @@ impl<'a> LocalBench<'a> {
             configuration: configuration.clone(),
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
-            stop: stop_flag(|| talk("stopping; what is whole is kept (Ctrl-C again: at once)"))?,
+            stop: stop_flag(|| {
+                talk("stopping; finished work is kept (Ctrl-C again to exit immediately)")
+            })?,
         })
     }
 

@@ -73,7 +73,7 @@ pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         for (link, depth) in links {
             match fs::metadata(&link) {
                 Ok(target) => walk.enter(&link, &target, depth)?,
-                Err(error) => talk(&format!("{} leads nowhere: {error}", link.display())),
+                Err(error) => talk(&format!("{} is a broken link: {error}", link.display())),
             }
         }
     }

@@ -42,10 +42,10 @@ pub struct GamesArgs {
 /// Options of `match`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A player is `random`, `heuristic`, `untrained` or a model's folder or manifest. `@64` behind it is
-its number of simulations, or throughput, standard, quality or ultimate; 0 is its bare policy.
-`untrained` is another network every ten games. Networks are searched by Gumbel AlphaZero, or by
-what is named behind the number: mcts, nnue-guided, nn-descent, mixed, or several with shares.
+A player is `random`, `heuristic`, `untrained` or a model's folder or manifest. Append `@64` to set
+its simulations per decision: a number, throughput, standard, quality or ultimate; 0 means no search.
+`untrained` uses a new network every ten games. The search is Gumbel AlphaZero unless an engine
+follows the number: mcts, nnue-guided, nn-descent, mixed, or a weighted list.
 
 Examples:
   riftmesh match hex8_2p runs/net-2 heuristic
@@ -140,7 +140,7 @@ pub fn run_tournament(args: &TournamentArgs) -> anyhow::Result<Exit> {
     names.dedup();
     anyhow::ensure!(
         names.len() == args.players.len(),
-        "a player is named twice: a player against itself says nothing"
+        "a player is named twice: list each player once"
     );
     let mut hall = Hall::new(&args.games, &args.configuration)?;
     let mut matches = Vec::new();
@@ -271,7 +271,7 @@ impl<'a> Hall<'a> {
             .run_all("games", self.args.games.into(), &jobs, None)?;
         match made[..] {
             [Made::Match { wins, losses }] => Ok((job, MatchScore { wins, losses })),
-            _ => anyhow::bail!("a match made something else than a result"),
+            _ => anyhow::bail!("the match job returned no match result"),
         }
     }
 }

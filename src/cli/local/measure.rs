@@ -37,10 +37,9 @@ const POSITIONS_DEFINED: usize = 16;
 /// Options of `measure`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-For each network on each board: whether it agrees with another implementation on the CPU (to
-0.001, in mixed precision to 0.05), evaluations per second with the share of the device's own matrix
-product, training rows per second, self-play as a whole with the share of the time that the device
-was busy, and memory.
+Checks each network on each board against a second implementation on the CPU (to within 0.001, or
+0.05 in mixed precision). Reports evaluations per second, also relative to the device's matrix
+product speed, training rows per second, self-play speed with device utilization, and memory use.
 
 Examples:
   riftmesh measure --device cpu --seconds 1

@@ -103,7 +103,7 @@ impl NetworkPlace {
         }
         if is_through {
             fs::remove_dir_all(&self.desk)
-                .with_context(|| format!("cannot tidy {}", self.desk.display()))?;
+                .with_context(|| format!("cannot remove {}", self.desk.display()))?;
         }
         Ok(made)
     }
@@ -119,7 +119,7 @@ pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
         .any(|name| out.join(name).exists());
     anyhow::ensure!(
         replace || !taken,
-        "there is another network in {} already: choose another --out, or add --replace to lose it",
+        "there is another network in {} already: choose another --out, or add --replace to overwrite it",
         out.display()
     );
     Ok(())

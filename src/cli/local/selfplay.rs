@@ -25,7 +25,7 @@ Examples:
   riftmesh selfplay hex8_2p --games 200 --workers 2 --out runs/games-1
   riftmesh selfplay hex8_2p --model runs/net-1 --simulations 64 --out runs/games-2
   riftmesh selfplay hex8_2p --engine gumbel=9,random=1 --temperature cosine:1:30 --out runs/games-3
-Ctrl-C keeps the games that are over; the same command plays the others.")]
+Ctrl-C keeps the finished games; run the same command again to play the rest.")]
 pub struct SelfplayArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]

@@ -35,10 +35,10 @@ Examples:
   riftmesh train runs/games-1 --out runs/net-1
   riftmesh train runs/games-1 runs/games-2 --parent runs/net-1 --steps 500 --out runs/net-2
   riftmesh train runs --window 200000 --shape parity --rate 0.0005 --out runs/net-3
-Ctrl-C leaves the network as it is then; the same command goes on from there. A second Ctrl-C ends
-it at once, and up to two minutes of training are lost. Given again when it is through, the same
-command trains nothing. The network of another one, or of other games, is replaced only with
---replace, and only when the new one is through.")]
+Ctrl-C saves the network; run the same command again to resume. A second Ctrl-C exits immediately
+and loses up to two minutes of training. Repeating a finished command trains nothing. A network from
+a different command or different games is overwritten only with --replace, and only once the new
+training has finished.")]
 pub struct TrainArgs {
     /// Segments (files of recorded games) or folders of them, oldest first
     #[arg(required = true, value_name = "SEGMENTS")]
@@ -152,7 +152,7 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     let place = NetworkPlace::new(&args.out, job, order.job_seed(job), parent);
     let trained = if let Some(manifest) = place.finished() {
         talk(
-            "this training was through already: the same command on the same games makes the same network",
+            "this training has already finished: the same command on the same games makes the same network",
         );
         training.made(manifest)
     } else {

@@ -31,7 +31,7 @@ Examples:
   riftmesh members --role worker --label big-memory
   riftmesh members --zone eu-west,eu-north
   riftmesh members --watch                       redrawn every second; through a pipe, a line for each change
-  riftmesh members --watch --json --count 10     one object for each change; first everybody who is there
+  riftmesh members --watch --json --count 10     one object for each change; starts with all current members
 Exit codes: 0 all that are shown are up or have left, 1 one is not, 3 no node answered")]
 pub struct MembersArgs {
     #[command(flatten)]

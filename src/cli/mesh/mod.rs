@@ -41,7 +41,7 @@ pub enum MeshCommand {
 Examples:
   riftmesh mesh ping gpu-1
   riftmesh mesh ping 4f1c9a --count 100 --json
-The connection is made first and does not count. A node is named by its name, its id, or the beginning of it.
+Connection setup is not timed. Specify the node by name, id or id prefix.
 Exit codes: 0 every answer came, 1 one was lost or there is no such node, 3 no node answered this command")]
     Ping(PingArgs),
     /// List the membership events a node has seen: joins, suspicions, failures, departures, address changes
@@ -49,8 +49,8 @@ Exit codes: 0 every answer came, 1 one was lost or there is no such node, 3 no n
 Examples:
   riftmesh mesh events                       the last thousand
   riftmesh mesh events --follow --node gpu-1 --json
-Each node tells what it saw itself, since it was started. A line `gap` says that some were missed.
-Exit codes: 0 told, or the count was reached, 1 the node ended the stream, 3 no node answered")]
+Each node reports its own observations since it started. A `gap` line marks missed events.
+Exit codes: 0 shown, or the count was reached, 1 the node ended the stream, 3 no node answered")]
     Events {
         /// Keep printing new events until Ctrl-C
         #[arg(long)]
@@ -68,16 +68,16 @@ Exit codes: 0 told, or the count was reached, 1 the node ended the stream, 3 no 
     #[command(after_help = "\
 Example:
   riftmesh mesh timing
-All follows from --pause-tolerance of `node run`. Nodes that differ say so in their logs: the shortest counts for all.
-Exit codes: 0 told, 3 the node does not answer")]
+All times derive from `node run --pause-tolerance`. If nodes disagree they log it, and the shortest applies to all.
+Exit codes: 0 shown, 3 the node does not answer")]
     Timing(AskArgs),
     /// Shut down the node at --addr gracefully: it returns its jobs, notifies the others and exits
     #[command(after_help = "\
 Example:
   riftmesh mesh leave --addr 127.0.0.1:7700    on the machine itself
-It is `left` then, and nobody waits for it. Started again with its directory it is the same node. Whatever restarts it
-after a success (systemd with Restart=always) brings it back; `node retire` takes a node out for good.
-Exit codes: 0 it leaves, 1 refused: the voters could not do without it (--force), 3 it does not answer")]
+The node's state becomes `left`. It keeps its identity if restarted with the same directory, as systemd does with
+Restart=always. Use `node retire` to remove a node permanently.
+Exit codes: 0 it leaves, 1 refused: the quorum needs this voter (see --force), 3 it does not answer")]
     Leave {
         /// Leave even if the remaining voters may not form a quorum
         #[arg(long)]
@@ -89,8 +89,8 @@ Exit codes: 0 it leaves, 1 refused: the voters could not do without it (--force)
     #[command(after_help = "\
 Example:
   riftmesh mesh testify --dir /var/lib/riftmesh/node --config /etc/riftmesh/node.toml
-For whatever restarts nodes, such as the systemd unit; `riftmesh up` does it by itself. The node's own key signs it.
-Exit codes: 0 somebody heard it, 1 nobody did, the node lives, or none has run there")]
+Meant for supervisors such as the systemd unit; `riftmesh up` does it automatically. The node's key signs the message.
+Exit codes: 0 a member was notified, 1 none was, the node is still running, or no node has run there")]
     Testify(TestifyArgs),
 }
 
@@ -366,11 +366,11 @@ fn may_leave(asker: &Asker, force: bool) -> Result<(), AskError> {
     match quorum.failure_tolerance {
         Some(1..) => Ok(()),
         Some(0) => Err(AskError::Refused(format!(
-            "{} votes, and the others are no quorum without it; --force does it all the same",
+            "{} is a voter, and the others are no quorum without it; use --force to leave anyway",
             own.name
         ))),
         None => Err(AskError::Refused(
-            "no quorum could be confirmed, so nobody knows whether it can do without this voter; --force does it all the same"
+            "no quorum could be confirmed, so the cluster may need this voter; use --force to leave anyway"
                 .to_owned(),
         )),
     }

@@ -55,7 +55,7 @@ pub fn run(args: &TestifyArgs) -> anyhow::Result<Exit> {
     let heard = args.supervision()?.testify()?;
     match heard {
         heard if args.json => json(&Testimony { heard })?,
-        0 => talk("nobody heard it; the others find out by themselves"),
+        0 => talk("no member could be notified; the others will detect the failure themselves"),
         _ => data(&format!(
             "{heard} members heard that the node's process is gone, and tell the others"
         )),

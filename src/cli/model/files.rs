@@ -46,7 +46,7 @@ impl ModelFiles {
             .find(|path| path.is_file())
             .with_context(|| {
                 format!(
-                    "the weights {hash} do not lie beside {}: name them with --weights",
+                    "the weights {hash} are not next to {}: name them with --weights",
                     manifest.display()
                 )
             })?;

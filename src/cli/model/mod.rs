@@ -51,7 +51,7 @@ Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
     #[command(after_help = "\
 Example:
   riftmesh model lineage 7
-Exit codes: 0 told, 1 there is no such model, 3 no node answered")]
+Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
     Lineage {
         /// Hash prefix, model number, `champion` or `latest`
         model: String,
@@ -63,8 +63,8 @@ Exit codes: 0 told, 1 there is no such model, 3 no node answered")]
 Examples:
   riftmesh model import runs/net
   riftmesh model import manifest.json --weights net.safetensors
-The cluster has to learn its configuration. Training goes on from it, if it has the shape that the cluster trains.
-Exit codes: 0 entered, or known already, 1 something is wrong with the files, 3 no node answered, 4 not known")]
+The cluster must be training the network's configuration. Training continues from the network if its shape matches.
+Exit codes: 0 imported or already present, 1 something is wrong with the files, 3 no node answered, 4 outcome unknown")]
     Import {
         /// The network's folder or manifest
         path: PathBuf,
@@ -79,7 +79,7 @@ Exit codes: 0 entered, or known already, 1 something is wrong with the files, 3 
 Examples:
   riftmesh model export champion --out runs/champion
   riftmesh match hex8_2p runs/champion@64 heuristic
-The state of its optimiser stays behind.
+The optimiser state is not exported.
 Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no node answered")]
     Export {
         /// Hash prefix, model number, `champion` or `latest`
@@ -143,7 +143,7 @@ Examples:
   riftmesh model promote 7
   riftmesh model reject 1aaf6028 --reason 'trained on damaged games'
   riftmesh model rollback 5 --reason 'loses to the heuristic player'
-Exit codes: 0 done, 1 refused: the evidence does not suffice, or the champion is another by now, 3 no node answered, 4 not known";
+Exit codes: 0 done, 1 refused: the match results are insufficient, or the champion has changed, 3 no node answered, 4 outcome unknown";
 
 /// Runs a `model` command.
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
@@ -271,7 +271,7 @@ fn decide(
     let exit = order(ask, make(&model, expected), said)?;
     if exit == Exit::NotKnown && is_standing {
         talk(&format!(
-            "`{wanted}` was {}: name it by that then",
+            "`{wanted}` was {}: use that hash with --repeat",
             model.entry.record.hash.short()
         ));
     }

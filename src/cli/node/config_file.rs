@@ -62,7 +62,7 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
     let complete = complete(Cli::command(), typed)?;
     match Cli::try_parse_from(complete)?.command {
         Family::Node(NodeCommand::Run(args)) => args.check(),
-        other => anyhow::bail!("{other:?} is no node"),
+        other => anyhow::bail!("{other:?} is not `node run`"),
     }
 }
 
@@ -104,7 +104,7 @@ impl Options {
     /// Converts the file to arguments. Options already in `typed` are validated but omitted.
     fn read(&self, text: &str, typed: &ArgMatches) -> Result<Vec<OsString>, Mistake> {
         let table = DeTable::parse(text).map_err(|error| {
-            let reason = format!("this is no TOML: {}", error.message());
+            let reason = format!("invalid TOML: {}", error.message());
             Mistake::at(text, error.span(), reason)
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
@@ -367,9 +367,9 @@ zone = "rack-7"
             ),
             (
                 "name = 'a'\nname = 'b'",
-                ", line 2: this is no TOML: duplicate key",
+                ", line 2: invalid TOML: duplicate key",
             ),
-            ("name", ", line 1: this is no TOML"),
+            ("name", ", line 1: invalid TOML"),
         ];
         for (file, expected) in cases {
             let said = refused(file);

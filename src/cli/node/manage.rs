@@ -63,22 +63,22 @@ pub struct DrainArgs {
 /// The examples in the help of `node drain` and `node undrain`.
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:
-  riftmesh node drain gpu-1                        no new work; its jobs end when they end
+  riftmesh node drain gpu-1                        no new work; running jobs finish
   riftmesh node drain gpu-1 --within 10m --wait 11m
   riftmesh node undrain gpu-1
-Every node knows that it is drained, also after restarts; `node list` and `members` show it. A job that is taken back is
-ready for others at once and counts one loss more, no attempt.
-Exit codes: 0 it is drained (with --wait: and holds no job), 1 refused or not in time, 3 no node answered, 4 not known";
+The drain status survives restarts; `node list` and `members` show it. A job that is taken back is requeued
+immediately, which counts as a loss and not as a failed attempt.
+Exit codes: 0 it is drained (with --wait: and holds no job), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
 
 /// Options of `node retire`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Example, on a voter's machine:
-  riftmesh node retire gpu-1 --reason \"returned to the landlord\" --within 10m
-It is drained, its certificate is revoked, and it is taken out of the roster: for ever, its directory joins no more.
-Interrupted, the same command goes on. A voter leaves the voters first (`raft remove-voter`); it holds the cluster's
-authority, so nothing but removing the credential from its machine keeps it out.
-Exit codes: 0 it is out, 1 refused or not in time (the same command goes on), 3 no node answered, 4 not known")]
+  riftmesh node retire gpu-1 --reason \"rental ended\" --within 10m
+The node is drained, its certificate is revoked and it is unregistered; its data directory can never rejoin.
+If interrupted, run the command again. Remove a voter with `raft remove-voter` first. A voter holds the certificate
+authority's key, so only deleting the credential from its machine keeps it out.
+Exit codes: 0 retired, 1 refused or not in time (run it again to resume), 3 no node answered, 4 outcome unknown")]
 pub struct RetireArgs {
     #[command(flatten)]
     target: NamedNode,
@@ -317,7 +317,7 @@ pub fn drain(args: &DrainArgs) -> anyhow::Result<Exit> {
         let name = &member.name;
         data(&match (member.jobs, member.drained_in_ms) {
             (0, _) => format!("{name} is drained: it holds no job and gets none"),
-            (jobs, None) => format!("{name} gets no new work; {jobs} jobs end when they end"),
+            (jobs, None) => format!("{name} gets no new work; {jobs} jobs are left to finish"),
             (jobs, Some(left)) => format!(
                 "{name} gets no new work; what is left of {jobs} jobs is taken back in {}",
                 Millis(left)
@@ -352,7 +352,7 @@ pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
             Ok(Exit::Ok)
         }
         Ok(None) => {
-            talk("it still holds jobs; the same command goes on");
+            talk("it still holds jobs; run the same command again to resume");
             Ok(Exit::Failed)
         }
         Err(error) => Ok(failed(&error)),
@@ -403,9 +403,8 @@ fn check_no_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError>
 fn wait_until_idle(ask: &AskArgs, node: NodeId, end: Instant) -> Result<MemberAnswer, AskError> {
     loop {
         let member = member_of(ask, node)?;
-        let member = member.ok_or_else(|| {
-            AskError::Refused(format!("node {node} was taken out by somebody else"))
-        })?;
+        let member = member
+            .ok_or_else(|| AskError::Refused(format!("node {node} was removed in the meantime")))?;
         if member.jobs == 0 || Instant::now() >= end {
             return Ok(member);
         }

@@ -61,17 +61,17 @@ Three machines, by hand:
   riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 \\
       --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700 --bootstrap-expect 3 --slots 4
 and the same on the other two with their own --name and --listen.
-A machine that only works, which never sees the credential:
+A worker, which never sees the credential:
   riftmesh token create                                on a voter; prints a token
   riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
-Once it is in, the same command without --join starts it again. Behind NAT it also wants --dial-out.
-Nodes may be named by host names, which are looked up again while nobody answers: --seeds node-a,node-b,node-c, or one name for all.
-The same from a file, of which --slots 2 overrides one line:
+Once it has joined, start it with the same command without --join. Behind NAT, add --dial-out.
+Seeds may be host names, which are resolved again until a node responds: --seeds node-a,node-b,node-c, or one name for all.
+With options from a file, and one overridden:
   riftmesh node run --config /etc/riftmesh/node.toml --slots 2
-What it logs (to stderr) is a matter of the environment:
+Environment variables control logging (to stderr):
   RIFTMESH_LOG=debug                     error, warn, info, debug or trace. Default: info
-  RIFTMESH_LOG=info,riftmesh_raft=debug  one part of it in detail
-  RIFTMESH_LOG_FORMAT=json               an object a line, for programs";
+  RIFTMESH_LOG=info,riftmesh_raft=debug  more detail for one component
+  RIFTMESH_LOG_FORMAT=json               one JSON object per line";
 
 /// Options of `node run`.
 #[derive(Debug, Args)]
@@ -276,7 +276,7 @@ fn parse_tolerance(text: &str) -> Result<Millis, String> {
     }
     let (shortest, longest) = PAUSE_TOLERANCES.into_inner();
     Err(format!(
-        "from {shortest} to {longest}: a shorter pause is everyday life on a busy machine, and after a longer one its jobs are lost anyway"
+        "from {shortest} to {longest}: a shorter pause is normal on a busy machine, and after a longer one its jobs are lost anyway"
     ))
 }
 
@@ -286,7 +286,7 @@ fn parse_silence(text: &str) -> Result<Millis, String> {
         return Ok(silence);
     }
     Err(format!(
-        "{SILENCE_MIN} or more: jobs that work are silent for some seconds"
+        "{SILENCE_MIN} or more: healthy jobs are silent for several seconds"
     ))
 }
 
@@ -336,7 +336,7 @@ impl RunArgs {
     fn no_seeds(&self) -> String {
         let file = self.config.as_ref().map(|file| file.display().to_string());
         let file = file.unwrap_or_else(|| "a file that --config names".to_owned());
-        format!("nobody to meet: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
+        format!("no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
     }
 
     pub(super) fn check(self) -> anyhow::Result<NodeConfig> {
@@ -357,7 +357,7 @@ impl RunArgs {
         anyhow::ensure!(!self.seeds.is_empty(), no_seeds);
         anyhow::ensure!(
             self.http_open || self.http.ip().to_canonical().is_loopback(),
-            "--http {} can be reached by other machines, and asks nobody for a password: keep it on 127.0.0.1, or add \
+            "--http {} can be reached by other machines, and has no authentication: keep it on 127.0.0.1, or add \
              --http-open if a firewall or a proxy guards it",
             self.http
         );

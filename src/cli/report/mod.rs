@@ -20,9 +20,9 @@ use losses::HEADS;
 /// Options of `report`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Segments and manifests are known by their contents, so that the folder of a cluster (`riftmesh up`) will do as well as
-those of `riftmesh selfplay`, `train` and `match`. Games are counted as their files tell them; `riftmesh data inspect` has
-the rules check them.
+Segments and manifests are recognized by their contents, so a cluster's folder (`riftmesh up`) works as well as the
+output of `riftmesh selfplay`, `train` and `match`. Games are not validated; `riftmesh data inspect` checks them
+against the rules.
 
 Example:
   riftmesh report runs")]

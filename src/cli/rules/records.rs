@@ -197,7 +197,7 @@ impl Lines {
         let mut text = self.text.by_ref().take(WHOLE_BYTES_MAX);
         anyhow::ensure!(
             (text.read_to_end(&mut bytes)? as u64) < WHOLE_BYTES_MAX,
-            "more than {} MiB whose values go over several lines: write one game a line",
+            "more than {} MiB of multi-line JSON: write one game per line",
             WHOLE_BYTES_MAX >> 20
         );
         Ok(String::from_utf8(bytes).map_err(|error| not_text(&error, 1))?)
@@ -216,7 +216,7 @@ fn not_text(error: &FromUtf8Error, line: usize) -> JsonMistake {
     JsonMistake {
         line,
         column,
-        cause: "this is no text in UTF-8".to_owned(),
+        cause: "this is not UTF-8 text".to_owned(),
     }
 }
 

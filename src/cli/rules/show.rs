@@ -95,7 +95,7 @@ fn find(args: &ShowArgs) -> anyhow::Result<(Diagram, String)> {
             let path = Path::new(named);
             anyhow::ensure!(
                 path.is_file(),
-                "{unknown}; it is no file and no canonical text (`{TEXT_START}...`) either"
+                "{unknown}; it is not a file or a canonical text (`{TEXT_START}...`) either"
             );
             from_file(path, args)?
         }

@@ -120,7 +120,7 @@ fn a_line_that_cannot_be_read_is_no_mismatch() {
     assert_eq!((latin.games, latin.unreadable), (2, 1));
     let said = &latin.first_unreadable[0];
     assert!(
-        said.contains("line 2, column 11: this is no text in UTF-8"),
+        said.contains("line 2, column 11: this is not UTF-8 text"),
         "{said}"
     );
 
