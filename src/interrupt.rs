@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 const INTERRUPTED: i32 = 130;
 
 /// Held during a critical section, to delay a forced exit.
-static WHOLE: Mutex<()> = Mutex::new(());
+static CRITICAL_SECTION: Mutex<()> = Mutex::new(());
 
 /// Returns a channel that receives a message on Ctrl-C, SIGTERM or SIGHUP.
 ///
@@ -29,10 +29,10 @@ pub fn interrupts() -> anyhow::Result<Receiver<()>> {
 ///
 /// # Errors
 /// See [`interrupts`].
-pub fn interrupts_and_reader() -> anyhow::Result<Receiver<()>> {
+pub fn interrupts_or_stdout_closed() -> anyhow::Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     send_signals(sender.clone())?;
-    when_reader_has_gone(move || {
+    on_stdout_closed(move || {
         // A full channel means that an interrupt is already pending.
         sender.try_send(()).ok();
     })?;
@@ -104,12 +104,12 @@ fn ignores_hangup() -> bool {
 ///
 /// # Errors
 /// Fails if the watcher thread cannot be started.
-pub fn end_with_reader() -> anyhow::Result<()> {
-    when_reader_has_gone(|| undivided(|| end(0)))
+pub fn exit_when_stdout_closes() -> anyhow::Result<()> {
+    on_stdout_closed(|| uninterruptible(|| end(0)))
 }
 
 /// Calls `act` on a separate thread when the reader of stdout closes it. Does nothing if stdout is a file.
-fn when_reader_has_gone(act: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
+fn on_stdout_closed(act: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
     let mut poll = Poll::new()?;
     let stdout = std::io::stdout().as_raw_fd();
     let watched = poll
@@ -157,7 +157,7 @@ pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<Atom
                 shared.store(true, Ordering::Relaxed);
             }
             if receiver.recv().is_ok() {
-                undivided(|| end(INTERRUPTED));
+                uninterruptible(|| end(INTERRUPTED));
             }
         })?;
     Ok(flag)
@@ -165,8 +165,10 @@ pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<Atom
 
 /// Runs `act` without letting a second Ctrl-C interrupt it, for example to rename files that belong together. `act`
 /// should be brief.
-pub fn undivided<T>(act: impl FnOnce() -> T) -> T {
-    let _held = WHOLE.lock().unwrap_or_else(PoisonError::into_inner);
+pub fn uninterruptible<T>(act: impl FnOnce() -> T) -> T {
+    let _held = CRITICAL_SECTION
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     act()
 }
 

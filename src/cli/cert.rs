@@ -8,17 +8,17 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::rotation::RotationPhase;
 
 use super::status::ask_and_print;
-use super::token::until;
+use super::token::relative_time;
 use super::up::parse_duration;
 use super::{AskArgs, Exit};
-use crate::cli::common::order::{OrderArgs, failed, order, place};
-use crate::cli::common::output::{data, freshness, json, table, talk};
+use crate::cli::common::order::{OrderArgs, order, report_failure, send_order};
+use crate::cli::common::output::{eprint_line, json, print_freshness, print_line, table};
 use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
 
 /// The interval at which a rotation's progress is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The `cert` family.
 #[derive(Debug, Subcommand)]
@@ -118,58 +118,58 @@ pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
             let done = format!("{node} is trusted no more");
             order(&ask, Order::RevokeCertificate { node, reason }, |_| done)
         }
-        CertCommand::RotateCa(args) => rotate(&args).or_else(|error| Ok(failed(&error))),
+        CertCommand::RotateCa(args) => rotate(&args).or_else(|error| Ok(report_failure(&error))),
     }
 }
 
 fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
     let asker = Asker::new(&args.ask.addr);
     let end = Instant::now() + args.wait;
-    let look = || asker.get::<AuthorityAnswer>("/v1/authority");
-    let before = look()?;
+    let fetch = || asker.get::<AuthorityAnswer>("/v1/authority");
+    let before = fetch()?;
     match (&before.answer.rotation, args.status) {
-        (_, true) => return Ok(say(&args.ask, &before)),
+        (_, true) => return Ok(print_progress(&args.ask, &before)),
         (None, false) if args.abort || args.force => {
             return Err(AskError::Refused(
                 "the authority is not being replaced".to_owned(),
             ));
         }
         (Some(_), false) if args.abort => {
-            place(&args.ask, Order::AbortRotation)?;
-            return Ok(say(&args.ask, &look()?));
+            send_order(&args.ask, Order::AbortRotation)?;
+            return Ok(print_progress(&args.ask, &fetch()?));
         }
         (Some(rotation), false) if args.force => {
-            place(&args.ask, Order::ForceRotation(rotation.phase))?;
+            send_order(&args.ask, Order::ForceRotation(rotation.phase))?;
         }
         (Some(_), false) => {}
         (None, false) => {
             asker.post::<CertificateAnswer>("/v1/authority/rotate", &())?;
         }
     }
-    let mut told = String::new();
+    let mut last_line = String::new();
     loop {
-        let now = look()?;
+        let now = fetch()?;
         let line = progress(&now.answer);
-        if line != told && !args.ask.json {
-            talk(&line);
+        if line != last_line && !args.ask.json {
+            eprint_line(&line);
         }
-        told = line;
+        last_line = line;
         // The responding node may not have seen the rotation start yet, so also require that the trusted authorities
         // have changed.
         let over = now.answer.rotation.is_none() && now.answer.trusted != before.answer.trusted;
         if over || Instant::now() >= end {
-            let exit = say(&args.ask, &now);
+            let exit = print_progress(&args.ask, &now);
             return Ok(if over { exit } else { Exit::Failed });
         }
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
-fn say(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> Exit {
+fn print_progress(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> Exit {
     if !ask.json {
-        data(&progress(&envelope.answer));
+        print_line(&progress(&envelope.answer));
     } else if let Err(error) = json(envelope) {
-        talk(&format!("error: {error}"));
+        eprint_line(&format!("error: {error}"));
     }
     Exit::Ok
 }
@@ -199,20 +199,20 @@ fn renew(ask: &AskArgs) -> anyhow::Result<Exit> {
     let renewed: Envelope<CertificateAnswer> =
         match Asker::new(&ask.addr).post("/v1/certificate/renew", &()) {
             Ok(envelope) => envelope,
-            Err(error) => return Ok(failed(&error)),
+            Err(error) => return Ok(report_failure(&error)),
         };
     if ask.json {
         json(&renewed)?;
     } else {
         print_own(&renewed.answer);
-        freshness(&renewed);
+        print_freshness(&renewed);
     }
     Ok(Exit::Ok)
 }
 
 fn print_own(certificate: &CertificateAnswer) {
     let now = wall_clock();
-    data(&format!(
+    print_line(&format!(
         "{} of cluster {}, certified by authority {}",
         certificate.role,
         certificate.cluster,
@@ -223,26 +223,29 @@ fn print_own(certificate: &CertificateAnswer) {
     } else {
         "by the voters"
     };
-    data(&format!(
+    print_line(&format!(
         "expires {}, is renewed {} {who}",
-        until(certificate.expires, now),
-        until(certificate.renews, now),
+        relative_time(certificate.expires, now),
+        relative_time(certificate.renews, now),
     ));
     if let Some(end) = certificate.authority_expires {
-        data(&format!("the authority expires {}", until(end, now)));
+        print_line(&format!(
+            "the authority expires {}",
+            relative_time(end, now)
+        ));
     }
     if let [_, others @ ..] = certificate.trusted.as_slice()
         && !others.is_empty()
     {
         let names: Vec<_> = others.iter().map(|other| other.short()).collect();
-        data(&format!(
+        print_line(&format!(
             "the authority is being replaced: {} is trusted too (`cert rotate-ca --status`)",
             names.join(", ")
         ));
     }
-    data(&format!("key {}", certificate.key.short()));
+    print_line(&format!("key {}", certificate.key.short()));
     for (reason, count) in &certificate.refused {
-        data(&format!("turned away since the start: {count} x {reason}"));
+        print_line(&format!("turned away since the start: {count} x {reason}"));
     }
 }
 
@@ -255,21 +258,21 @@ fn print_known(known: &CertificatesAnswer) {
                 certificate.node.to_string(),
                 certificate.role.to_string(),
                 certificate.token.to_string(),
-                until(certificate.issued, now),
-                until(certificate.expires, now),
+                relative_time(certificate.issued, now),
+                relative_time(certificate.expires, now),
             ]
         }),
     );
     if known.revoked.is_empty() {
         return;
     }
-    data("");
+    print_line("");
     table(
         &["TRUSTED NO MORE", "SINCE", "REASON"],
         known.revoked.iter().map(|revoked| {
             vec![
                 revoked.node.to_string(),
-                until(revoked.at, now),
+                relative_time(revoked.at, now),
                 revoked.reason.clone(),
             ]
         }),
@@ -285,7 +288,7 @@ mod tests {
 
     /// The progress line names the phase and the nodes still awaited.
     #[test]
-    fn progress_is_told() {
+    fn rotation_progress_is_formatted() {
         let (old, next) = (BlobHash([0xaa; 32]), BlobHash([0xbb; 32]));
         let under_way = |phase, done: &[&str], awaited: &[&str]| AuthorityAnswer {
             trusted: vec![old, next],
@@ -301,14 +304,14 @@ mod tests {
             trusted,
             rotation: None,
         };
-        let told = [
+        let answers = [
             over(vec![]),
             under_way(RotationPhase::Trusting, &["a"], &["b", "w1"]),
             under_way(RotationPhase::Renewing, &["a", "b"], &[]),
             over(vec![next]),
         ];
         assert_eq!(
-            told.each_ref().map(progress),
+            answers.each_ref().map(progress),
             [
                 "the authority was never replaced",
                 "authority bbbbbbbb is on its way: nodes learn to trust it; 1 done, waiting for b, w1",

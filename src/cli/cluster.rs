@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 
 use super::Exit;
-use crate::cli::common::order::{OrderArgs, order, said};
-use crate::cli::common::output::talk;
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
+use crate::cli::common::output::eprint_line;
 use riftmesh_api::orders::Order;
 
 /// The `cluster` family.
@@ -37,7 +37,7 @@ Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node a
 pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
     match command {
         ClusterCommand::Create { out } => create(out),
-        ClusterCommand::Upgrade { ask } => order(ask, Order::RaiseLevel, said),
+        ClusterCommand::Upgrade { ask } => order(ask, Order::RaiseLevel, outcome_text),
     }
 }
 
@@ -48,7 +48,7 @@ fn create(out: &Path) -> anyhow::Result<Exit> {
         out.display()
     );
     riftmesh_node::make_credential(out)?;
-    talk(&format!(
+    eprint_line(&format!(
         "wrote {}; copy it to each machine of the cluster, readable by its riftmesh user alone",
         out.display()
     ));

@@ -4,7 +4,7 @@ use clap::{Args, Command};
 use clap_complete::{Shell, generate};
 
 use super::Exit;
-use crate::cli::common::output::data;
+use crate::cli::common::output::print_line;
 
 /// Options of `completions`.
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub struct CompletionsArgs {
 
 /// Runs `completions` for the command line `root`.
 pub fn run(args: &CompletionsArgs, root: Command) -> anyhow::Result<Exit> {
-    data(script(args.shell, root)?.trim_end());
+    print_line(script(args.shell, root)?.trim_end());
     Ok(Exit::Ok)
 }
 

@@ -4,11 +4,11 @@ use clap::{Args, Subcommand};
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
-use super::status::{ask_and_print, escaped};
+use super::status::{ask_and_print, percent_encode};
 use super::{AskArgs, Exit};
-use crate::cli::common::dates::when;
-use crate::cli::common::order::{OrderArgs, failed, order, said};
-use crate::cli::common::output::{data, json, source, table, talk};
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::output::{eprint_line, json, print_line, source, table};
 use riftmesh_api::answers::{Envelope, SettingAnswer, SettingChangeAnswer};
 use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
@@ -112,7 +112,7 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
         } => set(key, Some(value), &write, &ask),
         ConfigCommand::Unset { key, write, ask } => set(key, None, &write, &ask),
         ConfigCommand::History { key, ask } => {
-            let of = key.map_or_else(String::new, |key| format!("?key={}", escaped(&key)));
+            let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
             ask_and_print(
                 &ask,
                 &format!("/v1/settings/changes{of}"),
@@ -127,21 +127,21 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
 fn get(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope: Envelope<Vec<SettingAnswer>> = match Asker::new(&ask.addr).get("/v1/settings") {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     let mut settings = envelope.answer.iter();
     let found = settings.find(|setting| setting.record.key == key);
     let Some(setting) = found.cloned() else {
-        talk(&format!(
+        eprint_line(&format!(
             "error: there is no setting `{key}`; `config get` lists them"
         ));
-        talk(&source(&envelope));
+        eprint_line(&source(&envelope));
         return Ok(Exit::Failed);
     };
     if ask.json {
         json(&envelope.with(setting))?;
     } else {
-        data(&setting.record.value);
+        print_line(&setting.record.value);
     }
     Ok(Exit::Ok)
 }
@@ -171,20 +171,20 @@ fn set(
         author: write.by.clone(),
         guard,
     };
-    order(ask, Order::WriteSetting(write), said)
+    order(ask, Order::WriteSetting(write), outcome_text)
 }
 
 fn print_settings(settings: &[SettingAnswer]) {
     table(
         &["KEY", "VALUE", "REVISION", "BY", "AT"],
-        settings.iter().map(|told| {
-            let setting = &told.record;
+        settings.iter().map(|reported| {
+            let setting = &reported.record;
             vec![
                 setting.key.clone(),
                 setting.value.clone(),
                 setting.revision.to_string(),
                 setting.author.clone(),
-                when(told.changed_date.as_deref(), setting.changed),
+                format_date(reported.changed_date.as_deref(), setting.changed),
             ]
         }),
     );
@@ -193,15 +193,15 @@ fn print_settings(settings: &[SettingAnswer]) {
 fn print_changes(changes: &[SettingChangeAnswer]) {
     table(
         &["REVISION", "KEY", "VALUE", "BY", "AT"],
-        changes.iter().map(|told| {
-            let change = &told.change;
+        changes.iter().map(|reported| {
+            let change = &reported.change;
             let value = change.value.as_deref().unwrap_or("(deleted)");
             vec![
                 change.revision.to_string(),
                 change.key.clone(),
                 value.to_owned(),
                 change.author.clone(),
-                when(told.at_date.as_deref(), change.at),
+                format_date(reported.at_date.as_deref(), change.at),
             ]
         }),
     );

@@ -14,7 +14,7 @@ use riftmesh_rules::Configuration;
 use serde::Serialize;
 
 use super::Exit;
-use crate::cli::common::output::{data, json, table, talk};
+use crate::cli::common::output::{eprint_line, json, print_line, table};
 use crate::cli::local::files::segments;
 use crate::interrupt::stop_flag;
 use riftmesh_node::job::run::REVISION;
@@ -96,7 +96,7 @@ fn check_folder(out: &Path) -> anyhow::Result<()> {
 }
 
 fn run_export(segments: &[PathBuf], out: &Path) -> anyhow::Result<ExportSummary> {
-    let stop = stop_flag(|| talk("stopping; the archive is not kept"))?;
+    let stop = stop_flag(|| eprint_line("stopping; the archive is not kept"))?;
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} rows, {per_sec}, {eta} left")?;
     let bar = ProgressBar::new(0).with_style(style);
     let mut progress = |done: ExportProgress| {
@@ -119,7 +119,7 @@ fn print_export(summary: &ExportSummary, out: &Path) {
             ]
         }),
     );
-    data(&format!(
+    print_line(&format!(
         "{} games of {}, {} rows, {} bytes in {}",
         summary.games,
         summary.configuration,
@@ -132,7 +132,7 @@ fn print_export(summary: &ExportSummary, out: &Path) {
 
 fn print_rejected(rejected: &BTreeMap<Reject, u64>) {
     for (reason, count) in rejected {
-        data(&format!("  refused  {count} as {reason}"));
+        print_line(&format!("  refused  {count} as {reason}"));
     }
 }
 
@@ -213,9 +213,9 @@ impl Inspection {
     }
 
     fn print(&self) {
-        data(&self.file.display().to_string());
+        print_line(&self.file.display().to_string());
         if let Some(error) = &self.error {
-            data(&format!("  refused  {error}"));
+            print_line(&format!("  refused  {error}"));
         }
         let Some(header) = &self.header else {
             return;
@@ -223,11 +223,11 @@ impl Inspection {
         let model = header
             .model
             .map_or_else(|| "no model".to_owned(), |model| model.to_string());
-        data(&format!(
+        print_line(&format!(
             "  {} by {model} at {} simulations, {}, seed {}",
             header.configuration, header.simulations, header.job, header.seed
         ));
-        data(&format!(
+        print_line(&format!(
             "  versions rules {}, codec {}, encoder {}{}",
             header.rules,
             header.codec,
@@ -235,7 +235,7 @@ impl Inspection {
             if header.swap { ", pie rule" } else { "" }
         ));
         let games = self.games.max(1);
-        data(&format!(
+        print_line(&format!(
             "  {} games, {} rows; per game {} moves, {} decisions; won by seat {:?}",
             self.games,
             self.rows,
@@ -244,15 +244,15 @@ impl Inspection {
             self.wins
         ));
         if self.torn_bytes > 0 {
-            data(&format!(
+            print_line(&format!(
                 "  not finished: {} bytes of a last record are ignored",
                 self.torn_bytes
             ));
         }
-        data(&format!("  {} games agree with the rules", self.accepted));
+        print_line(&format!("  {} games agree with the rules", self.accepted));
         print_rejected(&self.rejected);
         for (flag, count) in &self.flagged {
-            data(&format!("  odd      {count} {flag:?}"));
+            print_line(&format!("  odd      {count} {flag:?}"));
         }
     }
 }

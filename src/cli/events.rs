@@ -5,9 +5,9 @@ use std::io::BufRead;
 use clap::Subcommand;
 
 use super::{AskArgs, Exit};
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{data, is_open, talk};
-use crate::interrupt::end_with_reader;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{eprint_line, is_open, print_line};
+use crate::interrupt::exit_when_stdout_closes;
 use riftmesh_api::answers::EventLine;
 use riftmesh_api::client::Asker;
 
@@ -43,14 +43,14 @@ pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
     };
     let lines = match Asker::new(&ask.addr).stream(&path) {
         Ok(lines) => lines,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
-    end_with_reader()?;
+    exit_when_stdout_closes()?;
     let mut left = count.unwrap_or(u64::MAX);
     for line in lines.lines() {
         let line = line?;
         if ask.json {
-            data(&line);
+            print_line(&line);
         } else {
             print(&serde_json::from_str(&line)?);
         }
@@ -59,7 +59,7 @@ pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
             return Ok(Exit::Ok);
         }
     }
-    talk("the node ended the stream; ask another one with --addr, or again");
+    eprint_line("the node ended the stream; ask another one with --addr, or again");
     Ok(Exit::Failed)
 }
 
@@ -67,8 +67,8 @@ fn print(line: &EventLine) {
     match line {
         EventLine::Applied { index, effects } => {
             let effects: Vec<_> = effects.iter().map(ToString::to_string).collect();
-            data(&format!("{index} {}", effects.join("; ")));
+            print_line(&format!("{index} {}", effects.join("; ")));
         }
-        EventLine::Gap => data("gap: some events were missed"),
+        EventLine::Gap => print_line("gap: some events were missed"),
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
-use super::common::output::{note, talk};
+use super::common::output::{eprint_line, record_write};
 use super::{Cli, Command, Exit, exit};
 
 /// Printed for `riftmesh` without a command.
@@ -81,7 +81,7 @@ Examples:
 
 /// Prints the welcome text.
 pub fn welcome() -> Exit {
-    talk(WELCOME);
+    eprint_line(WELCOME);
     Exit::Usage
 }
 
@@ -92,7 +92,7 @@ pub fn explain(error: &clap::Error) -> Exit {
         error.print().ok();
         return Exit::Usage;
     }
-    note(error.print());
+    record_write(error.print());
     Exit::Ok
 }
 

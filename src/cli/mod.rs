@@ -35,7 +35,7 @@ use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_storage::caught::is_caught;
 
 use common::address::{AddressParser, LOCAL_NODES};
-pub(crate) use common::output::{count, data, fit, is_screen, talk, write};
+pub(crate) use common::output::{count, eprint_line, fit, is_ansi_terminal, print_line, write};
 pub use exit::Exit;
 pub(crate) use status::{leader_line, rating};
 
@@ -180,7 +180,7 @@ fn parse_and_run() -> Exit {
     let complete = match node::config_file::complete(Cli::command(), typed) {
         Ok(complete) => complete,
         Err(error) => {
-            talk(&format!("error: {}", in_full(&error)));
+            eprint_line(&format!("error: {}", format_error_chain(&error)));
             return Exit::Usage;
         }
     };
@@ -191,14 +191,14 @@ fn parse_and_run() -> Exit {
     match run(cli.command) {
         Ok(exit) => exit,
         Err(error) => {
-            talk(&format!("error: {}", in_full(&error)));
+            eprint_line(&format!("error: {}", format_error_chain(&error)));
             Exit::Failed
         }
     }
 }
 
 /// Formats an error with its causes, skipping a cause that the message already ends with.
-fn in_full(error: &anyhow::Error) -> String {
+fn format_error_chain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {
@@ -251,7 +251,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
 mod tests {
     use clap::{Command, CommandFactory};
 
-    use super::{Cli, in_full};
+    use super::{Cli, format_error_chain};
 
     fn leaves(command: &Command, path: &str) -> Vec<(String, Command)> {
         let path = format!("{path} {}", command.get_name());
@@ -287,12 +287,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_is_told_once() {
+    fn error_cause_is_printed_once() {
         let full = || std::io::Error::other("no space left");
         let named = anyhow::Error::new(full()).context("cannot write x: no space left");
-        assert_eq!(in_full(&named), "cannot write x: no space left");
+        assert_eq!(format_error_chain(&named), "cannot write x: no space left");
         let plain = anyhow::Error::new(full()).context("cannot write x");
-        assert_eq!(in_full(&plain), "cannot write x: no space left");
+        assert_eq!(format_error_chain(&plain), "cannot write x: no space left");
     }
 
     /// clap checks the whole tree of commands: clashing names, bad defaults, missing values.
@@ -303,7 +303,7 @@ mod tests {
 
     /// Makes every change of the help visible in review. Update the snapshots with `INSTA_UPDATE=always`.
     #[test]
-    fn the_help_of_every_command() {
+    fn help_matches_snapshots() {
         // Fix the width, which would otherwise depend on the terminal.
         let mut root = Cli::command().term_width(100);
         root.build();

@@ -7,7 +7,7 @@ use riftmesh_statemachine::terms::TenantShare;
 use super::status::ask_and_print;
 use super::{AskArgs, Exit};
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::output::{data, table};
+use crate::cli::common::output::{print_line, table};
 use riftmesh_api::orders::Order;
 
 /// The `queue` family.
@@ -92,7 +92,7 @@ fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Res
 }
 
 fn print_queue(queue: &QueueView) {
-    data(&format!(
+    print_line(&format!(
         "{} unfinished jobs of at most {}, {} of at most {} KiB; {} finished ones kept",
         queue.live,
         queue.live_max,
@@ -100,14 +100,14 @@ fn print_queue(queue: &QueueView) {
         queue.live_bytes_max >> 10,
         queue.finished,
     ));
-    data(&format!(
+    print_line(&format!(
         "{} of {} slots in use by {} sessions",
         queue.slots_used, queue.slots, queue.sessions
     ));
-    data(&format!("cluster time {}", queue.now));
+    print_line(&format!("cluster time {}", queue.now));
     match &queue.longest_ready {
-        Some((job, waited)) => data(&format!("{job} has been ready for {waited}")),
-        None => data("nothing is ready and waiting for a worker"),
+        Some((job, waited)) => print_line(&format!("{job} has been ready for {waited}")),
+        None => print_line("nothing is ready and waiting for a worker"),
     }
     let named = |tenant: &str| {
         if tenant.is_empty() {

@@ -10,15 +10,15 @@ use riftmesh_statemachine::roster::Role;
 use super::status::ask_and_print;
 use super::up::parse_duration;
 use super::{AskArgs, Exit};
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{Colour, age, data, json, paint, table, talk};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{Colour, age, eprint_line, json, paint, print_line, table};
 use riftmesh_api::answers::{
     Envelope, MemberAnswer, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer,
 };
 use riftmesh_api::client::{AskError, Asker};
 
 /// The interval at which an unfinished membership change is resent.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A voter that has not answered the leader for this long is missing.
 const SILENCE_MS: u64 = 10_000;
 
@@ -96,7 +96,7 @@ pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
             Ok(MemberOrder::AddVoter { node, address })
         }),
         RaftCommand::RemoveVoter(args) => change(args, |found| {
-            found.check_alone()?;
+            found.check_unambiguous()?;
             Ok(MemberOrder::Remove { node: found.node })
         }),
         RaftCommand::TransferLeader { node, ask } => transfer(node.as_deref(), ask),
@@ -105,37 +105,37 @@ pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
                 Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
                 Ok(envelope) => {
                     let index = envelope.answer.index;
-                    data(&format!(
+                    print_line(&format!(
                         "snapshot up to entry {index} on {}",
                         envelope.name
                     ));
                     Ok(Exit::Ok)
                 }
-                Err(error) => Ok(failed(&error)),
+                Err(error) => Ok(report_failure(&error)),
             }
         }
     }
 }
 
 /// A node that was named on the command line.
-pub(super) struct Found {
+pub(super) struct ResolvedNode {
     pub node: NodeId,
     /// The member record, or `None` if the node was given by id and is not listed.
     pub member: Option<MemberAnswer>,
     /// The id and state of every node that matches the name.
-    fitting: Vec<String>,
+    matching: Vec<String>,
 }
 
-impl Found {
+impl ResolvedNode {
     /// Fails if several nodes match. Removal is irreversible, and the user may mean a dead node as well as the live
     /// node of the same name.
-    pub fn check_alone(&self) -> Result<(), String> {
-        if self.fitting.len() < 2 {
+    pub fn check_unambiguous(&self) -> Result<(), String> {
+        if self.matching.len() < 2 {
             return Ok(());
         }
         Err(format!(
             "that may be {}; give the id of the node to remove",
-            self.fitting.join(" or ")
+            self.matching.join(" or ")
         ))
     }
 
@@ -164,35 +164,35 @@ impl Found {
 }
 
 /// Finds a node by its name, its id, or an id prefix of at least six digits.
-pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<Found, String> {
+pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, String> {
     let by_id = |member: &MemberAnswer| {
         wanted.len() >= 6 && member.node.to_string().starts_with(&wanted.to_lowercase())
     };
     let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
-    let mut fitting: Vec<MemberAnswer> = members
+    let mut matching: Vec<MemberAnswer> = members
         .into_iter()
         .filter(|member| member.name == wanted || by_id(member))
         .collect();
     let described = |member: &MemberAnswer| format!("{} ({})", member.node, member.state);
-    let described: Vec<String> = fitting.iter().map(described).collect();
+    let described: Vec<String> = matching.iter().map(described).collect();
     // A node that rejoins with a new id leaves an old record with the same name in the roster.
-    if fitting.len() > 1 {
-        fitting.retain(|member| member.state == "up");
+    if matching.len() > 1 {
+        matching.retain(|member| member.state == "up");
     }
-    match (fitting.pop(), fitting.is_empty()) {
-        (Some(member), true) => Ok(Found {
+    match (matching.pop(), matching.is_empty()) {
+        (Some(member), true) => Ok(ResolvedNode {
             node: member.node,
             member: Some(member),
-            fitting: described,
+            matching: described,
         }),
         (Some(_), false) => Err(format!(
             "more than one node is called `{wanted}`; give its id (`riftmesh members --json`)"
         )),
         (None, _) => match wanted.parse() {
-            Ok(node) => Ok(Found {
+            Ok(node) => Ok(ResolvedNode {
                 node,
                 member: None,
-                fitting: described,
+                matching: described,
             }),
             Err(_) => Err(format!(
                 "no node is called `{wanted}`; these are known: {}",
@@ -205,27 +205,27 @@ pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<Found, St
 /// Repeats a membership change until it completes or times out. Each step requires that no other change has intervened.
 fn change(
     args: &ChangeArgs,
-    order: impl FnOnce(&Found) -> Result<MemberOrder, String>,
+    order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> anyhow::Result<Exit> {
     let asker = Asker::new(&args.ask.addr);
     let (order, seen) = match prepare(&asker, &args.node, order) {
         Ok(prepared) => prepared,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
-    let outcome = carry_out(
+    let outcome = send_until_done(
         &asker,
         order,
         seen,
         Instant::now() + args.wait,
         args.ask.json,
     );
-    outcome.or_else(|error| Ok(failed(&error)))
+    outcome.or_else(|error| Ok(report_failure(&error)))
 }
 
 fn prepare(
     asker: &Asker,
     wanted: &str,
-    order: impl FnOnce(&Found) -> Result<MemberOrder, String>,
+    order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> Result<(MemberOrder, Option<LogIndex>), AskError> {
     // Read the membership index first, so that the leader detects any change made after the name is resolved.
     let seen = asker
@@ -238,7 +238,7 @@ fn prepare(
     Ok((order(&found).map_err(AskError::Refused)?, seen))
 }
 
-fn carry_out(
+fn send_until_done(
     asker: &Asker,
     order: MemberOrder,
     seen: Option<LogIndex>,
@@ -258,21 +258,23 @@ fn carry_out(
             let printed = if as_json {
                 json(&envelope)
             } else {
-                data(&answer.said);
+                print_line(&answer.said);
                 Ok(())
             };
             printed.map_err(|error| AskError::Refused(error.to_string()))?;
             if !answer.done {
-                talk("not done yet; run the same command again to resume");
+                eprint_line("not done yet; run the same command again to resume");
             }
             return Ok(if answer.done { Exit::Ok } else { Exit::Failed });
         }
         if said != answer.said {
             said.clone_from(&answer.said);
-            talk(&said);
+            eprint_line(&said);
         }
         request.expected = answer.members_index;
-        std::thread::park_timeout(LOOK_EVERY.min(until.saturating_duration_since(Instant::now())));
+        std::thread::park_timeout(
+            POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())),
+        );
     }
 }
 
@@ -288,10 +290,10 @@ fn transfer(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let order = match to.transpose() {
         Ok(Some((order, _))) => order,
         Ok(None) => MemberOrder::MoveLeader { to: None },
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
-    let moved = carry_out(&asker, order, None, Instant::now(), ask.json);
-    moved.or_else(|error| Ok(failed(&error)))
+    let moved = send_until_done(&asker, order, None, Instant::now(), ask.json);
+    moved.or_else(|error| Ok(report_failure(&error)))
 }
 
 fn health(answer: &RaftAnswer) -> Exit {
@@ -311,10 +313,10 @@ fn health(answer: &RaftAnswer) -> Exit {
 
 fn print_status(answer: &RaftAnswer) {
     let status = &answer.status;
-    data(&headline(status));
+    print_line(&headline(status));
     if status.joint {
         let words = "a change of the members is half done: old and new voters both have to agree";
-        data(&paint(Colour::Yellow, words));
+        print_line(&paint(Colour::Yellow, words));
     }
     let or_dash =
         |index: Option<LogIndex>| index.map_or_else(|| "-".to_owned(), |index| index.to_string());
@@ -346,7 +348,7 @@ fn print_status(answer: &RaftAnswer) {
             ]
         }),
     );
-    data(&format!(
+    print_line(&format!(
         "log to {}, committed {}, applied {}, snapshot {}, purged {}; sync p50 {:.2} ms, p99 {:.2} ms",
         or_dash(status.last_log),
         or_dash(status.committed),
@@ -358,7 +360,7 @@ fn print_status(answer: &RaftAnswer) {
     ));
     print_autopilot(&answer.autopilot, status.role);
     if let Some(reason) = &status.dead {
-        data(&paint(
+        print_line(&paint(
             Colour::Red,
             &format!("consensus has died there: {reason}"),
         ));
@@ -367,11 +369,13 @@ fn print_status(answer: &RaftAnswer) {
 
 fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
     match (&report.problem, &report.last) {
-        _ if !report.enabled => data("autopilot off (setting autopilot.enabled)"),
-        _ if role != RaftRole::Leader => data("autopilot on; ask the leader for details"),
-        (Some(problem), _) => data(&paint(Colour::Yellow, &format!("autopilot on; {problem}"))),
-        (None, Some(last)) => data(&format!("autopilot on; last: {last}")),
-        (None, None) => data("autopilot on; nothing to do"),
+        _ if !report.enabled => print_line("autopilot off (setting autopilot.enabled)"),
+        _ if role != RaftRole::Leader => print_line("autopilot on; ask the leader for details"),
+        (Some(problem), _) => {
+            print_line(&paint(Colour::Yellow, &format!("autopilot on; {problem}")))
+        }
+        (None, Some(last)) => print_line(&format!("autopilot on; last: {last}")),
+        (None, None) => print_line("autopilot on; nothing to do"),
     }
 }
 
@@ -440,7 +444,7 @@ mod tests {
         assert_eq!(found("b"), Ok(NodeId(3)));
         assert_eq!(found("abcdef0000000002"), Ok(NodeId(0xabcd_ef00_0000_0002)));
         assert_eq!(found("00000000000000ff"), Ok(NodeId(0xff)));
-        let alone = |wanted| find(wanted, mesh()).unwrap().check_alone();
+        let alone = |wanted| find(wanted, mesh()).unwrap().check_unambiguous();
         assert!(alone("a").is_ok() && alone("abcdef0000000002").is_ok());
         let either = alone("b").unwrap_err();
         assert!(

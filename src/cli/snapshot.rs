@@ -19,10 +19,10 @@ use riftmesh_storage::inspect::StoppedNode;
 use riftmesh_storage::{DataDir, durable};
 use serde::Serialize;
 
-use super::inspect::{megabytes, print_standing};
+use super::inspect::{megabytes, print_state_summary};
 use super::{AskArgs, Exit};
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{data, json, talk};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{eprint_line, json, print_line};
 use riftmesh_api::client::Asker;
 
 /// The `snapshot` family.
@@ -104,15 +104,15 @@ impl FileAnswer {
     fn of(file: &Path, bytes: &[u8]) -> anyhow::Result<Self> {
         let damaged = || format!("{} is not an intact saved snapshot", file.display());
         let saved = SavedFile::from_bytes(bytes).with_context(damaged)?;
-        let standing = inspect::snapshot(&saved.snapshot).with_context(damaged)?;
+        let stopped = inspect::snapshot(&saved.snapshot).with_context(damaged)?;
         Ok(Self {
             file: file.to_owned(),
             bytes: bytes.len() as u64,
             origin: saved.origin,
-            last: standing.last,
-            voters: standing.voters,
-            state_hash: standing.state.hash(),
-            summary: standing.state.summary(),
+            last: stopped.last,
+            voters: stopped.voters,
+            state_hash: stopped.state.hash(),
+            summary: stopped.state.summary(),
         })
     }
 
@@ -120,14 +120,14 @@ impl FileAnswer {
         if as_json {
             return json(self);
         }
-        data(&format!(
+        print_line(&format!(
             "{}: {}, made by {} in epoch {}",
             self.file.display(),
             megabytes(self.bytes),
             self.origin.node,
             epoch::name(self.origin.epoch)
         ));
-        print_standing(self.last, &self.voters, self.state_hash, &self.summary);
+        print_state_summary(self.last, &self.voters, self.state_hash, &self.summary);
         Ok(())
     }
 }
@@ -140,7 +140,7 @@ fn save(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
     );
     let bytes = match Asker::new(&ask.addr).download("/v1/raft/snapshot", FILE_BYTES_MAX as u64) {
         Ok(bytes) => bytes,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     // Validate the download as a restore would, before saving it as a backup.
     let answer = FileAnswer::of(file, &bytes)?;
@@ -209,12 +209,12 @@ fn restore(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyh
     if as_json {
         json(&answer)?;
     } else {
-        data(&format!(
+        print_line(&format!(
             "{} is node {node}, the only voter of epoch {} with the state after entry {last}",
             dir.display(),
             epoch::name(answer.epoch)
         ));
-        talk(&format!(
+        eprint_line(&format!(
             "next: riftmesh node run --dir {} --name NAME --credential FILE --listen {listen} --seeds {listen}",
             dir.display()
         ));
@@ -299,7 +299,7 @@ fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {
         voters,
     } = &answer.holdings;
     let committed = committed.map_or_else(|| "unknown".to_owned(), |index| index.to_string());
-    data(&format!(
+    print_line(&format!(
         "node {} holds entries up to {last} of term {term}, surely committed up to {committed}",
         answer.node
     ));
@@ -308,12 +308,12 @@ fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {
         .map(|(node, address)| format!("{node} at {address}"))
         .collect();
     let begun = epoch::name(*begun);
-    data(&format!("epoch {begun}, voters {}", voters.join(", ")));
+    print_line(&format!("epoch {begun}, voters {}", voters.join(", ")));
     if !answer.done {
-        data(&format!(
+        print_line(&format!(
             "with --yes it becomes the only voter, at {address}, in a new epoch"
         ));
-        talk(
+        eprint_line(
             "nothing was changed; look at every survivor, take the one with the highest entry, and add --yes there and nowhere else",
         );
     }

@@ -4,8 +4,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{AskArgs, Exit};
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{Colour, age, count, data, freshness, json, paint, table};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{
+    Colour, age, count, json, paint, print_freshness, print_line, table,
+};
 use riftmesh_api::answers::{
     Envelope, Health, LeaderAnswer, ProgressAnswer, QuorumAnswer, StatusAnswer,
 };
@@ -42,19 +44,19 @@ pub fn ask_and_print<T: DeserializeOwned + Serialize>(
 ) -> anyhow::Result<Exit> {
     let envelope: Envelope<T> = match Asker::new(&args.addr).get(path) {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     if args.json {
         json(&envelope)?;
     } else {
         print(&envelope.answer);
-        freshness(&envelope);
+        print_freshness(&envelope);
     }
     Ok(exit(&envelope.answer))
 }
 
 /// Percent-encodes `text` for use in a URL.
-pub fn escaped(text: &str) -> String {
+pub fn percent_encode(text: &str) -> String {
     let one = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
             char::from(byte).to_string()
@@ -76,7 +78,7 @@ pub fn leader(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         args,
         "/v1/leader",
-        |leader: &LeaderAnswer| data(&leader_line(leader)),
+        |leader: &LeaderAnswer| print_line(&leader_line(leader)),
         |leader| {
             if leader.confirmed {
                 Exit::Ok
@@ -129,16 +131,16 @@ fn print_status(status: &StatusAnswer) {
         Health::NoQuorum => Colour::Red,
     };
     let cluster = status.cluster.as_deref().unwrap_or("(not founded)");
-    data(&format!(
+    print_line(&format!(
         "cluster {cluster}: {}",
         paint(colour, &status.health.to_string())
     ));
     for problem in &status.problems {
-        data(&format!("  {}", paint(Colour::Yellow, problem)));
+        print_line(&format!("  {}", paint(Colour::Yellow, problem)));
     }
-    data(&leader_line(&status.leader));
-    data(&quorum_line(&status.quorum));
-    data(&format!(
+    print_line(&leader_line(&status.leader));
+    print_line(&quorum_line(&status.quorum));
+    print_line(&format!(
         "members {} of {} up, {} with {}",
         status.members_up,
         status.members,
@@ -146,12 +148,12 @@ fn print_status(status: &StatusAnswer) {
         count(status.slots as usize, "slot")
     ));
     let jobs = &status.jobs;
-    data(&format!(
+    print_line(&format!(
         "jobs {} running, {} ready, {} waiting, {} done, {} dead",
         jobs.running, jobs.ready, jobs.waiting, jobs.done, jobs.dead
     ));
     let progress = status.progress.iter();
-    progress.for_each(|progress| data(&progress_lines(progress)));
+    progress.for_each(|progress| print_line(&progress_lines(progress)));
 }
 
 /// Formats a configuration's training progress and champion.
@@ -208,7 +210,7 @@ fn quorum_line(quorum: &QuorumAnswer) -> String {
 }
 
 fn print_quorum(quorum: &QuorumAnswer) {
-    data(&quorum_line(quorum));
+    print_line(&quorum_line(quorum));
     table(
         &[
             "VOTER", "ID", "ADDRESS", "ROLE", "GOSSIP", "LAG", "LAST ACK",

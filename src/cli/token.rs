@@ -13,8 +13,8 @@ use serde::Serialize;
 use super::status::ask_and_print;
 use super::up::parse_duration;
 use super::{AskArgs, Exit};
-use crate::cli::common::order::{OrderArgs, failed, order, place};
-use crate::cli::common::output::{data, json, table, talk};
+use crate::cli::common::order::{OrderArgs, order, report_failure, send_order};
+use crate::cli::common::output::{eprint_line, json, print_line, table};
 use riftmesh_api::answers::CertificateAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
@@ -110,7 +110,7 @@ pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
 fn create(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
     let known = match Asker::new(&ask.addr).get::<CertificateAnswer>("/v1/certificate") {
         Ok(envelope) => envelope.answer,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     ensure!(
         known.role == Role::Voter,
@@ -134,8 +134,8 @@ fn create(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
         expires: token.expires,
         at,
     };
-    if let Err(error) = place(ask, Order::CreateToken(new)) {
-        return Ok(failed(&error));
+    if let Err(error) = send_order(ask, Order::CreateToken(new)) {
+        return Ok(report_failure(&error));
     }
     let text = token.to_text();
     if ask.json {
@@ -147,8 +147,8 @@ fn create(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
             expires: token.expires,
         })?;
     } else {
-        data(&text);
-        talk(&format!(
+        print_line(&text);
+        eprint_line(&format!(
             "token {} lets in {uses} {}, for {}; keep it secret",
             token.id,
             if uses == 1 { "worker" } else { "workers" },
@@ -170,7 +170,7 @@ fn print_tokens(tokens: &[JoinTokenView]) {
                 token.role.to_string(),
                 format!("{left} of {}", token.uses),
                 state(token, left, now).to_owned(),
-                until(token.expires, now),
+                relative_time(token.expires, now),
                 nodes.join(" "),
             ]
         }),
@@ -190,7 +190,7 @@ fn state(token: &JoinTokenView, left: u64, now: Millis) -> &'static str {
 }
 
 /// Formats a wall-clock time relative to `now`, such as `in 5.0s` or `5.0s ago`.
-pub(super) fn until(time: Millis, now: Millis) -> String {
+pub(super) fn relative_time(time: Millis, now: Millis) -> String {
     if time <= now {
         format!("{} ago", now.since(time))
     } else {

@@ -133,7 +133,7 @@ mod tests {
 
     /// Lines wider than the terminal must not leave stale rows behind on each redraw.
     #[test]
-    fn a_block_stays_in_its_place_at_any_width() {
+    fn block_redraws_in_place_at_any_width() {
         let lines = || {
             vec![
                 "x".repeat(102),

@@ -20,7 +20,7 @@ const FREE_BYTES_MIN: u64 = 512 << 20;
 /// The file that stores the layout and marks a directory as belonging to `up`.
 const MARKER: &str = "up.json";
 /// The temporary name of [`MARKER`] while it is written. A full disk may leave it behind.
-const MARKER_ASIDE: &str = "up.json.new";
+const MARKER_TEMPORARY: &str = "up.json.new";
 
 /// The settings saved in an `up` directory, so that a later run can resume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl ClusterLayout {
 
 /// One node of the layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodePlace {
+pub struct NodeLayout {
     /// The node's name, such as `v1` or `w1`.
     pub name: String,
     /// True for a voter, false for a worker.
@@ -85,7 +85,7 @@ pub struct NodePlace {
     pub dir: PathBuf,
 }
 
-impl NodePlace {
+impl NodeLayout {
     /// Returns the path of the node's log file.
     pub fn log(&self) -> PathBuf {
         self.dir.with_extension("log")
@@ -99,7 +99,7 @@ pub struct Prepared {
     /// True if the directory was used before.
     pub resumed: bool,
     /// The nodes to start.
-    pub nodes: Vec<NodePlace>,
+    pub nodes: Vec<NodeLayout>,
     /// The workers' device, checked to be available.
     pub device: Backend,
     /// The cluster's credential.
@@ -172,7 +172,7 @@ fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
                 .flatten()
                 .flatten()
                 .map(|entry| entry.file_name())
-                .find(|name| is_content(name) && name != "up.lock" && name != MARKER_ASIDE);
+                .find(|name| is_content(name) && name != "up.lock" && name != MARKER_TEMPORARY);
             if let Some(name) = foreign {
                 bail!(
                     "{} is not a riftmesh directory (it has {} and no {MARKER}); choose a new one with --dir",
@@ -193,7 +193,7 @@ fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
 }
 
 fn write_marker(dir: &Path, layout: &ClusterLayout) -> anyhow::Result<()> {
-    let (aside, marker) = (dir.join(MARKER_ASIDE), dir.join(MARKER));
+    let (aside, marker) = (dir.join(MARKER_TEMPORARY), dir.join(MARKER));
     let file = File::create(&aside).with_context(|| unwritable(dir))?;
     serde_json::to_writer_pretty(&file, layout).with_context(|| unwritable(dir))?;
     file.sync_all().with_context(|| unwritable(dir))?;
@@ -296,13 +296,13 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<C
     Ok(layout)
 }
 
-fn places(layout: &ClusterLayout, dir: &Path) -> Vec<NodePlace> {
+fn places(layout: &ClusterLayout, dir: &Path) -> Vec<NodeLayout> {
     let voters = (1..=layout.voters).map(|n| (format!("v{n}"), true));
     let workers = (1..=layout.workers).map(|n| (format!("w{n}"), false));
     voters
         .chain(workers)
         .zip(layout.port..)
-        .map(|((name, voter), port)| NodePlace {
+        .map(|((name, voter), port)| NodeLayout {
             dir: dir.join("nodes").join(&name),
             name,
             voter,
@@ -335,7 +335,7 @@ mod tests {
         loop {
             let first = NEXT.fetch_add(room, Ordering::Relaxed);
             assert!(first < 32_000, "no free ports");
-            let free = |port| ports::try_out((Ipv4Addr::LOCALHOST, port).into()).is_ok();
+            let free = |port| ports::try_bind((Ipv4Addr::LOCALHOST, port).into()).is_ok();
             if (first..first + room).all(free) {
                 return first;
             }
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_remembers_what_it_is_for() {
+    fn saved_settings_are_resumed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new");
         let mut given = options(&path, port());

@@ -8,21 +8,21 @@ use std::time::Duration;
 /// The size above which a log is rotated. One old file is kept.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 /// The interval between size checks.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts a thread that rotates `logs` until the process exits.
 ///
 /// # Errors
 /// Fails if the thread cannot be started.
-pub fn keep_short(logs: Vec<PathBuf>) -> io::Result<()> {
+pub fn start_rotation(logs: Vec<PathBuf>) -> io::Result<()> {
     let look = move || {
         loop {
             for log in &logs {
-                if let Err(error) = shorten(log, LOG_BYTES_MAX) {
+                if let Err(error) = rotate(log, LOG_BYTES_MAX) {
                     tracing::debug!(%error, log = %log.display(), "cannot rotate the log");
                 }
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     };
     let thread = std::thread::Builder::new().name("logs".to_owned());
@@ -31,7 +31,7 @@ pub fn keep_short(logs: Vec<PathBuf>) -> io::Result<()> {
 
 /// Copies a log larger than `max` bytes to `.log.old` and truncates it. It is not renamed, because processes have it
 /// open for appending. A line written between the copy and the truncation is lost.
-fn shorten(log: &Path, max: u64) -> io::Result<()> {
+fn rotate(log: &Path, max: u64) -> io::Result<()> {
     if fs::metadata(log)?.len() <= max {
         return Ok(());
     }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_shortened_while_it_is_written() {
+    fn log_is_rotated_while_open() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("v1.log");
         let mut writer = OpenOptions::new()
@@ -62,7 +62,7 @@ mod tests {
             .unwrap();
         for line in 0..10 {
             writeln!(writer, "line {line}").unwrap();
-            shorten(&log, 20).unwrap();
+            rotate(&log, 20).unwrap();
         }
         let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!(read("v1.log.old"), "line 6\nline 7\nline 8\n");

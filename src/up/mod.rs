@@ -20,9 +20,9 @@ use anyhow::Context;
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::device::{Backend, DeviceChoice};
 
-use super::cli::{count, is_screen, talk};
-use super::interrupt::interrupts_and_reader;
-use layout::{NodePlace, Prepared};
+use super::cli::{count, eprint_line, is_ansi_terminal};
+use super::interrupt::interrupts_or_stdout_closed;
+use layout::{NodeLayout, Prepared};
 use report::Report;
 use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
@@ -90,21 +90,21 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     LogSettings::from_environment()?;
     let prepared = layout::prepare(options)?;
     riftmesh_node::make_credential(&prepared.credential)?;
-    let interrupts = interrupts_and_reader()?;
+    let interrupts = interrupts_or_stdout_closed()?;
     let (notices, noticed) = sync_channel(NOTICES_MAX);
-    logs::keep_short(prepared.nodes.iter().map(NodePlace::log).collect())?;
+    logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
     let nodes = start(&prepared, &notices)?;
     welcome(&prepared);
     let outcome = watch(&prepared, until, &interrupts, &noticed);
-    talk("leaving: telling the nodes to stop");
+    eprint_line("leaving: telling the nodes to stop");
     // Stop the workers first, so that they can return their jobs while there is still a leader.
     let (voters, workers) = nodes;
     let clean = [stop_all(workers), stop_all(voters)];
     let clean = clean.iter().all(|left| *left);
     if !clean {
-        talk("a node did not leave in time and was killed; nothing acknowledged is lost");
+        eprint_line("a node did not leave in time and was killed; nothing acknowledged is lost");
     }
-    talk(&format!(
+    eprint_line(&format!(
         "everything is kept in {}; the same command resumes",
         options.dir.display()
     ));
@@ -153,7 +153,7 @@ fn start(
     Ok((voters, workers))
 }
 
-fn arguments(prepared: &Prepared, place: &NodePlace) -> Vec<String> {
+fn arguments(prepared: &Prepared, place: &NodeLayout) -> Vec<String> {
     let layout = &prepared.layout;
     let voters = prepared.nodes.iter().filter(|node| node.voter);
     let seeds: Vec<_> = voters.map(|node| node.address.to_string()).collect();
@@ -197,20 +197,20 @@ fn welcome(prepared: &Prepared) {
         true => "resuming",
         false => "starting",
     };
-    talk(&format!(
+    eprint_line(&format!(
         "{verb} {} and {} with {}, learning {}",
         count(layout.voters.into(), "voter"),
         count(layout.workers.into(), "worker"),
         count(layout.slots.into(), "slot"),
         layout.configuration
     ));
-    talk("from another terminal:");
+    eprint_line("from another terminal:");
     let columns = console::Term::stderr().size().1;
     let first = prepared.nodes.first().map(|node| node.address);
     for line in first.iter().flat_map(|first| hints(*first, columns.into())) {
-        talk(&line);
+        eprint_line(&line);
     }
-    talk("Ctrl-C leaves; kill -9 anything you like: it comes back");
+    eprint_line("Ctrl-C leaves; kill -9 anything you like: it comes back");
 }
 
 /// Returns example commands that query the node at `first`, with explanations if they fit.
@@ -218,7 +218,7 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
     let exe = std::env::current_exe();
     let program = exe.map_or_else(
         |_| "riftmesh".to_owned(),
-        |exe| program::typed(&exe, std::env::var_os("PATH").as_deref()),
+        |exe| program::shell_command(&exe, std::env::var_os("PATH").as_deref()),
     );
     // Omit `--addr` only if the default works: the port is the default and RIFTMESH_ADDR does not override it.
     let is_usual = first.port() == 7_700 && std::env::var_os("RIFTMESH_ADDR").is_none();
@@ -259,7 +259,7 @@ fn watch(
         .map(|node| node.address.to_string())
         .collect();
     let asker = Asker::new(&addresses);
-    let mut view = View::new(is_screen());
+    let mut view = View::new(is_ansi_terminal());
     let mut report = Report::new(prepared.layout.learning());
     let begin = Instant::now();
     let mut verdicts_before = None;

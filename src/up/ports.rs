@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::layout::NodePlace;
+use super::layout::NodeLayout;
 
 /// The time allowed for the nodes of a previous `up` to exit.
 const LEAVING_MAX: Duration = Duration::from_secs(15);
@@ -15,7 +15,7 @@ const LEAVING_MAX: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// Fails if a port is in use.
-pub fn check(nodes: &[NodePlace], is_resumed: bool) -> anyhow::Result<()> {
+pub fn check(nodes: &[NodeLayout], is_resumed: bool) -> anyhow::Result<()> {
     let patience = match is_resumed {
         true => LEAVING_MAX,
         false => Duration::ZERO,
@@ -32,13 +32,13 @@ pub fn check(nodes: &[NodePlace], is_resumed: bool) -> anyhow::Result<()> {
 }
 
 /// Briefly binds `address` with TCP and UDP.
-pub(super) fn try_out(address: SocketAddr) -> io::Result<()> {
+pub(super) fn try_bind(address: SocketAddr) -> io::Result<()> {
     TcpListener::bind(address)?;
     UdpSocket::bind(address).map(drop)
 }
 
-fn check_node(place: &NodePlace) -> anyhow::Result<()> {
-    try_out(place.address).with_context(|| {
+fn check_node(place: &NodeLayout) -> anyhow::Result<()> {
+    try_bind(place.address).with_context(|| {
         format!(
             "port {} is taken; stop what uses it (an earlier `riftmesh up`?) or choose other ports with --port",
             place.address.port()

@@ -7,7 +7,7 @@ use std::path::Path;
 const NAME: &str = "riftmesh";
 
 /// Returns `riftmesh` if the search path `path` resolves it to `exe`, otherwise the shell-quoted path of `exe`.
-pub fn typed(exe: &Path, path: Option<&OsStr>) -> String {
+pub fn shell_command(exe: &Path, path: Option<&OsStr>) -> String {
     let folders = path.into_iter().flat_map(std::env::split_paths);
     let found = folders
         .map(|dir| dir.join(NAME))
@@ -36,10 +36,10 @@ mod tests {
 
     /// The commands that `up` prints must work even if the binary is not on the search path.
     #[test]
-    fn what_is_printed_can_be_typed() {
-        let desk = tempfile::tempdir().unwrap();
+    fn printed_command_runs_this_executable() {
+        let temp = tempfile::tempdir().unwrap();
         let file = |folder: &str| {
-            let dir = desk.path().join(folder);
+            let dir = temp.path().join(folder);
             fs::create_dir(&dir).unwrap();
             let file = dir.join(NAME);
             fs::write(&file, folder).unwrap();
@@ -51,10 +51,10 @@ mod tests {
             std::env::join_paths(folders).unwrap()
         };
         let by_path = ours.to_str().unwrap();
-        assert_eq!(typed(&ours, None), by_path);
-        assert_eq!(typed(&ours, Some(&path(&[&other, &ours]))), by_path);
-        assert_eq!(typed(&ours, Some(&path(&[&ours, &other]))), NAME);
-        let odd = typed(&odd, None);
+        assert_eq!(shell_command(&ours, None), by_path);
+        assert_eq!(shell_command(&ours, Some(&path(&[&other, &ours]))), by_path);
+        assert_eq!(shell_command(&ours, Some(&path(&[&ours, &other]))), NAME);
+        let odd = shell_command(&odd, None);
         assert!(odd.ends_with(r"/it'\''s odd/riftmesh'"), "{odd}");
     }
 }

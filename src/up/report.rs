@@ -24,7 +24,7 @@ const EARLY_AT: Duration = Duration::from_secs(300);
 /// The search budget at which the champion must meet its goal against random play.
 const STRONG_SIMULATIONS: u32 = 32;
 /// The final report gives up after this long.
-const PATIENCE: Duration = Duration::from_secs(1_800);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// The target results printed next to each match.
 struct Goals {
@@ -194,7 +194,7 @@ impl Report {
     ) -> bool {
         let start = Instant::now();
         let mut complete = true;
-        while !waiting.is_empty() && start.elapsed() < PATIENCE {
+        while !waiting.is_empty() && start.elapsed() < REPORT_TIMEOUT {
             waiting.retain(|one| match results(asker, one) {
                 Ok(Some((wins, losses))) => {
                     view.event(&line(one, wins, losses));

@@ -17,7 +17,7 @@ use riftmesh_node::exit_evidence::Supervision;
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// The backoff is reset after a node has run this long.
-const SETTLED: Duration = Duration::from_secs(30);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 /// The time a node gets to shut down before it is killed.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
 
@@ -65,7 +65,7 @@ impl Supervised {
         let pid = Arc::new(Mutex::new(None));
         let stopping = Arc::new(AtomicBool::new(false));
         let (wake, woken) = sync_channel(1);
-        let keeper = Keeper {
+        let supervisor = SupervisorThread {
             command,
             lifeline: Arc::clone(&lifeline),
             pid: Arc::clone(&pid),
@@ -75,7 +75,7 @@ impl Supervised {
         };
         let thread = std::thread::Builder::new()
             .name(format!("supervise-{name}"))
-            .spawn(move || keeper.keep())?;
+            .spawn(move || supervisor.keep())?;
         Ok(Self {
             name,
             lifeline,
@@ -111,7 +111,7 @@ impl Supervised {
 }
 
 /// The state owned by the supervisor thread.
-struct Keeper {
+struct SupervisorThread {
     command: NodeCommandLine,
     lifeline: Arc<Mutex<Option<ChildStdin>>>,
     pid: Arc<Mutex<Option<rustix::process::Pid>>>,
@@ -120,7 +120,7 @@ struct Keeper {
     notices: SyncSender<Notice>,
 }
 
-impl Keeper {
+impl SupervisorThread {
     fn keep(self) {
         let mut backoff = BACKOFF_MIN;
         while !self.stopping() {
@@ -129,7 +129,7 @@ impl Keeper {
             if self.stopping() {
                 return;
             }
-            if started.elapsed() > SETTLED {
+            if started.elapsed() > BACKOFF_RESET_AFTER {
                 backoff = BACKOFF_MIN;
             }
             let what = match outcome {
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_was_killed_may_have_lacked_memory() {
+    fn sigkill_message_mentions_memory() {
         assert!(describe(ExitStatus::from_raw(9)).contains("memory"));
         let stopped = describe(ExitStatus::from_raw(15));
         assert_eq!(stopped, "was killed by signal 15");

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::block::{Block, TerminalSize};
-use crate::cli::{data, leader_line, rating, write};
+use crate::cli::{leader_line, print_line, rating, write};
 use riftmesh_api::answers::{ProgressAnswer, StatusAnswer};
 use riftmesh_base::Millis;
 
@@ -14,7 +14,7 @@ const RATE_WINDOW: Duration = Duration::from_secs(60);
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// A new cluster's problems are hidden until it has a leader or this time has passed.
-const FOUNDING: Duration = Duration::from_secs(15);
+const STARTUP_GRACE: Duration = Duration::from_secs(15);
 
 /// The state of the live view.
 pub struct View {
@@ -25,7 +25,7 @@ pub struct View {
     verdicts_shown: Option<usize>,
     answered: bool,
     /// True once a leader has been confirmed.
-    led: bool,
+    had_leader: bool,
 }
 
 impl View {
@@ -37,7 +37,7 @@ impl View {
             last_plain: None,
             verdicts_shown: None,
             answered: false,
-            led: false,
+            had_leader: false,
         }
     }
 
@@ -50,7 +50,7 @@ impl View {
     pub fn event(&mut self, line: &str) {
         match &mut self.block {
             Some(block) => write(&block.insert(line, TerminalSize::of_stdout())),
-            None => data(line),
+            None => print_line(line),
         }
     }
 
@@ -58,7 +58,7 @@ impl View {
     pub fn show(&mut self, elapsed: Duration, status: Result<&StatusAnswer, String>) {
         if let Ok(status) = &status {
             self.answered = true;
-            self.led |= status.leader.confirmed;
+            self.had_leader |= status.leader.confirmed;
             self.verdicts(status);
             if let Some(progress) = status.progress.first() {
                 self.games.push_back((Instant::now(), progress.games));
@@ -75,7 +75,7 @@ impl View {
         if self.block.is_some() {
             let lines = match &status {
                 Ok(status) => self.lines(elapsed, status),
-                Err(error) => vec![format!("{clock}  {}", self.silence(error))],
+                Err(error) => vec![format!("{clock}  {}", self.format_error(error))],
             };
             if let Some(block) = &mut self.block {
                 write(&block.replace(lines, TerminalSize::of_stdout()));
@@ -83,14 +83,14 @@ impl View {
         } else if self.last_plain.is_none_or(|at| at.elapsed() >= PLAIN_EVERY) {
             self.last_plain = Some(Instant::now());
             match &status {
-                Ok(status) => data(&self.line(elapsed, status)),
-                Err(error) => data(&format!("{clock} {}", self.silence(error))),
+                Ok(status) => print_line(&self.line(elapsed, status)),
+                Err(error) => print_line(&format!("{clock} {}", self.format_error(error))),
             }
         }
     }
 
     /// Formats a failed status request. Failures before the first response are expected and shown as waiting.
-    fn silence(&self, error: &str) -> String {
+    fn format_error(&self, error: &str) -> String {
         if self.answered {
             error.replace('\n', " ")
         } else {
@@ -131,7 +131,7 @@ impl View {
 
     /// Returns the problems to show, hiding the transient problems of a cluster that is still forming.
     fn problems<'a>(&self, elapsed: Duration, status: &'a StatusAnswer) -> &'a [String] {
-        match self.led || elapsed >= FOUNDING {
+        match self.had_leader || elapsed >= STARTUP_GRACE {
             true => &status.problems,
             false => &[],
         }
@@ -140,7 +140,7 @@ impl View {
     /// Formats the status for a terminal.
     fn lines(&self, elapsed: Duration, status: &StatusAnswer) -> Vec<String> {
         let clock = Millis::from(elapsed);
-        let (leader, quorum) = match (self.led, status.quorum.confirmed) {
+        let (leader, quorum) = match (self.had_leader, status.quorum.confirmed) {
             (false, _) => ("waiting for a leader".to_owned(), ""),
             (true, true) => (leader_line(&status.leader), "quorum confirmed, "),
             (true, false) => (leader_line(&status.leader), "quorum LOST, "),
@@ -185,7 +185,7 @@ impl View {
         let clock = Millis::from(elapsed);
         let leader = match (&status.leader.name, status.leader.confirmed) {
             (Some(name), true) => format!("leader {name}"),
-            _ if self.led => "no confirmed leader".to_owned(),
+            _ if self.had_leader => "no confirmed leader".to_owned(),
             _ => "waiting for a leader".to_owned(),
         };
         let progress = status

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_variable_is_as_good_as_none() {
+    fn empty_variable_uses_default_addresses() {
         let read = |text: &str, source| {
             let command = Command::new("status");
             let read = AddressParser.parse_ref_(&command, None, OsStr::new(text), source);

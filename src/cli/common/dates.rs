@@ -5,7 +5,7 @@ use riftmesh_base::Millis;
 
 /// Formats an RFC 3339 `date` in local time, such as `2026-12-24 21:30:57`. Falls back to the cluster time `at` if the
 /// date is missing, because none was recorded or the responding node runs an older build.
-pub fn when(date: Option<&str>, at: Millis) -> String {
+pub fn format_date(date: Option<&str>, at: Millis) -> String {
     let date = date.and_then(|date| DateTime::parse_from_rfc3339(date).ok());
     match date {
         Some(date) => {
@@ -22,14 +22,14 @@ mod tests {
 
     /// The time zone is the machine's, so only the parts that do not depend on it are compared.
     #[test]
-    fn what_has_no_date_has_its_cluster_time() {
-        let date = when(Some("2026-12-24T20:30:57Z"), Millis(5_000));
+    fn missing_date_falls_back_to_cluster_time() {
+        let date = format_date(Some("2026-12-24T20:30:57Z"), Millis(5_000));
         assert!(
             date.starts_with("2026-12-2") && date.ends_with(":57"),
             "{date}"
         );
         for unknown in [None, Some("yesterday")] {
-            assert_eq!(when(unknown, Millis(5_000)), "cluster time 5.0s");
+            assert_eq!(format_date(unknown, Millis(5_000)), "cluster time 5.0s");
         }
     }
 }

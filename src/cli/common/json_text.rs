@@ -9,7 +9,7 @@ use serde_json::error::Category;
 
 /// An error in a JSON text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JsonMistake {
+pub struct JsonTextError {
     /// The line number, starting at 1.
     pub line: usize,
     /// The column in characters, starting at 1.
@@ -18,7 +18,7 @@ pub struct JsonMistake {
     pub cause: String,
 }
 
-impl Display for JsonMistake {
+impl Display for JsonTextError {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -28,13 +28,13 @@ impl Display for JsonMistake {
     }
 }
 
-impl std::error::Error for JsonMistake {}
+impl std::error::Error for JsonTextError {}
 
 /// Parses `text` as a single value.
 ///
 /// # Errors
 /// Returns the first error in the text.
-pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, JsonMistake> {
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, JsonTextError> {
     parse_part(text, 0..text.len())
 }
 
@@ -42,16 +42,16 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, JsonMistake> {
 ///
 /// # Errors
 /// Returns the first error, with its position in the whole text.
-pub fn parse_part<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, JsonMistake> {
+pub fn parse_part<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, JsonTextError> {
     let own = &text[part.clone()];
-    serde_json::from_str(own).map_err(|error| mistake(text, part, &error))
+    serde_json::from_str(own).map_err(|error| convert_error(text, part, &error))
 }
 
 /// Returns the byte ranges of the values in `text`, which is an array or a sequence of values.
 ///
 /// # Errors
 /// Returns the first syntax error. [`parse_part`] checks the values themselves.
-pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
+pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonTextError> {
     let skip = |at: usize| text.len() - text[at..].trim_ascii_start().len();
     let mut at = skip(0);
     let is_array = text[at..].starts_with('[');
@@ -63,7 +63,7 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
             at = skip(at + 1);
             let more = text[at..].is_empty();
             return more.then_some(parts).ok_or_else(|| {
-                at_place(text, at, "there is more text after the end of the array")
+                error_at(text, at, "there is more text after the end of the array")
             });
         }
         if rest.is_empty() && !is_array {
@@ -72,8 +72,8 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
         let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
         match values.next() {
             Some(Ok(IgnoredAny)) => {}
-            Some(Err(error)) => return Err(mistake(text, at..text.len(), &error)),
-            None => return Err(at_place(text, at, "the array has no end: `]` is missing")),
+            Some(Err(error)) => return Err(convert_error(text, at..text.len(), &error)),
+            None => return Err(error_at(text, at, "the array has no end: `]` is missing")),
         }
         let end = at + values.byte_offset();
         parts.push(at..end);
@@ -82,16 +82,16 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonMistake> {
         if after_comma {
             at = skip(at + 1);
         } else if is_array && !text[at..].starts_with(']') {
-            return Err(at_place(text, at, "expected `,` or `]`"));
+            return Err(error_at(text, at, "expected `,` or `]`"));
         }
     }
 }
 
 /// Creates an error at byte offset `at` of `text`.
-fn at_place(text: &str, at: usize, cause: impl Into<String>) -> JsonMistake {
+fn error_at(text: &str, at: usize, cause: impl Into<String>) -> JsonTextError {
     let before = &text[..text.floor_char_boundary(at)];
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);
-    JsonMistake {
+    JsonTextError {
         line: 1 + before.matches('\n').count(),
         column: 1 + before[line_start..].chars().count(),
         cause: cause.into(),
@@ -99,18 +99,18 @@ fn at_place(text: &str, at: usize, cause: impl Into<String>) -> JsonMistake {
 }
 
 /// Converts serde's `error` for a `part` of `text`, adding advice and the position in the whole text.
-fn mistake(text: &str, part: Range<usize>, error: &serde_json::Error) -> JsonMistake {
+fn convert_error(text: &str, part: Range<usize>, error: &serde_json::Error) -> JsonTextError {
     let own = &text[part.clone()];
     let lines = own
         .split_inclusive('\n')
         .take(error.line().saturating_sub(1));
     let line_start: usize = lines.map(str::len).sum();
     let within = own.floor_char_boundary(line_start + error.column().saturating_sub(1));
-    let told = error.to_string();
+    let described = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
-    let cause = told.strip_suffix(&place).unwrap_or(&told);
+    let cause = described.strip_suffix(&place).unwrap_or(&described);
     if error.classify() == Category::Data {
-        return in_fields(text, part.start, within, own, cause);
+        return field_error(text, part.start, within, own, cause);
     }
     let rest = &own[within..];
     let advice = match rest.chars().next() {
@@ -137,12 +137,12 @@ fn mistake(text: &str, part: Range<usize>, error: &serde_json::Error) -> JsonMis
         }
         _ => cause,
     };
-    at_place(text, part.start + within, advice)
+    error_at(text, part.start + within, advice)
 }
 
 /// Creates the error for an invalid value, naming the fields that have this value. If there is only one such field, the
 /// error points to it.
-fn in_fields(text: &str, start: usize, within: usize, own: &str, cause: &str) -> JsonMistake {
+fn field_error(text: &str, start: usize, within: usize, own: &str, cause: &str) -> JsonTextError {
     let mut fields = Vec::new();
     // The text after "expected" lists the valid values.
     let found = cause.split("expected").next().unwrap_or(cause);
@@ -163,12 +163,12 @@ fn in_fields(text: &str, start: usize, within: usize, own: &str, cause: &str) ->
         true => cause.to_owned(),
         false => format!("`{}`: {cause}", fields.join("` or `")),
     };
-    at_place(text, start + place.unwrap_or(within), cause)
+    error_at(text, start + place.unwrap_or(within), cause)
 }
 
 /// Collects the paths, such as `payload.games`, of the fields whose value is quoted in the message `found`.
 fn find_fields(value: &Value, found: &str, path: &str, fields: &mut Vec<String>) {
-    let told = match value {
+    let described = match value {
         Value::Object(inner) => {
             let separator = if path.is_empty() { "" } else { "." };
             for (name, value) in inner {
@@ -185,16 +185,16 @@ fn find_fields(value: &Value, found: &str, path: &str, fields: &mut Vec<String>)
         Value::String(text) => found.contains(&Unexpected::Str(text).to_string()),
         Value::Bool(value) => found.contains(&Unexpected::Bool(*value).to_string()),
         Value::Number(number) => {
-            let told = match (number.as_u64(), number.as_i64(), number.as_f64()) {
+            let described = match (number.as_u64(), number.as_i64(), number.as_f64()) {
                 (Some(number), _, _) => Unexpected::Unsigned(number).to_string(),
                 (None, Some(number), _) => Unexpected::Signed(number).to_string(),
                 (None, None, number) => Unexpected::Float(number.unwrap_or_default()).to_string(),
             };
-            found.contains(&told)
+            found.contains(&described)
         }
         Value::Null => false,
     };
-    if told && !path.is_empty() && !fields.iter().any(|known| known == path) {
+    if described && !path.is_empty() && !fields.iter().any(|known| known == path) {
         fields.push(path.to_owned());
     }
 }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_a_place_and_a_cause() {
+    fn errors_have_position_and_cause() {
         for (text, said) in [
             ("", "line 1, column 1: there is nothing in it"),
             (
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_in_an_array_or_one_after_the_other() {
+    fn arrays_and_sequences_are_split_into_values() {
         let values = |text: &str| -> Result<Vec<u32>, String> {
             let parts = parts(text).map_err(|error| error.to_string())?;
             let read = parts

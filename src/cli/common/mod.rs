@@ -3,10 +3,10 @@
 pub mod address;
 pub mod dates;
 pub mod json_text;
+pub mod normalize;
 pub mod order;
 pub mod output;
 pub mod text_file;
-pub mod typed;
 
 #[cfg(test)]
 #[path = "../../../api/src/client/fake_node.rs"]

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
 
-use super::output::{data, json, talk};
+use super::output::{eprint_line, json, print_line};
 use crate::cli::{AskArgs, Exit};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{AskError, Asker, CallFailure};
@@ -61,11 +61,11 @@ pub fn order(
     match asker.order(id, &order) {
         Ok(envelope) if args.ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
-            data(&words(&envelope.answer));
+            print_line(&words(&envelope.answer));
             Ok(Exit::Ok)
         }
         Err(CallFailure::Unknown(why)) => not_known(args.ask.json, id, &why),
-        Err(error) => Ok(failed(&error)),
+        Err(error) => Ok(report_failure(&error)),
     }
 }
 
@@ -77,7 +77,7 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
             why,
         })?;
     }
-    talk(&format!(
+    eprint_line(&format!(
         "error: it is not known whether this was done: {why}\n\
          It may have been applied, or may still be. To find out, type the same command with\n  \
          --repeat {id}\n\
@@ -90,31 +90,35 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 ///
 /// # Errors
 /// See [`CallFailure`].
-pub fn place(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
+pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
     let asker = Asker::new(&ask.addr);
     asker.order(asker.new_id(&order), &order)
 }
 
 /// Returns the cluster's own description of the outcome.
-pub fn said(answer: &OrderAnswer) -> String {
+pub fn outcome_text(answer: &OrderAnswer) -> String {
     answer.said.clone()
 }
 
 /// Prints a failed request's error with advice, and returns the matching exit code.
-pub fn failed(error: &AskError) -> Exit {
-    talk(&format!("error: {error}"));
+pub fn report_failure(error: &AskError) -> Exit {
+    eprint_line(&format!("error: {error}"));
     match error {
         CallFailure::Refused(_) => Exit::Failed,
         CallFailure::Unavailable(_) => {
-            talk("`--addr host:port` asks another node");
+            eprint_line("`--addr host:port` asks another node");
             Exit::Unreachable
         }
         CallFailure::Unknown(_) => {
-            talk("it may have been done, or may still be: check before you run the command again");
+            eprint_line(
+                "it may have been done, or may still be: check before you run the command again",
+            );
             Exit::NotKnown
         }
         CallFailure::Forgotten(_) => {
-            talk("check whether it was done; if not, run the command again without --repeat");
+            eprint_line(
+                "check whether it was done; if not, run the command again without --repeat",
+            );
             Exit::NotKnown
         }
     }
@@ -137,13 +141,13 @@ mod tests {
     fn give(options: &[&str], given: Order) -> anyhow::Result<Exit> {
         let words = ["cancel"].iter().chain(options);
         let line = Line::try_parse_from(words)?;
-        order(&line.order, given, said)
+        order(&line.order, given, outcome_text)
     }
 
     /// An unknown outcome has its own exit code, so that a script does not mistake it for "unreachable" and submit a
     /// job twice.
     #[test]
-    fn an_unknown_outcome_is_no_refusal() {
+    fn unknown_outcome_has_its_own_exit_code() {
         let cancel = Order::CancelJob(JobId::default());
         let silent = node(Some("504 Gateway Timeout"));
         let exit = give(&["--addr", &silent, "--json"], cancel.clone());

@@ -16,16 +16,16 @@ use riftmesh_api::answers::Envelope;
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// Writes a line to stdout. [`finish`] reports any write error when the program ends.
-pub fn data(line: &str) {
-    let line = for_reader(line, io::stdout().is_terminal());
+pub fn print_line(line: &str) {
+    let line = escape_for_terminal(line, io::stdout().is_terminal());
     write(&format!("{line}\n"));
 }
 
 /// Escapes control characters for a terminal, because text such as job errors and zone names is untrusted. Line breaks,
 /// tabs and colours are kept. Piped output is unchanged.
-fn for_reader(text: &str, is_person: bool) -> Cow<'_, str> {
+fn escape_for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     let stays = |c: char| is_printable(c) || c == '\n' || c == '\t';
-    if !is_person || text.chars().all(stays) {
+    if !is_terminal || text.chars().all(stays) {
         return Cow::Borrowed(text);
     }
     let (mut shown, mut rest) = (String::new(), text);
@@ -54,7 +54,7 @@ fn colour_code(text: &str) -> Option<usize> {
 pub fn write(text: &str) {
     if is_open() {
         let mut out = io::stdout().lock();
-        note(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
+        record_write(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
     }
 }
 
@@ -64,7 +64,7 @@ pub fn is_open() -> bool {
 }
 
 /// Records the result of a write to stdout.
-pub fn note(outcome: io::Result<()>) {
+pub fn record_write(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         // Later errors follow from the first.
         STDOUT_ERROR.set(error).ok();
@@ -74,12 +74,12 @@ pub fn note(outcome: io::Result<()>) {
 /// Flushes stdout and returns the final exit code: success becomes failure if output was lost. A broken pipe, as with
 /// `head`, is not a failure.
 pub fn finish(exit: Exit) -> Exit {
-    note(io::stdout().flush());
+    record_write(io::stdout().flush());
     let lost = STDOUT_ERROR.get();
     let Some(error) = lost.filter(|error| error.kind() != ErrorKind::BrokenPipe) else {
         return exit;
     };
-    talk(&format!("error: cannot write to stdout: {error}"));
+    eprint_line(&format!("error: cannot write to stdout: {error}"));
     match exit {
         Exit::Ok => Exit::Failed,
         worse => worse,
@@ -87,8 +87,8 @@ pub fn finish(exit: Exit) -> Exit {
 }
 
 /// Writes a line to stderr.
-pub fn talk(line: &str) {
-    let line = for_reader(line, io::stderr().is_terminal());
+pub fn eprint_line(line: &str) {
+    let line = escape_for_terminal(line, io::stderr().is_terminal());
     if let Err(error) = writeln!(io::stderr(), "{line}") {
         tracing::debug!(%error, "stderr");
     }
@@ -99,13 +99,13 @@ pub fn talk(line: &str) {
 /// # Errors
 /// Fails if serialization fails, which the types used here never do.
 pub fn json<T: Serialize>(value: &T) -> anyhow::Result<()> {
-    data(&serde_json::to_string_pretty(value)?);
+    print_line(&serde_json::to_string_pretty(value)?);
     Ok(())
 }
 
 /// Prints the footer of a human-readable response; see [`source`].
-pub fn freshness<T>(envelope: &Envelope<T>) {
-    data(&paint(Colour::Dim, &source(envelope)));
+pub fn print_freshness<T>(envelope: &Envelope<T>) {
+    print_line(&paint(Colour::Dim, &source(envelope)));
 }
 
 /// Describes which node responded and how up to date it is.
@@ -172,7 +172,7 @@ pub fn fit(line: &str, columns: usize) -> String {
 }
 
 /// True if stdout is a terminal that understands escape codes.
-pub fn is_screen() -> bool {
+pub fn is_ansi_terminal() -> bool {
     io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
@@ -180,7 +180,7 @@ pub fn is_screen() -> bool {
 pub fn ink() -> Ink {
     // An empty NO_COLOR counts as unset (https://no-color.org).
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    match is_screen() && !unwanted {
+    match is_ansi_terminal() && !unwanted {
         true => Ink::Ansi,
         false => Ink::Plain,
     }
@@ -204,7 +204,7 @@ pub fn paint(colour: Colour, text: &str) -> String {
 /// Prints a table.
 pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) {
     for line in table_lines(header, rows) {
-        data(&line);
+        print_line(&line);
     }
 }
 
@@ -264,15 +264,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_of_others_do_not_steer_a_terminal() {
+    fn control_characters_are_escaped_on_a_terminal() {
         let wild = "a\x1b[2Jb\x1b]0;title\x07\u{9b}1m\n\x1b[1;31mred\x1b[0m\t計\x1b[";
         let tame = "a\\u{1b}[2Jb\\u{1b}]0;title\\u{7}\\u{9b}1m\n\x1b[1;31mred\x1b[0m\t計\\u{1b}[";
-        assert_eq!(for_reader(wild, true), tame);
-        assert_eq!(for_reader(wild, false), wild);
+        assert_eq!(escape_for_terminal(wild, true), tame);
+        assert_eq!(escape_for_terminal(wild, false), wild);
     }
 
     #[test]
-    fn a_line_is_cut_at_its_columns() {
+    fn line_is_truncated_to_terminal_width() {
         assert_eq!(fit("計算機 one", 5), "計算…");
         assert_eq!(fit("計算機", 6), "計算機");
         let painted = fit("\x1b[31munknown\x1b[0m leader", 4);

@@ -11,7 +11,7 @@ const UTF16_BYTES_MAX: u64 = 512 << 20;
 ///
 /// # Errors
 /// Fails if the file cannot be read, or is UTF-16 and invalid or too long.
-pub fn text_of(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
+pub fn decode_text(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     const GZIP: [u8; 2] = [0x1f, 0x8b];
     let (start, file) = peek(file)?;
     if start.starts_with(&GZIP) {
@@ -68,7 +68,7 @@ mod tests {
 
     fn read(bytes: Vec<u8>) -> io::Result<String> {
         let mut text = String::new();
-        text_of(Cursor::new(bytes))?.read_to_string(&mut text)?;
+        decode_text(Cursor::new(bytes))?.read_to_string(&mut text)?;
         Ok(text)
     }
 
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_reads_the_same_however_it_was_saved() {
+    fn all_encodings_give_the_same_text() {
         let text = "{\"name\": \"grün 計算機 🙂\"}\n";
         let marked = format!("\u{feff}{text}");
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {

@@ -9,9 +9,9 @@ use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_storage::inspect::StoppedNode;
 use serde::Serialize;
 
-use super::{NodeArgs, megabytes, open, standing};
+use super::{NodeArgs, load_state, megabytes, open};
 use crate::cli::Exit;
-use crate::cli::common::output::{data, json};
+use crate::cli::common::output::{json, print_line};
 
 /// The output of `inspect archive`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -58,7 +58,7 @@ const ADVICE_DAMAGED: &str = "move the file away and start this voter: it fetche
 /// Runs `inspect archive`.
 pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
-    let state = standing(&node, args)?.state;
+    let state = load_state(&node, args)?.state;
     let file = |hash: &BlobHash| node.blob_path(hash);
     let report = ArchiveReport {
         node: node.node(),
@@ -69,7 +69,7 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     if args.json {
         json(&report)?;
     } else {
-        lines(&report).iter().for_each(|line| data(line));
+        lines(&report).iter().for_each(|line| print_line(line));
     }
     Ok(Exit::of(report.found.broken.is_none()))
 }

@@ -1,15 +1,15 @@
 use super::*;
 use riftmesh_statemachine::script::{ArchiveFiles, ended_jobs};
 
-fn look(state: &State, files: &ArchiveFiles) -> ArchiveCheck {
+fn check_files(state: &State, files: &ArchiveFiles) -> ArchiveCheck {
     let file = |hash: &BlobHash| PathBuf::from(format!("blobs/{}", hash.short()));
     check(state, |hash| Ok(files.get(hash).cloned()), file)
 }
 
 #[test]
-fn a_whole_archive_holds() {
+fn intact_archive_passes() {
     let (state, files) = ended_jobs(600);
-    let found = look(&state, &files);
+    let found = check_files(&state, &files);
     assert_eq!((found.whole_batches, found.whole_jobs), (2, 512));
     assert_eq!(found.whole_jobs, state.archived_jobs());
     assert_eq!((found.in_state_alone, found.broken), (0, None));
@@ -17,7 +17,7 @@ fn a_whole_archive_holds() {
 
 /// A missing, truncated, corrupted or swapped batch is reported with its file and repair advice.
 #[test]
-fn damage_is_named() {
+fn damaged_batch_is_reported() {
     let (state, files) = ended_jobs(1_100);
     let damages: [fn(&mut ArchiveFiles, BlobHash); 4] = [
         |files, hash| drop(files.remove(&hash)),
@@ -37,7 +37,7 @@ fn damage_is_named() {
         for (number, damage) in damages.iter().enumerate() {
             let mut files = files.clone();
             damage(&mut files, link.hash);
-            let found = look(&state, &files);
+            let found = check_files(&state, &files);
             let broken = found.broken.expect("noticed");
             assert_eq!((broken.batch, found.whole_batches), (link, whole));
             assert!(broken.file.ends_with(link.hash.short()));
@@ -52,7 +52,7 @@ fn damage_is_named() {
 
 /// Checks the text printed for a broken archive and for an empty archive.
 #[test]
-fn the_words() {
+fn report_text() {
     let (state, mut files) = ended_jobs(600);
     let head = state.archive_head().unwrap();
     files.remove(&head.hash);
@@ -60,7 +60,7 @@ fn the_words() {
         node: NodeId(7),
         head: state.archive_head(),
         jobs: state.archived_jobs(),
-        found: look(state, files),
+        found: check_files(state, files),
     };
     // Mask the hash, because it covers log indexes that depend on the newest feature level.
     let words = lines(&report(&state, &files)).join("\n");

@@ -13,7 +13,7 @@ use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
 use serde::Serialize;
 
 use super::Exit;
-use crate::cli::common::output::{data, json};
+use crate::cli::common::output::{json, print_line};
 
 /// The maximum number of bytes of entries to read at once.
 const READ_BYTES: usize = 8 << 20;
@@ -155,13 +155,13 @@ fn print_log(answer: &LogAnswer) {
         || "no entries".to_owned(),
         |(first, last)| format!("entries {first} to {last}"),
     );
-    data(&format!(
+    print_line(&format!(
         "node {}: {bounds} on {}, {} on disk",
         answer.node,
         answer.engine,
         megabytes(answer.disk_bytes)
     ));
-    data(&format!(
+    print_line(&format!(
         "vote {vote}, committed {}, purged {}; {} entries of {} in all, the longest {} bytes",
         or_none(log.committed),
         or_none(log.purged),
@@ -170,18 +170,18 @@ fn print_log(answer: &LogAnswer) {
         answer.entry_bytes_max
     ));
     for entry in &answer.shown {
-        data(&format!(
+        print_line(&format!(
             "{} term {} of {} ({} bytes): {}",
             entry.index,
             entry.term,
             entry.leader,
             entry.bytes,
-            sentence(&entry.content)
+            describe_entry(&entry.content)
         ));
     }
 }
 
-fn sentence(content: &EntryContent) -> String {
+fn describe_entry(content: &EntryContent) -> String {
     match content {
         EntryContent::Blank => "a leader begins".to_owned(),
         EntryContent::Members { voters, learners } => {
@@ -213,14 +213,14 @@ struct StateAnswer {
 }
 
 impl StateAnswer {
-    fn of(node: NodeId, standing: &StoppedState) -> Self {
-        let violations = standing.state.validate().err().unwrap_or_default();
+    fn of(node: NodeId, stopped: &StoppedState) -> Self {
+        let violations = stopped.state.validate().err().unwrap_or_default();
         Self {
             node,
-            last: standing.last,
-            voters: standing.voters.clone(),
-            hash: standing.state.hash(),
-            summary: standing.state.summary(),
+            last: stopped.last,
+            voters: stopped.voters.clone(),
+            hash: stopped.state.hash(),
+            summary: stopped.state.summary(),
             violations: violations.iter().map(ToString::to_string).collect(),
         }
     }
@@ -235,7 +235,7 @@ impl StateAnswer {
 }
 
 /// Rebuilds the state from the snapshot and every entry of the log.
-pub(super) fn standing(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedState> {
+pub(super) fn load_state(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedState> {
     let saved = node.snapshot()?.map(|snapshot| snapshot.saved);
     let Some(log) = node.log()? else {
         anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
@@ -248,8 +248,8 @@ pub(super) fn standing(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<St
 
 fn state(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
-    let standing = standing(&node, args)?;
-    let answer = StateAnswer::of(node.node(), &standing);
+    let stopped = load_state(&node, args)?;
+    let answer = StateAnswer::of(node.node(), &stopped);
     if args.json {
         json(&answer)?;
     } else {
@@ -259,13 +259,13 @@ fn state(args: &NodeArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_state(answer: &StateAnswer) {
-    print_standing(answer.last, &answer.voters, answer.hash, &answer.summary);
+    print_state_summary(answer.last, &answer.voters, answer.hash, &answer.summary);
     for violation in &answer.violations {
-        data(&format!("violated: {violation}"));
+        print_line(&format!("violated: {violation}"));
     }
 }
 
-pub(super) fn print_standing(
+pub(super) fn print_state_summary(
     last: Option<(Term, LogIndex)>,
     voters: &[NodeId],
     hash: BlobHash,
@@ -276,12 +276,12 @@ pub(super) fn print_standing(
         |(term, index)| format!("after entry {index} of term {term}"),
     );
     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
-    data(&format!("state {last}, hash {hash}"));
-    data(&format!("voters there: {}", voters.join(", ")));
+    print_line(&format!("state {last}, hash {hash}"));
+    print_line(&format!("voters there: {}", voters.join(", ")));
     let cluster = summary
         .cluster
         .map_or_else(|| "not founded".to_owned(), |cluster| cluster.to_string());
-    data(&format!(
+    print_line(&format!(
         "cluster {cluster} at level {}, cluster time {}",
         summary.level, summary.now
     ));
@@ -289,7 +289,7 @@ pub(super) fn print_standing(
     let jobs: Vec<_> = jobs
         .map(|(phase, count)| format!("{count} {phase}"))
         .collect();
-    data(&format!(
+    print_line(&format!(
         "jobs {}; nodes {}, sessions {}, locks {}, settings {}",
         if jobs.is_empty() {
             "none".to_owned()
@@ -320,18 +320,18 @@ fn snapshot(args: &NodeArgs) -> anyhow::Result<Exit> {
             args.dir.display()
         );
     };
-    let standing = inspect::snapshot(&found.saved)?;
+    let stopped = inspect::snapshot(&found.saved)?;
     let answer = SnapshotAnswer {
         path: found.report.path,
         file_bytes: found.report.file_bytes,
         image_bytes: found.report.image_bytes,
         image_hash: found.report.image_hash,
-        state: StateAnswer::of(node.node(), &standing),
+        state: StateAnswer::of(node.node(), &stopped),
     };
     if args.json {
         json(&answer)?;
     } else {
-        data(&format!(
+        print_line(&format!(
             "{}: {}, image {} with hash {}",
             answer.path.display(),
             megabytes(answer.file_bytes),

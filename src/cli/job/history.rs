@@ -5,9 +5,9 @@ use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 
 use super::KindArg;
-use crate::cli::common::dates::when;
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{data, freshness, json, table_lines, talk};
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{eprint_line, json, print_freshness, print_line, table_lines};
 use crate::cli::{AskArgs, Exit, parse_configuration};
 use riftmesh_api::answers::{Envelope, JobAnswer};
 use riftmesh_api::client::{AskError, Asker};
@@ -64,17 +64,17 @@ impl HistoryArgs {
 pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     let envelope = match collect(args) {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     let answer = &envelope.answer;
     if args.ask.json {
         json(&envelope)?;
     } else {
-        lines(answer).iter().for_each(|line| data(line));
-        freshness(&envelope);
+        lines(answer).iter().for_each(|line| print_line(line));
+        print_freshness(&envelope);
     }
     if let Some(broken) = &answer.broken {
-        talk(&format!(
+        eprint_line(&format!(
             "error: the archive of {} cannot be read past {broken}; ask another voter with --addr, or see what is \
              wrong there with `inspect archive`",
             envelope.name
@@ -82,7 +82,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     }
     match args.id {
         Some(job) if answer.jobs.is_empty() && answer.broken.is_none() => {
-            talk(&format!(
+            eprint_line(&format!(
                 "error: no job {job} has ended; `job show {job}` shows unfinished jobs"
             ));
             Ok(Exit::Failed)
@@ -149,14 +149,14 @@ fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {
         "MADE",
         "NOTE",
     ];
-    let rows = answer.jobs.iter().map(|told| {
-        let job = &told.record;
+    let rows = answer.jobs.iter().map(|reported| {
+        let job = &reported.record;
         vec![
             job.id.to_string(),
             job.spec.kind.to_string(),
             job.spec.configuration.to_string(),
             job.state.phase().to_string(),
-            when(told.changed_date.as_deref(), job.changed),
+            format_date(reported.changed_date.as_deref(), job.changed),
             job.failures.to_string(),
             job.losses.to_string(),
             job.outputs.len().to_string(),

@@ -6,8 +6,8 @@ use riftmesh_statemachine::job::{JobPhase, JobRecord};
 
 use super::KindArg;
 use super::show::progress;
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{freshness, json, table, talk};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{eprint_line, json, print_freshness, table};
 use crate::cli::node::manage;
 use crate::cli::{AskArgs, Exit, parse_configuration};
 use riftmesh_api::answers::Envelope;
@@ -48,26 +48,26 @@ pub struct JobListArgs {
 
 /// Runs `job list`.
 pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
-    let (envelope, rest) = match look(args) {
+    let (envelope, rest) = match fetch_jobs(args) {
         Ok(found) => found,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     if args.ask.json {
         json(&envelope)?;
     } else {
         print(&envelope.answer);
-        freshness(&envelope);
+        print_freshness(&envelope);
     }
     if let Some(rest) = rest {
-        talk(&rest);
+        eprint_line(&rest);
     }
     Ok(Exit::Ok)
 }
 
 /// Returns the matching jobs, and a hint for the user if the list may be incomplete.
-fn look(args: &JobListArgs) -> Result<(Envelope<Vec<JobRecord>>, Option<String>), AskError> {
+fn fetch_jobs(args: &JobListArgs) -> Result<(Envelope<Vec<JobRecord>>, Option<String>), AskError> {
     let holder = args.node.as_ref();
-    let holder = holder.map(|wanted| manage::named(&args.ask, wanted));
+    let holder = holder.map(|wanted| manage::fetch_named_member(&args.ask, wanted));
     let holder = holder.transpose()?.map(|member| member.node);
     // Nodes filter only by kind and state. The other filters are applied here, so fetch as many jobs as possible.
     let asked = match (&args.configuration, holder) {

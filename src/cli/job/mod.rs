@@ -18,9 +18,9 @@ use self::list::{JobListArgs, LISTED_MAX};
 use self::submit::SubmitArgs;
 use super::status::ask_and_print;
 use super::{AskArgs, Exit};
-use crate::cli::common::order::{OrderArgs, failed, order};
-use crate::cli::common::output::{data, is_open, talk};
-use crate::interrupt::end_with_reader;
+use crate::cli::common::order::{OrderArgs, order, report_failure};
+use crate::cli::common::output::{eprint_line, is_open, print_line};
+use crate::interrupt::exit_when_stdout_closes;
 use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_api::orders::Order;
 
@@ -158,10 +158,10 @@ fn change(
             lost => {
                 let rest: Vec<_> = ids[given..].iter().map(JobId::to_string).collect();
                 if ids.len() > 1 {
-                    talk(&format!("this error concerns only {id}"));
+                    eprint_line(&format!("this error concerns only {id}"));
                 }
                 if !rest.is_empty() {
-                    talk(&format!("not tried: {}", rest.join(" ")));
+                    eprint_line(&format!("not tried: {}", rest.join(" ")));
                 }
                 return Ok(lost);
             }
@@ -174,11 +174,11 @@ fn change(
 type Seen = BTreeMap<JobId, String>;
 
 fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
-    end_with_reader()?;
+    exit_when_stdout_closes()?;
     let asker = Asker::new(&ask.addr);
     let (mut seen, mut done) = (Seen::new(), BTreeMap::new());
     loop {
-        match look(&asker, ids, &done) {
+        match fetch_jobs(&asker, ids, &done) {
             Ok(jobs) => {
                 // Without ids the watch never ends, so caching finished jobs would grow without bound.
                 let ended = jobs
@@ -199,9 +199,9 @@ fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
             }
             // Retry if the cluster has responded before. A refusal is permanent.
             Err(error) if seen.is_empty() || matches!(error, CallFailure::Refused(_)) => {
-                return Ok(failed(&error));
+                return Ok(report_failure(&error));
             }
-            Err(error) => talk(&format!("{error}")),
+            Err(error) => eprint_line(&format!("{error}")),
         }
         std::thread::park_timeout(WATCH_EVERY);
     }
@@ -209,7 +209,7 @@ fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
 
 /// Fetches the jobs in `ids`, or the newest jobs if it is empty. Jobs in `done` come from that cache, because the
 /// cluster may no longer list them.
-fn look(
+fn fetch_jobs(
     asker: &Asker,
     ids: &[JobId],
     done: &BTreeMap<JobId, JobRecord>,
@@ -239,9 +239,9 @@ fn print_changes(jobs: &[JobRecord], before: &Seen, json: bool) -> anyhow::Resul
             continue;
         }
         if json {
-            data(&serde_json::to_string(job)?);
+            print_line(&serde_json::to_string(job)?);
         } else {
-            data(format!("{line} {}", job.note).trim_end());
+            print_line(format!("{line} {}", job.note).trim_end());
         }
     }
     Ok(now)
@@ -269,7 +269,7 @@ mod tests {
 
     /// An id identifies one order, so `--repeat` is refused with several jobs.
     #[test]
-    fn one_order_is_repeated_at_a_time() {
+    fn repeat_requires_a_single_job() {
         let refusing = node(Some("409 Conflict"));
         let id = OrderId::new(1, &Order::CancelJob(JobId(1))).to_string();
         let repeat = ["--addr", &refusing, "--repeat", &id];

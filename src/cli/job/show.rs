@@ -3,8 +3,8 @@
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 
-use crate::cli::common::dates::when;
-use crate::cli::common::output::{data, wrapped};
+use crate::cli::common::dates::format_date;
+use crate::cli::common::output::{print_line, wrapped};
 use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
 
 /// The output width, that of a standard terminal.
@@ -12,7 +12,7 @@ const WIDTH: usize = 80;
 
 /// Prints a job's details and the outcome of each attempt.
 pub fn print(job: &JobAnswer) {
-    lines(job).iter().for_each(|line| data(line));
+    lines(job).iter().for_each(|line| print_line(line));
 }
 
 fn lines(job: &JobAnswer) -> Vec<String> {
@@ -35,9 +35,9 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     let (record, spec) = (&job.record, &job.record.spec);
     let mut fields = Vec::new();
     let mut say = |name: &str, value: String| fields.push(vec![name.to_owned(), value]);
-    let submitted = when(job.submitted_date.as_deref(), record.submitted);
+    let submitted = format_date(job.submitted_date.as_deref(), record.submitted);
     say("submitted", submitted);
-    let changed = when(job.changed_date.as_deref(), record.changed);
+    let changed = format_date(job.changed_date.as_deref(), record.changed);
     match &record.state {
         state if state.phase().is_final() => say("ended", changed),
         JobState::Delayed { until } => {
@@ -94,7 +94,7 @@ fn attempt(attempt: &AttemptAnswer) -> Vec<String> {
     if let Some(reason) = attempt.reason.as_deref().filter(|why| !why.is_empty()) {
         outcome += &format!(": {reason}");
     }
-    let began = when(attempt.began_date.as_deref(), attempt.began);
+    let began = format_date(attempt.began_date.as_deref(), attempt.began);
     vec![began, name, outcome]
 }
 
@@ -147,7 +147,7 @@ mod tests {
 
     /// The output shows why a job is not running: its requirements and dependencies.
     #[test]
-    fn what_keeps_a_job_from_running_is_said() {
+    fn requirements_and_dependencies_are_shown() {
         let mut spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
         spec.needs.device = DeviceNeed::Cuda;
         spec.after = vec![JobId(3), JobId(4)];
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_are_told_in_eighty_columns() {
+    fn attempts_fit_in_eighty_columns() {
         let payload = format!(
             r#"{{"do":"selfplay","seed":{},"games":16}}"#,
             "7".repeat(90)

@@ -18,8 +18,8 @@ use serde::de::{DeserializeOwned, IntoDeserializer, value};
 use serde::{Deserialize, Deserializer};
 
 use crate::cli::common::json_text::{parse, parse_part, parts};
-use crate::cli::common::order::{OrderArgs, failed, order, said};
-use crate::cli::common::text_file::text_of;
+use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::text_file::decode_text;
 use crate::cli::up::parse_duration;
 use crate::cli::{AskArgs, Exit};
 use riftmesh_api::client::{AskError, Asker};
@@ -213,7 +213,7 @@ pub fn run(args: SubmitArgs) -> anyhow::Result<Exit> {
     let now = if texts.iter().any(|text| text.delay.is_some()) {
         match cluster_time(&args.order.ask) {
             Ok(now) => now,
-            Err(error) => return Ok(failed(&error)),
+            Err(error) => return Ok(report_failure(&error)),
         }
     } else {
         Millis(0)
@@ -239,7 +239,7 @@ fn ids(answer: &OrderAnswer) -> String {
             let ids: Vec<_> = jobs.iter().map(ToString::to_string).collect();
             ids.join("\n")
         }
-        _ => said(answer),
+        _ => outcome_text(answer),
     }
 }
 
@@ -290,7 +290,7 @@ fn read_file(path: &Path) -> anyhow::Result<String> {
             false => Box::new(std::fs::File::open(path)?),
         };
         let mut bytes = Vec::new();
-        let text = text_of(file)?;
+        let text = decode_text(file)?;
         text.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
         Ok::<_, std::io::Error>(bytes)
     };

@@ -100,7 +100,7 @@ fn options_and_fields_mean_the_same() {
 }
 
 #[test]
-fn files_have_two_forms() {
+fn file_may_be_an_array_or_a_sequence() {
     let job = format!(r#"{{"configuration":"hex8_2p","payload":{PAYLOAD}}}"#);
     let array = parse_jobs(&format!(" [{job},{job}]")).unwrap();
     let lines = parse_jobs(&format!("{job}\n{job}\n")).unwrap();
@@ -109,7 +109,7 @@ fn files_have_two_forms() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn errors_name_job_position_and_field() {
     let job = format!(r#"{{"configuration":"hex8_2p","payload":{PAYLOAD}}}"#);
     let of = |file: &str| {
         let jobs = jobs(parse_jobs(file)?, Millis(0))?;

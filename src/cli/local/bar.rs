@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_add_up_and_means_do_not() {
+    fn counts_are_summed_and_means_averaged() {
         let part = |rows, batch| Advance {
             done: 1,
             total: 4,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_learning::segment::SEGMENT_MAGIC;
 
-use crate::cli::talk;
+use crate::cli::eprint_line;
 
 /// The maximum folder depth of a search.
 const DEPTH_MAX: usize = 8;
@@ -73,7 +73,7 @@ pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         for (link, depth) in links {
             match fs::metadata(&link) {
                 Ok(target) => walk.enter(&link, &target, depth)?,
-                Err(error) => talk(&format!("{} is a broken link: {error}", link.display())),
+                Err(error) => eprint_line(&format!("{} is a broken link: {error}", link.display())),
             }
         }
     }
@@ -155,8 +155,8 @@ mod tests {
     /// Covers links to other folders, duplicate links, dangling links and cycles.
     #[test]
     fn links_are_followed_and_nothing_is_found_twice() {
-        let desk = tempfile::tempdir().unwrap();
-        let at = |name: &str| desk.path().join(name);
+        let temp = tempfile::tempdir().unwrap();
+        let at = |name: &str| temp.path().join(name);
         for (folder, file) in [("games", "one"), ("games", "two"), ("all/own", "three")] {
             fs::create_dir_all(at(folder)).unwrap();
             fs::write(at(folder).join(file), SEGMENT_MAGIC).unwrap();
@@ -173,7 +173,7 @@ mod tests {
             let mut names: Vec<_> = found
                 .iter()
                 .map(|path| {
-                    path.strip_prefix(desk.path())
+                    path.strip_prefix(temp.path())
                         .unwrap()
                         .display()
                         .to_string()

@@ -152,7 +152,7 @@ mod tests {
 
     /// A line torn by a full disk, even inside a character, does not affect later lines.
     #[test]
-    fn a_torn_line_is_lost_alone() {
+    fn torn_line_does_not_affect_later_entries() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(JOURNAL);
         let mut journal = Journal::open(folder.path()).unwrap();

@@ -14,10 +14,10 @@ use riftmesh_statemachine::job::Player;
 use serde::Serialize;
 
 use super::LocalArgs;
-use super::bench::LocalBench;
 use super::journal::{Entry, Journal};
 use super::player::PlayerArg;
-use crate::cli::common::output::{data, json, table};
+use super::runner::LocalRunner;
+use crate::cli::common::output::{json, print_line, table};
 use crate::cli::{Exit, parse_configuration};
 use riftmesh_api::payload::Payload;
 use riftmesh_node::job::judge::seating;
@@ -81,7 +81,7 @@ pub struct TournamentArgs {
 
 /// The result of a match.
 #[derive(Debug, Serialize)]
-struct Played {
+struct MatchResult {
     configuration: ConfigurationName,
     /// The device used for networks.
     device: Backend,
@@ -103,7 +103,7 @@ struct Played {
 
 /// A player's place in a tournament.
 #[derive(Debug, Serialize)]
-struct Place {
+struct Ranking {
     player: String,
     elo: f64,
     standard_error: f64,
@@ -116,19 +116,19 @@ struct Tournament {
     configuration: ConfigurationName,
     /// The player whose rating is 0.
     anchor: String,
-    ratings: Vec<Place>,
-    matches: Vec<Played>,
+    ratings: Vec<Ranking>,
+    matches: Vec<MatchResult>,
     stopped: bool,
 }
 
 /// Runs `match`.
 pub fn run_match(args: &MatchArgs) -> anyhow::Result<Exit> {
-    let mut hall = Hall::new(&args.games, &args.configuration)?;
-    let played = hall.play(&args.candidate, &args.opponent, 0)?;
+    let mut context = MatchContext::new(&args.games, &args.configuration)?;
+    let played = context.play(&args.candidate, &args.opponent, 0)?;
     if args.games.local.json {
         json(&played)?;
     } else {
-        data(&played.line());
+        print_line(&played.line());
     }
     Ok(Exit::of(!played.stopped))
 }
@@ -142,12 +142,12 @@ pub fn run_tournament(args: &TournamentArgs) -> anyhow::Result<Exit> {
         names.len() == args.players.len(),
         "a player is named twice: list each player once"
     );
-    let mut hall = Hall::new(&args.games, &args.configuration)?;
+    let mut context = MatchContext::new(&args.games, &args.configuration)?;
     let mut matches = Vec::new();
     'all: for (index, player) in args.players.iter().enumerate() {
         for opponent in &args.players[..index] {
-            matches.push(hall.play(player, opponent, matches.len() as u64)?);
-            if hall.bench.stopped() {
+            matches.push(context.play(player, opponent, matches.len() as u64)?);
+            if context.runner.stopped() {
                 break 'all;
             }
         }
@@ -158,14 +158,14 @@ pub fn run_tournament(args: &TournamentArgs) -> anyhow::Result<Exit> {
         configuration: args.configuration.clone(),
         ratings: ratings(&anchor, &matches),
         anchor,
-        stopped: hall.bench.stopped(),
+        stopped: context.runner.stopped(),
         matches,
     };
     tournament.print(args.games.local.json)?;
     Ok(Exit::of(!tournament.stopped))
 }
 
-fn ratings(anchor: &str, matches: &[Played]) -> Vec<Place> {
+fn ratings(anchor: &str, matches: &[MatchResult]) -> Vec<Ranking> {
     let pairings: Vec<_> = matches
         .iter()
         .map(|played| Pairing {
@@ -178,30 +178,30 @@ fn ratings(anchor: &str, matches: &[Played]) -> Vec<Place> {
         })
         .collect();
     let fitted = rate(&anchor.to_owned(), &pairings, &BTreeMap::new());
-    let place = |(player, rating): (String, riftmesh_learning::ratings::FittedRating)| Place {
+    let place = |(player, rating): (String, riftmesh_learning::ratings::FittedRating)| Ranking {
         player,
         elo: rating.elo,
         standard_error: rating.standard_error,
         games: rating.games,
     };
-    let mut places: Vec<Place> = fitted.into_iter().map(place).collect();
+    let mut places: Vec<Ranking> = fitted.into_iter().map(place).collect();
     places.sort_by(|a, b| b.elo.total_cmp(&a.elo));
     places
 }
 
 /// The state shared by all matches of one command.
-struct Hall<'a> {
-    bench: LocalBench<'a>,
+struct MatchContext<'a> {
+    runner: LocalRunner<'a>,
     args: &'a GamesArgs,
     journal: Option<Journal>,
     scratch: tempfile::TempDir,
 }
 
-impl<'a> Hall<'a> {
+impl<'a> MatchContext<'a> {
     fn new(args: &'a GamesArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
         let journal = args.out.as_deref().map(Journal::open).transpose()?;
         Ok(Self {
-            bench: LocalBench::new(&args.local, configuration)?,
+            runner: LocalRunner::new(&args.local, configuration)?,
             args,
             journal,
             scratch: tempfile::tempdir()?,
@@ -214,17 +214,17 @@ impl<'a> Hall<'a> {
         player: &PlayerArg,
         opponent: &PlayerArg,
         number: u64,
-    ) -> anyhow::Result<Played> {
-        let candidate = player.resolve(&mut self.bench)?;
-        let against = opponent.resolve(&mut self.bench)?;
+    ) -> anyhow::Result<MatchResult> {
+        let candidate = player.resolve(&mut self.runner)?;
+        let against = opponent.resolve(&mut self.runner)?;
         let begin = Instant::now();
-        let players = Configuration::try_from(self.bench.configuration())?.players();
+        let players = Configuration::try_from(self.runner.configuration())?.players();
         let chance = seating(&candidate, &against).chance(players);
         let (job, score) = self.score(candidate, against, number)?;
         let (elo, elo_error) = score.elo();
-        let played = Played {
-            configuration: self.bench.configuration().clone(),
-            device: self.bench.device(),
+        let played = MatchResult {
+            configuration: self.runner.configuration().clone(),
+            device: self.runner.device(),
             player: player.to_string(),
             opponent: opponent.to_string(),
             wins: score.wins,
@@ -235,7 +235,7 @@ impl<'a> Hall<'a> {
             elo,
             elo_error,
             seconds: begin.elapsed().as_secs_f64(),
-            stopped: self.bench.stopped(),
+            stopped: self.runner.stopped(),
         };
         if let Some(journal) = &mut self.journal {
             journal.add(&Entry::Match {
@@ -257,17 +257,17 @@ impl<'a> Hall<'a> {
         number: u64,
     ) -> anyhow::Result<(JobId, MatchScore)> {
         let payload = Payload::Evaluate {
-            seed: self.bench.seed(),
+            seed: self.runner.seed(),
             shape: self.args.shape,
             candidate,
             opponent,
             games: self.args.games,
         };
-        let job = self.bench.job(&payload, number, None);
+        let job = self.runner.job(&payload, number, None);
         let out: &Path = self.scratch.path();
         let jobs = [(job, payload, out.to_owned())];
         let made = self
-            .bench
+            .runner
             .run_all("games", self.args.games.into(), &jobs, None)?;
         match made[..] {
             [Made::Match { wins, losses }] => Ok((job, MatchScore { wins, losses })),
@@ -276,7 +276,7 @@ impl<'a> Hall<'a> {
     }
 }
 
-impl Played {
+impl MatchResult {
     fn line(&self) -> String {
         format!(
             "{}{} against {} on {}: {} won, {} lost, {:.1} % ({:.1} to {:.1}, chance {:.0}), {:+.0} \u{b1} {:.0} Elo, {:.1} s on {}",
@@ -315,7 +315,7 @@ impl Tournament {
             }),
         );
         for played in &self.matches {
-            data(&played.line());
+            print_line(&played.line());
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
 use serde::Serialize;
 
-use crate::cli::common::output::{json, table, talk};
+use crate::cli::common::output::{eprint_line, json, table};
 use crate::cli::{Exit, parse_configuration};
 use riftmesh_node::hardware;
 use riftmesh_node::job::run::{CONCURRENT, REVISION};
@@ -189,7 +189,7 @@ impl Bench {
         }];
         for name in &self.configurations {
             for shape in &self.shapes {
-                talk(&format!("{shape} on {name} ..."));
+                eprint_line(&format!("{shape} on {name} ..."));
                 figures.extend(self.subject(name, *shape, peak)?);
             }
         }
@@ -277,8 +277,8 @@ impl Bench {
     /// Returns the GPU memory in use according to the driver or, on the CPU, this process's peak resident memory.
     fn memory_mib(&self) -> Option<f64> {
         if self.backend != Backend::Cpu {
-            let told = self.report().filter(|device| device.memory_mib > 0);
-            return told.map(|device| device.memory_used_mib.into());
+            let reported = self.report().filter(|device| device.memory_mib > 0);
+            return reported.map(|device| device.memory_used_mib.into());
         }
         let status = fs::read_to_string("/proc/self/status").ok()?;
         let line = status
@@ -309,7 +309,7 @@ impl Measured {
         let model = self.model.as_ref();
         let model = model.map_or_else(String::new, |model| format!(" ({model})"));
         let verdict = if self.agrees { "agrees" } else { "DISAGREES" };
-        talk(&format!(
+        eprint_line(&format!(
             "{device}{model}, threads in self-play: {threads}; it {verdict} with a second computation on the CPU"
         ));
     }

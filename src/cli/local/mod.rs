@@ -2,13 +2,13 @@
 //! this process.
 
 pub mod bar;
-pub mod bench;
 pub mod files;
 pub mod journal;
 pub mod matches;
 pub mod measure;
-pub mod place;
+pub mod output_dir;
 pub mod player;
+pub mod runner;
 pub mod selfplay;
 pub mod train;
 pub mod transfer;

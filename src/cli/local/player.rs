@@ -9,7 +9,7 @@ use riftmesh_learning::engine::Play;
 use riftmesh_search::parse_budget;
 use riftmesh_statemachine::job::Player;
 
-use super::bench::LocalBench;
+use super::runner::LocalRunner;
 
 /// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
@@ -17,14 +17,14 @@ const SIMULATIONS_DEFAULT: u32 = 32;
 /// A player as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlayerArg {
-    who: Who,
+    identity: PlayerIdentity,
     simulations: u32,
     engines: EngineMix,
 }
 
 /// A player's identity, without its search settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Who {
+pub enum PlayerIdentity {
     /// Moves at random.
     Random,
     /// Looks one move ahead.
@@ -51,24 +51,26 @@ impl FromStr for PlayerArg {
             },
             None => (text, None),
         };
-        let who = match name {
+        let identity = match name {
             "" => {
                 return Err(
                     "a player has a name: random, heuristic, untrained, or a model's folder"
                         .to_owned(),
                 );
             }
-            "random" => Who::Random,
-            "heuristic" => Who::Heuristic,
-            "untrained" => Who::Untrained,
-            path => Who::Model(path.into()),
+            "random" => PlayerIdentity::Random,
+            "heuristic" => PlayerIdentity::Heuristic,
+            "untrained" => PlayerIdentity::Untrained,
+            path => PlayerIdentity::Model(path.into()),
         };
-        if matches!(who, Who::Random | Who::Heuristic) && search.is_some() {
+        if matches!(identity, PlayerIdentity::Random | PlayerIdentity::Heuristic)
+            && search.is_some()
+        {
             return Err(format!("`{text}`: {name} does not search"));
         }
         let (simulations, engines) = search.unwrap_or((SIMULATIONS_DEFAULT, EngineMix::default()));
         Ok(Self {
-            who,
+            identity,
             simulations,
             engines,
         })
@@ -84,11 +86,11 @@ fn parse_search(text: &str) -> Result<(u32, EngineMix), String> {
 
 impl fmt::Display for PlayerArg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = match &self.who {
-            Who::Random => return f.pad("random"),
-            Who::Heuristic => return f.pad("heuristic"),
-            Who::Untrained => "untrained".to_owned(),
-            Who::Model(path) => path.display().to_string(),
+        let name = match &self.identity {
+            PlayerIdentity::Random => return f.pad("random"),
+            PlayerIdentity::Heuristic => return f.pad("heuristic"),
+            PlayerIdentity::Untrained => "untrained".to_owned(),
+            PlayerIdentity::Model(path) => path.display().to_string(),
         };
         let simulations = self.simulations;
         if self.engines == EngineMix::default() {
@@ -103,15 +105,15 @@ impl PlayerArg {
     ///
     /// # Errors
     /// Fails if the name is neither a built-in player nor an existing path.
-    pub fn who(&self) -> anyhow::Result<&Who> {
-        if let Who::Model(path) = &self.who {
+    pub fn identity(&self) -> anyhow::Result<&PlayerIdentity> {
+        if let PlayerIdentity::Model(path) = &self.identity {
             anyhow::ensure!(
                 path.exists(),
                 "no player is called `{}`: expected random, heuristic, untrained, or a folder that `riftmesh train` wrote",
                 path.display()
             );
         }
-        Ok(&self.who)
+        Ok(&self.identity)
     }
 
     /// Returns the search settings, which apply if the player has a network.
@@ -124,19 +126,19 @@ impl PlayerArg {
 
     /// True for the random player, which anchors the ratings.
     pub fn is_random(&self) -> bool {
-        self.who == Who::Random
+        self.identity == PlayerIdentity::Random
     }
 
     /// Converts to the [`Player`] used in jobs, and adds a model's files to the runner's inputs.
     ///
     /// # Errors
     /// Fails if the model does not exist.
-    pub fn resolve(&self, bench: &mut LocalBench<'_>) -> anyhow::Result<Player> {
-        let model = match self.who()? {
-            Who::Random => return Ok(Player::Random),
-            Who::Heuristic => return Ok(Player::Heuristic),
-            Who::Untrained => None,
-            Who::Model(path) => Some(bench.add_model(path)?),
+    pub fn resolve(&self, runner: &mut LocalRunner<'_>) -> anyhow::Result<Player> {
+        let model = match self.identity()? {
+            PlayerIdentity::Random => return Ok(Player::Random),
+            PlayerIdentity::Heuristic => return Ok(Player::Heuristic),
+            PlayerIdentity::Untrained => None,
+            PlayerIdentity::Model(path) => Some(runner.add_model(path)?),
         };
         Ok(Player::new(model, self.engines, self.simulations))
     }
@@ -149,8 +151,8 @@ mod tests {
     /// If both readings are valid, the suffix is taken as the budget.
     #[test]
     fn a_folder_with_an_at_sign_is_a_model() {
-        let desk = tempfile::tempdir().unwrap();
-        let at = |name: &str| desk.path().join(name).display().to_string();
+        let temp = tempfile::tempdir().unwrap();
+        let at = |name: &str| temp.path().join(name).display().to_string();
         let read = |name: &str| at(name).parse::<PlayerArg>().unwrap();
         std::fs::create_dir(at("net@v2")).unwrap();
         std::fs::create_dir(at("cup@64")).unwrap();
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn players_read_like_they_print() {
+    fn players_round_trip_through_text() {
         for text in [
             "random",
             "heuristic",

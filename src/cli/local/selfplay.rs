@@ -11,8 +11,8 @@ use riftmesh_search::{TemperatureSchedule, parse_budget};
 use serde::Serialize;
 
 use super::LocalArgs;
-use super::bench::LocalBench;
-use crate::cli::common::output::{data, json, talk};
+use super::runner::LocalRunner;
+use crate::cli::common::output::{eprint_line, json, print_line};
 use crate::cli::{Exit, parse_configuration};
 use riftmesh_api::payload::{Beginner, Payload};
 use riftmesh_node::job::replay_check::PlayedAgain;
@@ -93,18 +93,18 @@ struct Played {
 
 /// Runs `selfplay`.
 pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
-    let mut bench = LocalBench::new(&args.local, &args.configuration)?;
+    let mut runner = LocalRunner::new(&args.local, &args.configuration)?;
     let champion = args
         .model
         .as_ref()
-        .map(|path| bench.add_model(path))
+        .map(|path| runner.add_model(path))
         .transpose()?;
     let workers = args.workers.min(args.games);
     let jobs: Vec<_> = (0..workers)
         .map(|worker| {
             let payload = Payload::Selfplay {
                 beginner: args.beginner,
-                seed: bench.seed(),
+                seed: runner.seed(),
                 games: args.games / workers + u32::from(worker < args.games % workers),
                 simulations: args.simulations,
                 full_percent: args.full_percent,
@@ -113,16 +113,16 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
                 temperature: args.temperature,
                 progress_percent: args.progress_percent,
             };
-            let job = bench.job(&payload, worker.into(), champion);
+            let job = runner.job(&payload, worker.into(), champion);
             (job, payload, args.out.join(job.to_string()))
         })
         .collect();
     let begin = Instant::now();
-    let made = bench.run_all("games", args.games.into(), &jobs, champion)?;
+    let made = runner.run_all("games", args.games.into(), &jobs, champion)?;
     let seconds = begin.elapsed().as_secs_f64();
     let mut played = Played {
         configuration: args.configuration.clone(),
-        device: bench.device(),
+        device: runner.device(),
         games: 0,
         games_asked: args.games.into(),
         games_earlier: 0,
@@ -132,7 +132,7 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         evaluator: None,
         played_again: PlayedAgain::default(),
         segments: Vec::new(),
-        stopped: bench.stopped(),
+        stopped: runner.stopped(),
     };
     let mut evaluators = Vec::new();
     for made in made {
@@ -165,7 +165,7 @@ impl Played {
         if as_json {
             return json(self);
         }
-        data(&format!(
+        print_line(&format!(
             "{}{} games of {}, {} rows, in {:.1} s ({:.2} games/s) on {}",
             if self.stopped { "stopped after " } else { "" },
             self.games,
@@ -176,19 +176,19 @@ impl Played {
             self.device
         ));
         if self.games_earlier > 0 {
-            data(&format!("  {} of them played before", self.games_earlier));
+            print_line(&format!("  {} of them played before", self.games_earlier));
         }
         if let Some(evaluator) = &self.evaluator {
-            data(&format!("  {evaluator}"));
+            print_line(&format!("  {evaluator}"));
         }
         if self.played_again.differed > 0 {
             let PlayedAgain { games, differed } = self.played_again;
-            talk(&format!(
+            eprint_line(&format!(
                 "{differed} of {games} games came out differently when they were played again: do not trust this machine"
             ));
         }
         for segment in &self.segments {
-            data(&format!("  {}", segment.display()));
+            print_line(&format!("  {}", segment.display()));
         }
         Ok(())
     }

@@ -16,13 +16,13 @@ use serde::Serialize;
 
 use super::LocalArgs;
 use super::bar::Bar;
-use super::bench::LocalBench;
 use super::files::segments;
 use super::journal::{Entry, Journal};
-use super::place::NetworkPlace;
-use crate::cli::common::output::{data, json};
+use super::output_dir::TrainingOutputDir;
+use super::runner::LocalRunner;
+use crate::cli::common::output::{json, print_line};
 use crate::cli::model::files::read_manifest;
-use crate::cli::{Exit, parse_configuration, talk};
+use crate::cli::{Exit, eprint_line, parse_configuration};
 use riftmesh_api::payload::{Payload, TrainOrder};
 use riftmesh_node::job::run::Advance;
 use riftmesh_node::job::training::TrainTuning;
@@ -121,23 +121,23 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         Some(configuration) => configuration.clone(),
         None => first_configuration(&files)?,
     };
-    let mut bench = LocalBench::new(&args.local, &configuration)?;
-    bench.tune(TrainTuning {
+    let mut runner = LocalRunner::new(&args.local, &configuration)?;
+    runner.tune(TrainTuning {
         rate: args.rate,
         window_rows: args.window,
     });
-    let parent = args.parent.as_ref().map(|path| bench.add_model(path));
+    let parent = args.parent.as_ref().map(|path| runner.add_model(path));
     let parent = parent.transpose()?;
-    let before = args.parent.as_ref().map(|path| bench.manifest(path));
+    let before = args.parent.as_ref().map(|path| runner.manifest(path));
     let before = before.transpose()?;
     let inherited = before.as_ref().map(|manifest| manifest.shape);
     let order = Payload::Train(TrainOrder {
-        seed: bench.seed(),
+        seed: runner.seed(),
         shape: args.shape.or(inherited).unwrap_or(NetShape::Tiny),
         parent,
         segments: files
             .iter()
-            .map(|path| bench.add_file(path))
+            .map(|path| runner.add_file(path))
             .collect::<Result<_, _>>()?,
         steps: args.steps,
         batch: args.batch,
@@ -148,19 +148,19 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         segments: files.len(),
         first_step: before.map_or(0, |manifest| manifest.steps),
     };
-    let job = bench.job(&order, 0, parent);
-    let place = NetworkPlace::new(&args.out, job, order.job_seed(job), parent);
+    let job = runner.job(&order, 0, parent);
+    let place = TrainingOutputDir::new(&args.out, job, order.job_seed(job), parent);
     let trained = if let Some(manifest) = place.finished() {
-        talk(
+        eprint_line(
             "this training has already finished: the same command on the same games makes the same network",
         );
         training.made(manifest)
     } else {
         place.check(args.replace)?;
         if let (Some(path), Some(model)) = (&args.parent, parent) {
-            bench.take_optimizer(path, model, &args.out)?;
+            runner.take_optimizer(path, model, &args.out)?;
         }
-        training.run(&bench, job, order)?
+        training.run(&runner, job, order)?
     };
     trained.print(args.local.json)?;
     Ok(Exit::of(!trained.stopped))
@@ -177,14 +177,14 @@ struct Training<'a> {
 
 impl Training<'_> {
     /// Trains with a progress bar, and adds each progress report to the journal.
-    fn run(&self, bench: &LocalBench<'_>, job: JobId, order: Payload) -> anyhow::Result<Trained> {
+    fn run(&self, runner: &LocalRunner<'_>, job: JobId, order: Payload) -> anyhow::Result<Trained> {
         let args = self.args;
         let mut journal = Journal::open(&args.out)?;
-        let configuration = bench.configuration().to_string();
+        let configuration = runner.configuration().to_string();
         let run = order.job_seed(job);
         let bar = Bar::new("steps", args.steps, 1)?;
         let mut failure = None;
-        let mut say = |advance: Advance| {
+        let mut listener = |advance: Advance| {
             let losses = advance.figures.iter();
             let entry = Entry::Training {
                 configuration: configuration.clone(),
@@ -200,11 +200,11 @@ impl Training<'_> {
             bar.advance(0, advance);
         };
         let begin = Instant::now();
-        let made = bench.run(job, order, None, &args.out, &mut say);
+        let made = runner.run(job, order, None, &args.out, &mut listener);
         let seconds = begin.elapsed().as_secs_f64();
         bar.clear();
         if let Some(error) = failure {
-            talk(&format!("the journal has gaps: {error:#}"));
+            eprint_line(&format!("the journal has gaps: {error:#}"));
         }
         let Made::Model {
             manifest: file,
@@ -217,13 +217,13 @@ impl Training<'_> {
         };
         let trained = self.made(read_manifest(&file)?);
         Ok(Trained {
-            device: Some(bench.device()),
+            device: Some(runner.device()),
             gate: Some(gate),
             steps_earlier: earlier,
             seconds,
             rows_per_second: (trained.steps - earlier) as f64 * f64::from(args.batch) / seconds,
             folder: file.parent().unwrap_or(&args.out).to_owned(),
-            stopped: bench.stopped(),
+            stopped: runner.stopped(),
             ..trained
         })
     }
@@ -279,7 +279,7 @@ impl Trained {
                 self.seconds, self.rows_per_second
             )
         });
-        data(&format!(
+        print_line(&format!(
             "{}{} steps{speed}, {} in all; {} of {}",
             if self.stopped { "stopped after " } else { "" },
             self.steps,
@@ -288,18 +288,18 @@ impl Trained {
             self.configuration
         ));
         if self.steps_earlier > 0 {
-            data(&format!("  {} of them taken before", self.steps_earlier));
+            print_line(&format!("  {} of them taken before", self.steps_earlier));
         }
         let gate = self.gate.as_ref();
         let gate = gate.map_or_else(String::new, |gate| format!("; {gate}"));
-        data(&format!(
+        print_line(&format!(
             "  {} rows of {} segments{gate}",
             self.window_rows, self.window_segments
         ));
         for (name, value) in &self.metrics {
-            data(&format!("  {name:<26} {value:.4}"));
+            print_line(&format!("  {name:<26} {value:.4}"));
         }
-        data(&format!("  {} in {}", self.model, self.folder.display()));
+        print_line(&format!("  {} in {}", self.model, self.folder.display()));
         Ok(())
     }
 }

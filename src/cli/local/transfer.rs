@@ -9,8 +9,8 @@ use riftmesh_learning::transfer::transfer;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
 
-use super::place::{MANIFEST, WEIGHTS, check_free, put};
-use crate::cli::common::output::{data, json};
+use super::output_dir::{MANIFEST, WEIGHTS, check_free, move_network};
+use crate::cli::common::output::{json, print_line};
 use crate::cli::model::files::ModelFiles;
 use crate::cli::{Exit, parse_configuration};
 use riftmesh_node::job::run::REVISION;
@@ -59,9 +59,12 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     check_free(&args.out, args.replace)?;
     let context = || format!("cannot make {}", args.out.display());
     std::fs::create_dir_all(&args.out).with_context(context)?;
-    let desk = tempfile::tempdir_in(&args.out).with_context(context)?;
-    child.write(&desk.path().join(MANIFEST), &desk.path().join(WEIGHTS))?;
-    put(desk.path(), &args.out)?;
+    let work_dir = tempfile::tempdir_in(&args.out).with_context(context)?;
+    child.write(
+        &work_dir.path().join(MANIFEST),
+        &work_dir.path().join(WEIGHTS),
+    )?;
+    move_network(work_dir.path(), &args.out)?;
     let done = Transferred {
         from: parent.manifest.configuration,
         to: args.configuration.clone(),
@@ -72,7 +75,7 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     if args.json {
         json(&done)?;
     } else {
-        data(&format!(
+        print_line(&format!(
             "{} of {} became {} of {} in {}",
             done.parent.short(),
             done.from,

@@ -9,19 +9,20 @@ use riftmesh_base::{Millis, NodeId, Role};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::cli::common::order::failed;
+use crate::cli::common::order::report_failure;
 use crate::cli::common::output::{
-    Colour, data, is_open, is_screen, json, page, paint, source, table_lines, talk, write,
+    Colour, eprint_line, is_ansi_terminal, is_open, json, page, paint, print_line, source,
+    table_lines, write,
 };
 use crate::cli::node::RoleArg;
 use crate::cli::up::parse_duration;
 use crate::cli::{AskArgs, Exit};
-use crate::interrupt::end_with_reader;
+use crate::interrupt::exit_when_stdout_closes;
 use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
 use riftmesh_api::client::{AskError, Asker};
 
 /// Member fields that change constantly and are not reported as changes.
-const RESTLESS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
+const VOLATILE_FIELDS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
 
 /// Options of `members`.
 #[derive(Debug, Clone, Args)]
@@ -114,9 +115,9 @@ impl MemberFilter {
 /// Runs `members`.
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     let asker = Asker::new(&args.ask.addr);
-    let envelope = match look(&asker, &args.filter) {
+    let envelope = match fetch_filtered_members(&asker, &args.filter) {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     if args.watch {
         return watch(args, &asker, envelope);
@@ -124,14 +125,17 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         json(&envelope)?;
     } else {
-        lines(&envelope).iter().for_each(|line| data(line));
+        lines(&envelope).iter().for_each(|line| print_line(line));
     }
     let fine = |member: &MemberAnswer| member.state == "up" || member.state == "left";
     Ok(Exit::of(envelope.answer.iter().all(fine)))
 }
 
 /// Fetches the members that pass `filter`.
-pub fn look(asker: &Asker, filter: &MemberFilter) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
+pub fn fetch_filtered_members(
+    asker: &Asker,
+    filter: &MemberFilter,
+) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
     let mut envelope: Envelope<Vec<MemberAnswer>> = asker.get("/v1/members")?;
     envelope.answer.retain(|member| filter.admits(member));
     Ok(envelope)
@@ -143,8 +147,8 @@ fn watch(
     asker: &Asker,
     first: Envelope<Vec<MemberAnswer>>,
 ) -> anyhow::Result<Exit> {
-    end_with_reader()?;
-    let redraw = !args.ask.json && is_screen();
+    exit_when_stdout_closes()?;
+    let redraw = !args.ask.json && is_ansi_terminal();
     let mut left = args.count.unwrap_or(u64::MAX);
     let mut before = Vec::new();
     let mut next = Some(first);
@@ -156,9 +160,9 @@ fn watch(
             }
             for change in changes {
                 if args.ask.json {
-                    data(&serde_json::to_string(&change)?);
+                    print_line(&serde_json::to_string(&change)?);
                 } else if !redraw {
-                    data(&change.to_string());
+                    print_line(&change.to_string());
                 }
                 left -= 1;
                 if left == 0 {
@@ -171,8 +175,8 @@ fn watch(
             before = envelope.answer;
         }
         std::thread::park_timeout(args.every);
-        next = look(asker, &args.filter)
-            .map_err(|error| talk(&format!("error: {error}")))
+        next = fetch_filtered_members(asker, &args.filter)
+            .map_err(|error| eprint_line(&format!("error: {error}")))
             .ok();
     }
 }
@@ -208,10 +212,10 @@ fn row(member: &MemberAnswer) -> Vec<String> {
         member.node.to_string(),
         or_dash(member.role.map(|role| role.to_string())),
         or_dash(member.zone.clone()),
-        standing(member),
+        format_state(member),
         or_dash(member.since_ms.map(|ms| Millis(ms).to_string())),
-        or_dash(member.generation.map(|life| life.to_string())),
-        reached(member),
+        or_dash(member.generation.map(|generation| generation.to_string())),
+        format_address(member),
         or_dash(member.http.clone()),
         or_dash(member.rtt_us.map(micros)),
         member.slots.to_string(),
@@ -222,7 +226,7 @@ fn row(member: &MemberAnswer) -> Vec<String> {
 }
 
 /// Formats the member's address, or its relay if it has one.
-pub fn reached(member: &MemberAnswer) -> String {
+pub fn format_address(member: &MemberAnswer) -> String {
     match &member.relay {
         Some(relay) => format!("through {relay}"),
         None => member.address.clone(),
@@ -230,16 +234,16 @@ pub fn reached(member: &MemberAnswer) -> String {
 }
 
 /// Formats CPU and memory usage.
-pub fn load(told: &ReportAnswer) -> String {
-    let load = &told.report.load;
+pub fn load(reported: &ReportAnswer) -> String {
+    let load = &reported.report.load;
     let memory = 100 * u64::from(load.memory_used_mib) / u64::from(load.memory_mib.max(1));
     format!("{}% mem {memory}%", load.cpu_percent)
 }
 
 /// Formats the GPUs grouped by model, such as `8x NVIDIA H200`.
-pub fn devices(told: &ReportAnswer) -> Option<String> {
+pub fn devices(reported: &ReportAnswer) -> Option<String> {
     let mut kinds: Vec<(&str, usize)> = Vec::new();
-    for device in &told.report.devices {
+    for device in &reported.report.devices {
         match kinds.iter_mut().find(|(model, _)| *model == device.model) {
             Some((_, count)) => *count += 1,
             None => kinds.push((&device.model, 1)),
@@ -253,7 +257,7 @@ pub fn devices(told: &ReportAnswer) -> Option<String> {
 }
 
 /// Formats the member's state, including its drain status.
-pub fn standing(member: &MemberAnswer) -> String {
+pub fn format_state(member: &MemberAnswer) -> String {
     match (member.draining, member.jobs) {
         (false, _) => member.state.clone(),
         (true, 0) => format!("{}, drained", member.state),
@@ -322,7 +326,7 @@ impl std::fmt::Display for MemberChange {
 fn fields(member: &MemberAnswer) -> Map<String, Value> {
     match serde_json::to_value(member) {
         Ok(Value::Object(mut fields)) => {
-            fields.retain(|name, _| !RESTLESS.contains(&name.as_str()));
+            fields.retain(|name, _| !VOLATILE_FIELDS.contains(&name.as_str()));
             fields
         }
         // A member always serializes to an object.
@@ -409,7 +413,7 @@ mod tests {
 
     /// A change names the member and the old and new values. Timers and round-trip times are ignored.
     #[test]
-    fn only_news_is_told() {
+    fn watch_ignores_volatile_fields() {
         let (a, mut b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
         let before = [a.clone(), b.clone()];
         let mut ticking = a.clone();
@@ -445,7 +449,7 @@ mod tests {
 
     /// Each filter selects the matching members, and combined filters must all match.
     #[test]
-    fn filters_restrict() {
+    fn filters_select_matching_members() {
         let (a, mut b, mut c) = (member(1, "a"), member(2, "gpu-b"), member(3, "gpu-c"));
         (b.state, b.labels) = ("down".to_owned(), Vec::new());
         (c.draining, c.role) = (true, Some(Role::Voter));
@@ -471,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_says_it_all() {
+    fn row_shows_every_column() {
         let mut drained = member(1, "a");
         (drained.draining, drained.jobs) = (true, 0);
         drained.zone = Some("rack-3".to_owned());
@@ -517,6 +521,6 @@ mod tests {
         });
         assert_eq!(row(&drained), columns);
         drained.jobs = 1;
-        assert_eq!(standing(&drained), "up, draining");
+        assert_eq!(format_state(&drained), "up, draining");
     }
 }

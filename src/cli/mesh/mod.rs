@@ -17,12 +17,12 @@ use self::members::micros;
 use self::testify::TestifyArgs;
 use super::raft::find;
 use super::status::ask_and_print;
-use super::token::until;
+use super::token::relative_time;
 use super::up::parse_duration;
 use super::{AskArgs, Exit};
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{data, is_open, json, talk};
-use crate::interrupt::end_with_reader;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{eprint_line, is_open, json, print_line};
+use crate::interrupt::exit_when_stdout_closes;
 use riftmesh_api::answers::{
     CertificateAnswer, Envelope, MeshLine, PingAnswer, PingRequest, QuorumAnswer, TimingAnswer,
 };
@@ -113,8 +113,8 @@ pub struct PingArgs {
 pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
     match command {
         MeshCommand::Ping(args) => {
-            end_with_reader()?;
-            ping(args).or_else(|error| Ok(failed(&error)))
+            exit_when_stdout_closes()?;
+            ping(args).or_else(|error| Ok(report_failure(&error)))
         }
         MeshCommand::Events {
             follow,
@@ -176,12 +176,12 @@ impl PingReport {
             }
             _ => None,
         };
-        let traffic = self.traffic.as_ref().map(in_words);
+        let traffic = self.traffic.as_ref().map(format_traffic);
         [counts].into_iter().chain(times).chain(traffic).collect()
     }
 }
 
-fn in_words(traffic: &PeerTraffic) -> String {
+fn format_traffic(traffic: &PeerTraffic) -> String {
     let (sent, received) = (
         HumanBytes(traffic.bytes_sent),
         HumanBytes(traffic.bytes_received),
@@ -205,10 +205,10 @@ fn ping(args: &PingArgs) -> Result<Exit, AskError> {
     };
     let once = || asker.post::<PingAnswer>("/v1/mesh/ping", &request);
     let first = once()?;
-    let aloud = !args.ask.json;
-    if aloud {
+    let as_text = !args.ask.json;
+    if as_text {
         let (from, address) = (&first.name, &first.answer.address);
-        data(&format!("from {from} to {} at {address}", args.node));
+        print_line(&format!("from {from} to {} at {address}", args.node));
     }
     let mut pings = Vec::new();
     for number in 1..=args.count {
@@ -216,8 +216,8 @@ fn ping(args: &PingArgs) -> Result<Exit, AskError> {
             std::thread::park_timeout(args.interval);
         }
         let ping = once()?.answer;
-        if aloud {
-            data(&format!("{number}: {}", outcome(&ping)));
+        if as_text {
+            print_line(&format!("{number}: {}", outcome(&ping)));
         }
         pings.push(ping);
         if !is_open() {
@@ -225,10 +225,10 @@ fn ping(args: &PingArgs) -> Result<Exit, AskError> {
         }
     }
     let report = PingReport::new(&first.name, &args.node, &pings, &first.answer);
-    if aloud {
-        report.lines().iter().for_each(|line| data(line));
+    if as_text {
+        report.lines().iter().for_each(|line| print_line(line));
     } else if let Err(error) = json(&report) {
-        talk(&format!("error: {error}"));
+        eprint_line(&format!("error: {error}"));
     }
     Ok(Exit::of(report.lost == 0))
 }
@@ -249,13 +249,13 @@ fn events(
 ) -> anyhow::Result<Exit> {
     let asker = Asker::new(&ask.addr);
     // Filter by id, because a node's first events are recorded before its name is known.
-    let id = node.map(|wanted| known_as(&asker, wanted));
+    let id = node.map(|wanted| resolve_id(&asker, wanted));
     let path = format!("/v1/mesh/events?follow={follow}");
     let lines = match asker.stream(&path) {
         Ok(lines) => lines,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
-    end_with_reader()?;
+    exit_when_stdout_closes()?;
     let mut left = count.unwrap_or(u64::MAX);
     for text in lines.lines() {
         let text = text?;
@@ -263,21 +263,21 @@ fn events(
         if !id.as_ref().is_none_or(|id| concerns(&line, id)) {
             continue;
         }
-        data(&if ask.json { text } else { words(&line) });
+        print_line(&if ask.json { text } else { format_event(&line) });
         left -= 1;
         if left == 0 || !is_open() {
             return Ok(Exit::Ok);
         }
     }
     if follow {
-        talk("the node ended the stream; ask another one with --addr, or again");
+        eprint_line("the node ended the stream; ask another one with --addr, or again");
     }
     Ok(Exit::of(!follow))
 }
 
 /// Resolves a node name to its id. Falls back to the text itself, which may be an id prefix or the name of a former
 /// member.
-fn known_as(asker: &Asker, wanted: &str) -> String {
+fn resolve_id(asker: &Asker, wanted: &str) -> String {
     let members = asker.get("/v1/members").ok();
     let found = members.and_then(|members| find(wanted, members.answer).ok());
     found.map_or_else(|| wanted.to_lowercase(), |found| found.node.to_string())
@@ -291,7 +291,7 @@ fn concerns(line: &MeshLine, id: &str) -> bool {
     }
 }
 
-fn words(line: &MeshLine) -> String {
+fn format_event(line: &MeshLine) -> String {
     match line {
         MeshLine::Gap => "gap: some events were missed".to_owned(),
         MeshLine::Seen {
@@ -300,12 +300,17 @@ fn words(line: &MeshLine) -> String {
             name,
             what,
             ..
-        } => format!("{}: {name} ({node}) {what}", until(*at, wall_clock())),
+        } => format!(
+            "{}: {name} ({node}) {what}",
+            relative_time(*at, wall_clock())
+        ),
     }
 }
 
 fn print_timing(timing: &TimingAnswer) {
-    timing_lines(timing).iter().for_each(|line| data(line));
+    timing_lines(timing)
+        .iter()
+        .for_each(|line| print_line(line));
 }
 
 fn timing_lines(timing: &TimingAnswer) -> [String; 5] {
@@ -343,12 +348,12 @@ fn leave(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     let left = may_leave(&asker, force).and_then(|()| asker.post("/v1/mesh/leave", &()));
     let envelope: Envelope<Leaving> = match left {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     if ask.json {
         json(&envelope)?;
     } else {
-        data(&format!("{} leaves", envelope.name));
+        print_line(&format!("{} leaves", envelope.name));
     }
     Ok(Exit::Ok)
 }
@@ -393,7 +398,7 @@ mod tests {
 
     /// Lost pings are counted, and excluded from the round-trip times.
     #[test]
-    fn pings_are_summed_up() {
+    fn pings_are_summarized() {
         let mut pings = [Some(900), None, Some(12_345), Some(1_000)].map(ping);
         pings[3].traffic = Some(PeerTraffic {
             bytes_sent: 2_048,
@@ -420,7 +425,7 @@ mod tests {
 
     /// Events are filtered by name or id prefix, and gaps are always shown.
     #[test]
-    fn events_are_chosen() {
+    fn events_are_filtered_by_node() {
         let line = MeshLine::Seen {
             at: Millis(1),
             node: NodeId(0x4f1c_0000_0000_0000),
@@ -437,6 +442,6 @@ mod tests {
             assert_eq!(concerns(&line, wanted), expected, "{wanted}");
         }
         assert!(concerns(&MeshLine::Gap, "gpu-1"));
-        assert!(words(&line).ends_with("ago: gpu-1 (4f1c000000000000) is suspected"));
+        assert!(format_event(&line).ends_with("ago: gpu-1 (4f1c000000000000) is suspected"));
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::output::{data, json, talk};
+use crate::cli::common::output::{eprint_line, json, print_line};
 use crate::cli::node::config_file;
 use riftmesh_node::exit_evidence::Supervision;
 
@@ -29,7 +29,7 @@ pub struct TestifyArgs {
 
 /// The output of `mesh testify --json`.
 #[derive(Debug, Serialize)]
-struct Testimony {
+struct Notified {
     heard: usize,
 }
 
@@ -54,9 +54,11 @@ impl TestifyArgs {
 pub fn run(args: &TestifyArgs) -> anyhow::Result<Exit> {
     let heard = args.supervision()?.testify()?;
     match heard {
-        heard if args.json => json(&Testimony { heard })?,
-        0 => talk("no member could be notified; the others will detect the failure themselves"),
-        _ => data(&format!(
+        heard if args.json => json(&Notified { heard })?,
+        0 => eprint_line(
+            "no member could be notified; the others will detect the failure themselves",
+        ),
+        _ => print_line(&format!(
             "{heard} members heard that the node's process is gone, and tell the others"
         )),
     }

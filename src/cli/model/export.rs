@@ -8,9 +8,9 @@ use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable::replace_file;
 use serde::Serialize;
 
-use super::place_of;
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{data, json};
+use super::model_path;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{json, print_line};
 use crate::cli::{AskArgs, Exit};
 use riftmesh_api::answers::{Envelope, ModelAnswer};
 use riftmesh_api::client::{AskError, Asker};
@@ -36,7 +36,7 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
     }
     let (found, parcel) = match fetch(&Asker::new(&ask.addr), wanted) {
         Ok(fetched) => fetched,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     let (manifest, weights) = unpack(&parcel).map_err(anyhow::Error::msg)?;
     let record = &found.answer.entry.record;
@@ -62,7 +62,7 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
     } else {
         let (number, model) = (found.answer.entry.number, exported.model.short());
         let (configuration, folder) = (&exported.configuration, out.display());
-        data(&format!(
+        print_line(&format!(
             "#{number} {model} of {configuration} is in {folder}"
         ));
     }
@@ -70,7 +70,7 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
 }
 
 fn fetch(asker: &Asker, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {
-    let found: Envelope<ModelAnswer> = asker.get(&place_of(asker, wanted)?)?;
+    let found: Envelope<ModelAnswer> = asker.get(&model_path(asker, wanted)?)?;
     let path = format!("/v1/models/{}/parcel", found.answer.entry.record.hash);
     let parcel = asker.download(&path, PARCEL_BYTES_MAX as u64)?;
     Ok((found, parcel))

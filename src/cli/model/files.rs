@@ -91,7 +91,7 @@ mod tests {
 
     /// A manifest saved by an editor is still read. Truncated weights are reported as damaged.
     #[test]
-    fn damaged_weights_are_named_and_edited_manifests_read() {
+    fn edited_manifest_is_read_and_truncated_weights_are_refused() {
         let folder = tempfile::tempdir().unwrap();
         let weights = folder.path().join("weights");
         let model = untrained("hex8_2p".parse().unwrap(), NetShape::Tiny, Seed(1), "test");

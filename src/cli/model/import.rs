@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::Context;
 
 use super::files::ModelFiles;
-use crate::cli::common::order::failed;
-use crate::cli::common::output::{data, json};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::output::{json, print_line};
 use crate::cli::{AskArgs, Exit};
 use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::client::Asker;
@@ -23,14 +23,14 @@ pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result
     match Asker::new(&ask.addr).upload::<ModelEnteredAnswer>("/v1/models", &parcel) {
         Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
-            data(&said(&envelope.answer));
+            print_line(&format_result(&envelope.answer));
             Ok(Exit::Ok)
         }
-        Err(error) => Ok(failed(&error)),
+        Err(error) => Ok(report_failure(&error)),
     }
 }
 
-fn said(entered: &ModelEnteredAnswer) -> String {
+fn format_result(entered: &ModelEnteredAnswer) -> String {
     let (model, configuration) = (entered.model.short(), &entered.configuration);
     match entered.is_new {
         true => format!(

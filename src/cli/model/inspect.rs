@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::files::ModelFiles;
 use crate::cli::Exit;
-use crate::cli::common::output::{data, json, table};
+use crate::cli::common::output::{json, print_line, table};
 
 /// A tensor's shape and the magnitude of its values.
 #[derive(Debug, Serialize)]
@@ -93,7 +93,7 @@ impl Inspection {
                 ]
             }),
         );
-        data(&format!(
+        print_line(&format!(
             "{} of {}: {}, {} parameters, {} steps on {} rows, seed {}",
             manifest.weights,
             manifest.configuration,
@@ -106,20 +106,20 @@ impl Inspection {
         let parent = manifest
             .parent
             .map_or_else(|| "none".to_owned(), |parent| parent.to_string());
-        data(&format!("  parent    {parent}"));
-        data(&format!(
+        print_line(&format!("  parent    {parent}"));
+        print_line(&format!(
             "  window    {} segments, {} games, {} rows",
             manifest.data.segments, manifest.data.games, manifest.data.rows
         ));
-        data(&format!(
+        print_line(&format!(
             "  made by   {}; codec {}, encoder {}",
             manifest.revision, manifest.codec, manifest.encoder
         ));
         for (name, value) in &manifest.metrics {
-            data(&format!("  {name:<26} {value:.4}"));
+            print_line(&format!("  {name:<26} {value:.4}"));
         }
         if let Some(unfit) = &self.unfit {
-            data(&format!("  cannot be played by this build: {unfit}"));
+            print_line(&format!("  cannot be played by this build: {unfit}"));
         }
     }
 }

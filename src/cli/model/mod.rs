@@ -13,11 +13,11 @@ use clap::Subcommand;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::models::ModelState;
 
-use super::status::{ask_and_print, escaped};
+use super::status::{ask_and_print, percent_encode};
 use super::{AskArgs, Exit};
-use crate::cli::common::dates::when;
-use crate::cli::common::order::{OrderArgs, failed, order, said};
-use crate::cli::common::output::{data, table, talk};
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::output::{eprint_line, print_line, table};
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
@@ -154,18 +154,18 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
             |models: &Vec<ModelAnswer>| print_models(models),
             |_| Exit::Ok,
         ),
-        ModelCommand::Show { model, ask } => match place_of(&Asker::new(&ask.addr), model) {
+        ModelCommand::Show { model, ask } => match model_path(&Asker::new(&ask.addr), model) {
             Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
-            Err(error) => Ok(failed(&error)),
+            Err(error) => Ok(report_failure(&error)),
         },
-        ModelCommand::Lineage { model, ask } => match place_of(&Asker::new(&ask.addr), model) {
+        ModelCommand::Lineage { model, ask } => match model_path(&Asker::new(&ask.addr), model) {
             Ok(place) => ask_and_print(
                 ask,
                 &format!("{place}/lineage"),
                 |models: &Vec<ModelAnswer>| print_models(models),
                 |_| Exit::Ok,
             ),
-            Err(error) => Ok(failed(&error)),
+            Err(error) => Ok(report_failure(&error)),
         },
         ModelCommand::Import { path, weights, ask } => import::run(ask, path, weights.as_deref()),
         ModelCommand::Export { model, out, ask } => export::run(ask, model, out),
@@ -204,19 +204,19 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
 ///
 /// # Errors
 /// Fails if the request fails, or an alias does not match exactly one model.
-pub(super) fn place_of(asker: &Asker, wanted: &str) -> Result<String, AskError> {
+pub(super) fn model_path(asker: &Asker, wanted: &str) -> Result<String, AskError> {
     let known = match wanted {
         "champion" | "latest" => {
             let models = asker.get::<Vec<ModelAnswer>>("/v1/models")?.answer;
-            standing(&models, wanted).map_err(AskError::Refused)?
+            resolve_alias(&models, wanted).map_err(AskError::Refused)?
         }
-        _ => escaped(wanted),
+        _ => percent_encode(wanted),
     };
     Ok(format!("/v1/models/{known}"))
 }
 
 /// Resolves `champion` or `latest` to a hash. Each configuration has its own, so the alias may be ambiguous.
-fn standing(models: &[ModelAnswer], wanted: &str) -> Result<String, String> {
+fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<String, String> {
     let mut found = BTreeMap::new();
     // Each configuration's models are listed newest first.
     for model in models {
@@ -251,26 +251,26 @@ fn decide(
     wanted: &str,
     make: impl FnOnce(&ModelAnswer, Option<BlobHash>) -> Order,
 ) -> anyhow::Result<Exit> {
-    let is_standing = ["champion", "latest"].contains(&wanted);
+    let is_alias = ["champion", "latest"].contains(&wanted);
     ensure!(
-        ask.repeat.is_none() || !is_standing,
+        ask.repeat.is_none() || !is_alias,
         "`{wanted}` may be another model by now: with --repeat, name it by its hash"
     );
     let asker = Asker::new(&ask.ask.addr);
-    let found = place_of(&asker, wanted)
+    let found = model_path(&asker, wanted)
         .and_then(|place| asker.get::<ModelAnswer>(&place))
         .and_then(|model| Ok((model, asker.get::<Vec<ModelAnswer>>("/v1/models")?)));
     let (model, models) = match found {
         Ok((model, models)) => (model.answer, models.answer),
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
-    let mut reigning = models
+    let mut champions = models
         .iter()
         .filter(|other| other.configuration == model.configuration && other.champion);
-    let expected = reigning.next().map(|champion| champion.entry.record.hash);
-    let exit = order(ask, make(&model, expected), said)?;
-    if exit == Exit::NotKnown && is_standing {
-        talk(&format!(
+    let expected = champions.next().map(|champion| champion.entry.record.hash);
+    let exit = order(ask, make(&model, expected), outcome_text)?;
+    if exit == Exit::NotKnown && is_alias {
+        eprint_line(&format!(
             "`{wanted}` was {}: use that hash with --repeat",
             model.entry.record.hash.short()
         ));
@@ -315,7 +315,7 @@ fn print_models(models: &[ModelAnswer]) {
                 entry.record.steps.to_string(),
                 format!("{}-{}", entry.evidence.wins, entry.evidence.losses),
                 entry.holders.len().to_string(),
-                when(model.registered_date.as_deref(), entry.registered),
+                format_date(model.registered_date.as_deref(), entry.registered),
                 reason.to_owned(),
             ]
         }),
@@ -333,32 +333,32 @@ fn print_model(model: &ModelAnswer) {
         .record
         .parent
         .map_or_else(|| "none".to_owned(), |hash| hash.to_string());
-    data(
+    print_line(
         format!(
             "#{} {} of {}: {word} {reason}",
             entry.number, entry.record.hash, model.configuration
         )
         .trim_end(),
     );
-    data(&format!(
+    print_line(&format!(
         "  shape     {}, {} bytes",
         entry.record.shape, entry.record.bytes
     ));
-    data(&format!("  parent    {parent}"));
-    let registered = when(model.registered_date.as_deref(), entry.registered);
-    data(&format!("  entered   {registered}"));
-    let changed = when(model.changed_date.as_deref(), entry.changed);
-    data(&format!("  changed   {changed}"));
-    data(&format!(
+    print_line(&format!("  parent    {parent}"));
+    let registered = format_date(model.registered_date.as_deref(), entry.registered);
+    print_line(&format!("  entered   {registered}"));
+    let changed = format_date(model.changed_date.as_deref(), entry.changed);
+    print_line(&format!("  changed   {changed}"));
+    print_line(&format!(
         "  trained   {} steps, {} rows in the ledger",
         entry.record.steps, entry.record.rows
     ));
-    data(&format!(
+    print_line(&format!(
         "  evidence  {} won, {} lost against {opponent}",
         entry.evidence.wins, entry.evidence.losses
     ));
-    data(&format!("  manifest  {}", entry.record.manifest));
-    data(&format!(
+    print_line(&format!("  manifest  {}", entry.record.manifest));
+    print_line(&format!(
         "  holders   {}",
         entry
             .holders
@@ -393,17 +393,17 @@ mod tests {
 
     /// With two configurations, `champion` is ambiguous and is refused.
     #[test]
-    fn a_standing_names_one_model() {
+    fn alias_must_match_exactly_one_model() {
         let (newer, older) = (model("hex8_2p", "b", false), model("hex8_2p", "a", true));
         let mut models = vec![newer, older];
-        assert_eq!(standing(&models, "latest"), Ok("b".repeat(64)));
-        assert_eq!(standing(&models, "champion"), Ok("a".repeat(64)));
+        assert_eq!(resolve_alias(&models, "latest"), Ok("b".repeat(64)));
+        assert_eq!(resolve_alias(&models, "champion"), Ok("a".repeat(64)));
         models.push(model("square8_2p", "c", true));
-        let several = standing(&models, "champion").unwrap_err();
+        let several = resolve_alias(&models, "champion").unwrap_err();
         assert!(
             several.ends_with("aaaaaaaa of hex8_2p, cccccccc of square8_2p"),
             "{several}"
         );
-        assert!(standing(&[], "latest").is_err());
+        assert!(resolve_alias(&[], "latest").is_err());
     }
 }

@@ -15,8 +15,8 @@ use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parse
 use toml::de::{DeTable, DeValue};
 
 use super::{NodeCommand, RunArgs};
-use crate::cli::common::text_file::text_of;
-use crate::cli::common::typed::tidy_lists;
+use crate::cli::common::normalize::normalize_lists;
+use crate::cli::common::text_file::decode_text;
 use crate::cli::{Cli, Command as Family};
 use riftmesh_node::NodeConfig;
 
@@ -32,7 +32,7 @@ const CONFIG: &str = "config";
 /// Fails if the file is unreadable or invalid. The error names the line, the key and the expected value.
 pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     // Errors in the command line are left for the final parse to report.
-    let typed = tidy_lists(&root, typed);
+    let typed = normalize_lists(&root, typed);
     let Ok(matches) = root.try_get_matches_from(&typed) else {
         return Ok(typed);
     };
@@ -68,7 +68,7 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
 
 fn read(path: &Path) -> anyhow::Result<String> {
     let mut text = String::new();
-    text_of(File::open(path)?)?
+    decode_text(File::open(path)?)?
         .take(FILE_BYTES_MAX + 1)
         .read_to_string(&mut text)?;
     ensure!(
@@ -80,12 +80,12 @@ fn read(path: &Path) -> anyhow::Result<String> {
 
 /// An error in the file.
 #[derive(Debug, PartialEq, Eq)]
-struct Mistake {
+struct FileError {
     line: usize,
     reason: String,
 }
 
-impl Mistake {
+impl FileError {
     fn at(text: &str, span: Option<Range<usize>>, reason: String) -> Self {
         let before = span.and_then(|span| text.get(..span.start));
         let line = 1 + before.unwrap_or_default().matches('\n').count();
@@ -102,10 +102,10 @@ impl Options {
     }
 
     /// Converts the file to arguments. Options already in `typed` are validated but omitted.
-    fn read(&self, text: &str, typed: &ArgMatches) -> Result<Vec<OsString>, Mistake> {
+    fn read(&self, text: &str, typed: &ArgMatches) -> Result<Vec<OsString>, FileError> {
         let table = DeTable::parse(text).map_err(|error| {
             let reason = format!("invalid TOML: {}", error.message());
-            Mistake::at(text, error.span(), reason)
+            FileError::at(text, error.span(), reason)
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
@@ -113,7 +113,7 @@ impl Options {
         for (key, value) in entries {
             let words = self.option(key.get_ref(), value.get_ref());
             let (option, words) =
-                words.map_err(|reason| Mistake::at(text, Some(key.span()), reason))?;
+                words.map_err(|reason| FileError::at(text, Some(key.span()), reason))?;
             let source = typed.value_source(option.get_id().as_str());
             if source.is_none_or(|source| source == ValueSource::DefaultValue) {
                 options.extend(words);
@@ -140,11 +140,13 @@ impl Options {
         }
     }
 
-    /// Applies [`tidy_lists`] to `words`.
+    /// Applies [`normalize_lists`] to `words`.
     fn tidy(&self, words: Vec<String>) -> Vec<String> {
         let program = [OsString::from(self.0.get_name())].into_iter();
         let typed = program.chain(words.into_iter().map(OsString::from));
-        let tidy = tidy_lists(&self.0, typed.collect()).into_iter().skip(1);
+        let tidy = normalize_lists(&self.0, typed.collect())
+            .into_iter()
+            .skip(1);
         // The conversion cannot fail, because the words were strings.
         tidy.filter_map(|word| word.into_string().ok()).collect()
     }
@@ -280,7 +282,7 @@ zone = "rack-7"
     /// Every kind of option works in the file. The command line overrides the file, lists included, and the rest keep
     /// their defaults.
     #[test]
-    fn a_file_says_what_could_be_typed() {
+    fn file_sets_options_and_command_line_overrides_them() {
         let config = run(WHOLE, &[]).unwrap();
         assert_eq!(config.name, "gpu-1");
         assert_eq!(config.role, Role::Worker);
@@ -328,7 +330,7 @@ zone = "rack-7"
 
     /// An error names the line, the key and the expected value.
     #[test]
-    fn mistakes_in_a_file_are_named() {
+    fn errors_name_line_and_key() {
         let cases = [
             (
                 "slots = 1\nslot = 2",
@@ -392,7 +394,7 @@ zone = "rack-7"
 
     /// This includes invalid command lines.
     #[test]
-    fn the_rest_is_not_touched() {
+    fn other_command_lines_are_unchanged() {
         for line in [
             "riftmesh status",
             "riftmesh node run --slots many",

@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use riftmesh_base::{Millis, NodeId, Role};
 
-use crate::cli::common::order::{failed, place};
-use crate::cli::common::output::{data, freshness, json, table, talk};
-use crate::cli::mesh::members::{MemberFilter, look, micros, reached, standing};
-use crate::cli::raft::{Found, find};
+use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::output::{eprint_line, json, print_freshness, print_line, table};
+use crate::cli::mesh::members::{
+    MemberFilter, fetch_filtered_members, format_address, format_state, micros,
+};
+use crate::cli::raft::{ResolvedNode, find};
 use crate::cli::up::parse_duration;
 use crate::cli::{AskArgs, Exit};
 use riftmesh_api::answers::{
@@ -18,7 +20,7 @@ use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::{Order, OrderAnswer};
 
 /// The interval at which a draining node is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options of `node list`.
 #[derive(Debug, Clone, Args)]
@@ -95,9 +97,9 @@ pub struct RetireArgs {
 
 /// Runs `node list`.
 pub fn list(args: &ListArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match look(&Asker::new(&args.ask.addr), &args.filter) {
+    let mut envelope = match fetch_filtered_members(&Asker::new(&args.ask.addr), &args.filter) {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     let active = |member: &MemberAnswer| {
         !member.draining && ["up", "suspect"].contains(&member.state.as_str())
@@ -121,7 +123,7 @@ pub fn list(args: &ListArgs) -> anyhow::Result<Exit> {
             ],
             envelope.answer.iter().map(row),
         );
-        freshness(&envelope);
+        print_freshness(&envelope);
     }
     Ok(Exit::Ok)
 }
@@ -132,7 +134,7 @@ fn row(member: &MemberAnswer) -> Vec<String> {
         member.name.clone(),
         member.node.to_string(),
         or_dash(member.role.map(|role| role.to_string())),
-        standing(member),
+        format_state(member),
         member.jobs.to_string(),
         member.slots.to_string(),
         or_dash(member.drained_in_ms.map(|ms| Millis(ms).to_string())),
@@ -142,21 +144,21 @@ fn row(member: &MemberAnswer) -> Vec<String> {
 
 /// Runs `node show`.
 pub fn show(args: &NamedNode) -> anyhow::Result<Exit> {
-    let shown = members(&args.ask).and_then(|envelope| {
-        let member = known(&args.node, envelope.answer.clone())?;
+    let shown = fetch_members(&args.ask).and_then(|envelope| {
+        let member = find_member(&args.node, envelope.answer.clone())?;
         Ok(envelope.with(member))
     });
     let envelope = match shown {
         Ok(envelope) => envelope,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     if args.ask.json {
         json(&envelope)?;
     } else {
         for (name, value) in details(&envelope.answer) {
-            data(&format!("{name:<12}{value}"));
+            print_line(&format!("{name:<12}{value}"));
         }
-        freshness(&envelope);
+        print_freshness(&envelope);
     }
     Ok(Exit::Ok)
 }
@@ -188,7 +190,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         ),
         (
             "state",
-            [standing(member)]
+            [format_state(member)]
                 .into_iter()
                 .chain(since)
                 .chain(taken_back)
@@ -196,7 +198,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         ),
         (
             "address",
-            [reached(member)]
+            [format_address(member)]
                 .into_iter()
                 .chain(member.advertised.clone())
                 .collect::<Vec<_>>()
@@ -207,7 +209,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
             "incarnation",
             member
                 .generation
-                .map_or_else(unknown, |life| life.to_string()),
+                .map_or_else(unknown, |generation| generation.to_string()),
         ),
         ("version", member.version.clone().unwrap_or_else(unknown)),
         ("protocol", member.protocols.map_or_else(unknown, protocols)),
@@ -228,22 +230,23 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         lines.push(("trouble", trouble));
     }
     if let Some(left) = record.and_then(|work| work.rests_for_ms) {
-        lines.push(("rests", rest(Millis(left))));
+        lines.push(("rests", format_cooldown(Millis(left))));
     }
-    if let Some(told) = &member.report {
+    if let Some(reported) = &member.report {
         lines.push((
             "load",
             format!(
                 "{} of {} cores, {} of {} MiB of memory, {} ago",
-                percent(told.report.load.cpu_percent),
-                told.report.load.cores,
-                told.report.load.memory_used_mib,
-                told.report.load.memory_mib,
-                Millis(told.age_ms),
+                percent(reported.report.load.cpu_percent),
+                reported.report.load.cores,
+                reported.report.load.memory_used_mib,
+                reported.report.load.memory_mib,
+                Millis(reported.age_ms),
             ),
         ));
         lines.extend(
-            told.report
+            reported
+                .report
                 .devices
                 .iter()
                 .map(|device| ("gpu", gpu(device))),
@@ -260,7 +263,7 @@ fn outcomes(work: &WorkAnswer) -> String {
     )
 }
 
-fn rest(left: Millis) -> String {
+fn format_cooldown(left: Millis) -> String {
     match left {
         Millis(0) => "it gets one job at a time until one is done".to_owned(),
         left => format!("it gets no work for {left} because of that, then one job to try"),
@@ -300,7 +303,7 @@ pub fn drain(args: &DrainArgs) -> anyhow::Result<Exit> {
     let drained = target(&args.target).and_then(|member| {
         let within = args.within.map(Millis::from);
         let node = member.node;
-        let envelope = place(ask, Order::DrainNode { node, within })?;
+        let envelope = send_order(ask, Order::DrainNode { node, within })?;
         let member = match end {
             Some(end) => wait_until_idle(ask, node, end)?,
             None => member_of(ask, node)?.unwrap_or(member),
@@ -309,13 +312,13 @@ pub fn drain(args: &DrainArgs) -> anyhow::Result<Exit> {
     });
     let (envelope, member) = match drained {
         Ok(drained) => drained,
-        Err(error) => return Ok(failed(&error)),
+        Err(error) => return Ok(report_failure(&error)),
     };
     if ask.json {
         json(&envelope.with(&member))?;
     } else {
         let name = &member.name;
-        data(&match (member.jobs, member.drained_in_ms) {
+        print_line(&match (member.jobs, member.drained_in_ms) {
             (0, _) => format!("{name} is drained: it holds no job and gets none"),
             (jobs, None) => format!("{name} gets no new work; {jobs} jobs are left to finish"),
             (jobs, Some(left)) => format!(
@@ -330,50 +333,50 @@ pub fn drain(args: &DrainArgs) -> anyhow::Result<Exit> {
 /// Runs `node undrain`.
 pub fn undrain(args: &NamedNode) -> anyhow::Result<Exit> {
     let placed = target(args).and_then(|member| {
-        let envelope = place(&args.ask, Order::UndrainNode(member.node))?;
+        let envelope = send_order(&args.ask, Order::UndrainNode(member.node))?;
         Ok((envelope, member))
     });
     match placed {
         Ok((envelope, _)) if args.ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok((_, member)) => {
-            data(&format!("{} gets work again", member.name));
+            print_line(&format!("{} gets work again", member.name));
             Ok(Exit::Ok)
         }
-        Err(error) => Ok(failed(&error)),
+        Err(error) => Ok(report_failure(&error)),
     }
 }
 
 /// Runs `node retire`.
 pub fn retire(args: &RetireArgs) -> anyhow::Result<Exit> {
-    match take_out(args) {
+    match retire_node(args) {
         Ok(Some(envelope)) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(Some(_)) => {
-            data(&format!("{} is out", args.target.node));
+            print_line(&format!("{} is out", args.target.node));
             Ok(Exit::Ok)
         }
         Ok(None) => {
-            talk("it still holds jobs; run the same command again to resume");
+            eprint_line("it still holds jobs; run the same command again to resume");
             Ok(Exit::Failed)
         }
-        Err(error) => Ok(failed(&error)),
+        Err(error) => Ok(report_failure(&error)),
     }
 }
 
 /// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node still holds jobs.
-fn take_out(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
+fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
     let ask = &args.target.ask;
-    let found = find(&args.target.node, members(ask)?.answer).map_err(AskError::Refused)?;
-    found.check_alone().map_err(AskError::Refused)?;
-    let member = listed(&args.target.node, found)?;
+    let found = find(&args.target.node, fetch_members(ask)?.answer).map_err(AskError::Refused)?;
+    found.check_unambiguous().map_err(AskError::Refused)?;
+    let member = require_listed(&args.target.node, found)?;
     let node = member.node;
     if member.role == Some(Role::Voter) {
-        check_no_member(ask, &member)?;
+        check_not_raft_member(ask, &member)?;
     }
     // Keep an existing drain deadline if it is earlier.
     let within = Millis::from(args.within);
     if !member.draining || member.drained_in_ms.is_none_or(|left| left > within.0) {
         let within = Some(within);
-        place(ask, Order::DrainNode { node, within })?;
+        send_order(ask, Order::DrainNode { node, within })?;
     }
     let end = Instant::now() + args.within + args.wait;
     if wait_until_idle(ask, node, end)?.jobs > 0 {
@@ -381,13 +384,13 @@ fn take_out(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError
     }
     if member.role != Some(Role::Voter) {
         let reason = args.reason.clone();
-        place(ask, Order::RevokeCertificate { node, reason })?;
+        send_order(ask, Order::RevokeCertificate { node, reason })?;
     }
-    place(ask, Order::ForgetNode(node)).map(Some)
+    send_order(ask, Order::ForgetNode(node)).map(Some)
 }
 
 /// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
-fn check_no_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
+fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
     let raft: RaftAnswer = Asker::new(&ask.addr).get("/v1/raft")?.answer;
     let members = &raft.status.members;
     if members.iter().any(|known| known.node == member.node) {
@@ -408,34 +411,37 @@ fn wait_until_idle(ask: &AskArgs, node: NodeId, end: Instant) -> Result<MemberAn
         if member.jobs == 0 || Instant::now() >= end {
             return Ok(member);
         }
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
-fn members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
+fn fetch_members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
     Asker::new(&ask.addr).get("/v1/members")
 }
 
 fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, AskError> {
-    let members = members(ask)?.answer;
+    let members = fetch_members(ask)?.answer;
     Ok(members.into_iter().find(|member| member.node == node))
 }
 
 fn target(args: &NamedNode) -> Result<MemberAnswer, AskError> {
-    named(&args.ask, &args.node)
+    fetch_named_member(&args.ask, &args.node)
 }
 
 /// Fetches the member whose name or id prefix is `wanted`.
-pub(in crate::cli) fn named(ask: &AskArgs, wanted: &str) -> Result<MemberAnswer, AskError> {
-    known(wanted, members(ask)?.answer)
+pub(in crate::cli) fn fetch_named_member(
+    ask: &AskArgs,
+    wanted: &str,
+) -> Result<MemberAnswer, AskError> {
+    find_member(wanted, fetch_members(ask)?.answer)
 }
 
 /// Finds `wanted` in `members`, and fails if it is not listed.
-fn known(wanted: &str, members: Vec<MemberAnswer>) -> Result<MemberAnswer, AskError> {
-    listed(wanted, find(wanted, members).map_err(AskError::Refused)?)
+fn find_member(wanted: &str, members: Vec<MemberAnswer>) -> Result<MemberAnswer, AskError> {
+    require_listed(wanted, find(wanted, members).map_err(AskError::Refused)?)
 }
 
-fn listed(wanted: &str, found: Found) -> Result<MemberAnswer, AskError> {
+fn require_listed(wanted: &str, found: ResolvedNode) -> Result<MemberAnswer, AskError> {
     let unknown = || AskError::Refused(format!("the cluster does not know node {wanted}"));
     found.member.ok_or_else(unknown)
 }
@@ -446,7 +452,7 @@ mod tests {
 
     /// A GPU split into instances reports neither memory nor utilization, but is still listed.
     #[test]
-    fn a_gpu_that_tells_little_is_shown() {
+    fn gpu_without_statistics_is_shown() {
         let mut device = DeviceReport {
             index: 1,
             model: "NVIDIA H200".to_owned(),

@@ -25,8 +25,8 @@ use zeroize::Zeroizing;
 
 use self::manage::{DRAIN_EXAMPLES, DrainArgs, ListArgs, NamedNode, RetireArgs};
 use super::Exit;
-use super::common::text_file::text_of;
-use super::common::typed::unless_empty;
+use super::common::normalize::unless_empty;
+use super::common::text_file::decode_text;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_node::leader::settings::{LoopSettings, Preset};
 use riftmesh_node::leader::tuning::Tuning;
@@ -125,7 +125,7 @@ pub struct RunArgs {
     credential: Option<PathBuf>,
     /// Join token from `riftmesh token create`, or @FILE to read it from a file; needed until the node has joined
     #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
-    join: Option<Unprinted>,
+    join: Option<RedactedToken>,
     /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: the cores of a worker, 0 on a voter
     #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
@@ -194,28 +194,28 @@ impl From<LogEngineArg> for LogKind {
 
 /// The value of `--join`: a token or `@FILE`. Redacted in `Debug` output.
 #[derive(Clone)]
-struct Unprinted(String);
+struct RedactedToken(String);
 
-impl fmt::Debug for Unprinted {
+impl fmt::Debug for RedactedToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(not shown)")
     }
 }
 
-impl From<&str> for Unprinted {
+impl From<&str> for RedactedToken {
     fn from(text: &str) -> Self {
         Self(text.to_owned())
     }
 }
 
-impl Unprinted {
+impl RedactedToken {
     fn token(&self) -> anyhow::Result<JoinToken> {
         let Some(path) = self.0.strip_prefix('@') else {
             return self.0.parse().context("--join");
         };
         let file = File::open(path).with_context(|| format!("--join: cannot open {path}"))?;
         let mut text = Zeroizing::new(String::new());
-        text_of(file)
+        decode_text(file)
             .and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text))
             .with_context(|| format!("--join: cannot read {path}"))?;
         text.parse().with_context(|| format!("--join: {path}"))
@@ -434,7 +434,7 @@ mod tests {
 
     /// The HTTP API has no authentication, so exposing it requires `--http-open`.
     #[test]
-    fn http_stays_on_the_machine() {
+    fn non_loopback_http_requires_http_open() {
         for own in [
             "127.0.0.1:80",
             "127.9.9.9:80",
@@ -462,7 +462,7 @@ mod tests {
         let path = folder.path().join("token");
         let refused = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            let token = Unprinted(format!("@{}", path.display())).token();
+            let token = RedactedToken(format!("@{}", path.display())).token();
             format!("{:#}", token.unwrap_err())
         };
         let plain = refused(b"riftmesh-join-1\r\n");
@@ -474,7 +474,7 @@ mod tests {
 
     /// The tolerance is bounded so that the timeouts derived from it stay valid.
     #[test]
-    fn pauses_are_tolerated_within_reason() {
+    fn pause_tolerance_is_bounded() {
         let default = run("").unwrap().pause_tolerance;
         assert_eq!(default, Millis::from_secs(16));
         let longer = run("--pause-tolerance 30s").unwrap().pause_tolerance;
@@ -516,7 +516,7 @@ mod tests {
 
     /// A node advertises its `--listen` and `--advertise` addresses, but never a wildcard address.
     #[test]
-    fn a_node_says_where_it_is_reached() {
+    fn advertised_addresses_follow_the_options() {
         let cases = [
             ("--listen 10.0.0.1:7700", "10.0.0.1:7700", &[][..]),
             (
@@ -564,7 +564,7 @@ mod tests {
 
     /// With these values a node would appear up while its sessions are refused, or its name would break tables.
     #[test]
-    fn a_node_that_jobs_cannot_use_is_refused_at_the_command() {
+    fn invalid_labels_names_and_slots_are_refused() {
         let refused = |option: &str, value: &str| {
             let line = ["riftmesh", "node", "run", "--seeds", "a", option, value];
             match Cli::try_parse_from(line).map(|cli| cli.command) {

@@ -21,11 +21,11 @@ use riftmesh_learning::device::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 
 use super::Exit;
-use crate::cli::common::output::{data, ink, talk, write};
+use crate::cli::common::output::{eprint_line, ink, print_line, write};
 use crate::cli::local::player::PlayerArg;
 use crate::cli::rules::records::read_game;
 use players::Opponent;
-use session::{PlaySession, Wish};
+use session::{PlayEffect, PlaySession};
 
 /// Options of `play`.
 #[derive(Debug, Args)]
@@ -94,7 +94,7 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
         args.configuration
     );
     let seed = args.seed.unwrap_or_else(rand::random);
-    let mut table = Table {
+    let mut game = InteractiveGame {
         opponent: match &args.against {
             // A placeholder: the computer has no seat.
             Against::Nobody => Opponent::Heuristic,
@@ -111,11 +111,11 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
         rng: StdRng::seed_from_u64(seed),
     };
     if let Some(path) = &args.load {
-        let text = table.load(path)?;
-        data(&text);
+        let text = game.load(path)?;
+        print_line(&text);
     }
-    data(&table.session.greeting());
-    table.play()
+    print_line(&game.session.greeting());
+    game.play()
 }
 
 /// Returns, for each seat, whether the user plays it at the start.
@@ -126,49 +126,49 @@ fn humans(args: &PlayArgs) -> Vec<bool> {
 }
 
 /// A session together with the computer opponent and its random generator.
-struct Table {
+struct InteractiveGame {
     session: PlaySession,
     opponent: Opponent,
     rng: StdRng,
 }
 
-impl Table {
+impl InteractiveGame {
     /// Runs the game until the user quits or the input ends.
     fn play(&mut self) -> anyhow::Result<Exit> {
         let mut lines = std::io::stdin().lock().lines();
         self.computer_moves();
-        data(&self.session.board());
+        print_line(&self.session.board());
         loop {
             write(&self.session.prompt());
             let Some(line) = lines.next() else {
-                talk("\nthe input has ended; the game was not saved");
+                eprint_line("\nthe input has ended; the game was not saved");
                 return Ok(Exit::Ok);
             };
             // Treat invalid UTF-8 as an unknown command rather than ending the game.
             let line = line.unwrap_or_else(|_| "\u{fffd}".to_owned());
             let reply = self.session.input(&line);
             if !reply.text.is_empty() {
-                data(&reply.text);
+                print_line(&reply.text);
             }
-            match reply.wish {
-                Wish::Nothing => {}
-                Wish::Quit => return Ok(Exit::Ok),
-                Wish::Continue => {
+            match reply.effect {
+                PlayEffect::Nothing => {}
+                PlayEffect::Quit => return Ok(Exit::Ok),
+                PlayEffect::Continue => {
                     self.computer_moves();
-                    data(&self.session.board());
+                    print_line(&self.session.board());
                 }
-                Wish::Hint => {
+                PlayEffect::Hint => {
                     let action = Opponent::Heuristic.action(self.session.position(), &mut self.rng);
-                    data(&self.session.hint(action));
+                    print_line(&self.session.hint(action));
                 }
-                Wish::Save { path, replace } => data(&self.save(&path, replace)),
-                Wish::Load { path } => match self.load(&path) {
+                PlayEffect::Save { path, replace } => print_line(&self.save(&path, replace)),
+                PlayEffect::Load { path } => match self.load(&path) {
                     Ok(text) => {
-                        data(&text);
+                        print_line(&text);
                         self.computer_moves();
-                        data(&self.session.board());
+                        print_line(&self.session.board());
                     }
-                    Err(error) => data(&format!("not loaded: {error:#}")),
+                    Err(error) => print_line(&format!("not loaded: {error:#}")),
                 },
             }
         }
@@ -178,7 +178,7 @@ impl Table {
     fn computer_moves(&mut self) {
         while self.session.computer_to_move() {
             let action = self.opponent.action(self.session.position(), &mut self.rng);
-            data(&self.session.computer_plays(action));
+            print_line(&self.session.computer_plays(action));
         }
     }
 

@@ -12,7 +12,7 @@ use riftmesh_learning::train::untrained;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
 
-use crate::cli::local::player::{PlayerArg, Who};
+use crate::cli::local::player::{PlayerArg, PlayerIdentity};
 use crate::cli::model::files::ModelFiles;
 use riftmesh_node::job::run::REVISION;
 
@@ -41,11 +41,11 @@ impl Opponent {
         device: DeviceChoice,
         seed: Seed,
     ) -> anyhow::Result<Self> {
-        let checkpoint = match player.who()? {
-            Who::Random => return Ok(Self::Random),
-            Who::Heuristic => return Ok(Self::Heuristic),
-            Who::Untrained => untrained(configuration, NetShape::Tiny, seed, REVISION),
-            Who::Model(path) => ModelFiles::find(path, None)?.read()?,
+        let checkpoint = match player.identity()? {
+            PlayerIdentity::Random => return Ok(Self::Random),
+            PlayerIdentity::Heuristic => return Ok(Self::Heuristic),
+            PlayerIdentity::Untrained => untrained(configuration, NetShape::Tiny, seed, REVISION),
+            PlayerIdentity::Model(path) => ModelFiles::find(path, None)?.read()?,
         };
         let backend = Backend::resolve(device)?;
         let evaluator = NetEvaluator::from_checkpoint(&checkpoint, configuration, backend)

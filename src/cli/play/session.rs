@@ -17,7 +17,7 @@ const LIST_COLUMNS: usize = 6;
 
 /// An effect for the caller to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
+pub enum PlayEffect {
     /// Nothing: read the next line.
     Nothing,
     /// Let the computer play if it is to move, then show the board.
@@ -42,21 +42,21 @@ pub struct PlayReply {
     /// The text to print, possibly empty.
     pub text: String,
     /// The effect to perform after printing.
-    pub wish: Wish,
+    pub effect: PlayEffect,
 }
 
 impl PlayReply {
     fn say(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
-            wish: Wish::Nothing,
+            effect: PlayEffect::Nothing,
         }
     }
 
-    fn wish(wish: Wish) -> Self {
+    fn effect(effect: PlayEffect) -> Self {
         Self {
             text: String::new(),
-            wish,
+            effect,
         }
     }
 }
@@ -182,16 +182,16 @@ impl PlaySession {
             }
             TypedLine::Undo => self.undo(),
             TypedLine::Save { path, replace } => match path.or_else(|| self.file.clone()) {
-                Some(path) => PlayReply::wish(Wish::Save { path, replace }),
+                Some(path) => PlayReply::effect(PlayEffect::Save { path, replace }),
                 None => PlayReply::say("save where? For example `save game.jsonl`"),
             },
-            TypedLine::Load(Some(path)) => PlayReply::wish(Wish::Load { path }),
+            TypedLine::Load(Some(path)) => PlayReply::effect(PlayEffect::Load { path }),
             TypedLine::Load(None) => PlayReply::say("load what? For example `load game.jsonl`"),
             TypedLine::Hint if self.legal().is_empty() => PlayReply::say("the game is over"),
-            TypedLine::Hint => PlayReply::wish(Wish::Hint),
+            TypedLine::Hint => PlayReply::effect(PlayEffect::Hint),
             TypedLine::Text => PlayReply::say(self.position().canonical_text()),
             TypedLine::Help => PlayReply::say(HELP),
-            TypedLine::Quit => PlayReply::wish(Wish::Quit),
+            TypedLine::Quit => PlayReply::effect(PlayEffect::Quit),
             TypedLine::Move(text) => self.typed_move(&text),
         }
     }
@@ -211,10 +211,10 @@ impl PlaySession {
         match input::choose(self.position(), &legal, text) {
             Ok(action) => {
                 let mut text = format!("you play {}\n", self.play(action));
-                self.settle(&mut text);
+                self.play_forced_moves(&mut text);
                 PlayReply {
                     text: text.trim_end().to_owned(),
-                    wish: Wish::Continue,
+                    effect: PlayEffect::Continue,
                 }
             }
             Err(problem) => PlayReply::say(problem),
@@ -228,7 +228,7 @@ impl PlaySession {
             .to_move()
             .map_or_else(String::new, |seat| seat.to_string());
         let mut text = format!("player {seat} plays {}\n", self.play(action));
-        self.settle(&mut text);
+        self.play_forced_moves(&mut text);
         text.trim_end().to_owned()
     }
 
@@ -258,7 +258,7 @@ impl PlaySession {
     }
 
     /// Plays forced moves for any player and describes them in `text`, except for moves that do nothing.
-    fn settle(&mut self, text: &mut String) {
+    fn play_forced_moves(&mut self, text: &mut String) {
         while let [only] = self.legal()[..] {
             let seat = self.position().to_move().map_or(0, Seat::number);
             let shown = self.play(only);
@@ -295,7 +295,7 @@ impl PlaySession {
         let plural = if taken == 1 { "" } else { "s" };
         PlayReply {
             text: format!("{taken} move{plural} taken back"),
-            wish: Wish::Continue,
+            effect: PlayEffect::Continue,
         }
     }
 

@@ -6,7 +6,7 @@ use riftmesh_rules::diagram::Ink;
 use riftmesh_rules::record::{parse_game, verify_game};
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 
-use super::session::{PlaySession, Wish};
+use super::session::{PlayEffect, PlaySession};
 
 fn session(name: &str, humans: &[bool], swap: bool) -> PlaySession {
     let configuration: Configuration = name.parse().unwrap();
@@ -23,7 +23,7 @@ fn alone() -> PlaySession {
 fn answer(session: &mut PlaySession, line: &str) -> String {
     let before = session.position().clone();
     let reply = session.input(line);
-    assert_eq!(reply.wish, Wish::Nothing, "{line}");
+    assert_eq!(reply.effect, PlayEffect::Nothing, "{line}");
     assert_eq!(session.position(), &before, "{line}");
     reply.text
 }
@@ -37,7 +37,7 @@ fn any_move(session: &mut PlaySession) {
 
 /// Invalid input gets an explanation with alternatives, and changes nothing.
 #[test]
-fn wrong_input_is_answered_kindly() {
+fn invalid_input_is_explained() {
     let mut session = alone();
     assert_eq!(
         answer(&mut session, "30"),
@@ -107,7 +107,7 @@ fn wrong_input_is_answered_kindly() {
 fn moves_by_notation_and_number() {
     let (mut one, mut two) = (alone(), alone());
     let reply = one.input(" p5X2 ");
-    assert_eq!(reply.wish, Wish::Continue);
+    assert_eq!(reply.effect, PlayEffect::Continue);
     assert_eq!(reply.text, "you play P5x2 (place 2 rings on 5)");
     assert_eq!(
         answer(&mut two, "moves P5x").lines().nth(1),
@@ -136,7 +136,7 @@ fn forced_moves_are_played() {
 
 /// Undo also reverts the computer's moves.
 #[test]
-fn undo_goes_back_to_a_choice_of_the_person() {
+fn undo_returns_to_the_last_user_choice() {
     let mut session = session("square8_3p", &[true, false, false], false);
     session.input("P9x1");
     let choice = session.position().clone();
@@ -144,7 +144,7 @@ fn undo_goes_back_to_a_choice_of_the_person() {
     while session.computer_to_move() {
         any_move(&mut session);
     }
-    assert_eq!(session.input("undo").wish, Wish::Continue);
+    assert_eq!(session.input("undo").effect, PlayEffect::Continue);
     assert_eq!(session.position(), &choice);
     assert!(!session.computer_to_move());
 }
@@ -188,11 +188,11 @@ fn saved_games_verify_and_load() {
     loaded.resume(replayed(), path).unwrap();
     assert_eq!(loaded.position(), played.position());
     assert_eq!(loaded.record().unwrap(), line);
-    let save = Wish::Save {
+    let save = PlayEffect::Save {
         path: PathBuf::from("game.jsonl"),
         replace: false,
     };
-    assert_eq!(loaded.input("save").wish, save);
+    assert_eq!(loaded.input("save").effect, save);
     let mut other = session("square8_2p", &[true, true], false);
     let refused = other.resume(replayed(), path).unwrap_err().to_string();
     assert!(
@@ -203,7 +203,7 @@ fn saved_games_verify_and_load() {
 
 /// Once the game is over, moves and hints are refused with an explanation.
 #[test]
-fn a_finished_game_says_so() {
+fn finished_game_refuses_moves() {
     let mut session = alone();
     while session.position().to_move().is_some() {
         any_move(&mut session);

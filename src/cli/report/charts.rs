@@ -261,7 +261,7 @@ mod tests {
     /// Every kind of chart gives a complete SVG with escaped text and finite coordinates, even with no data, a single
     /// point or an infinite interval.
     #[test]
-    fn charts_are_drawn_whatever_is_in_them() {
+    fn degenerate_charts_render() {
         let line = |points: Vec<(f64, f64)>| Series {
             name: "a & b".to_owned(),
             lines: vec![points],

@@ -20,7 +20,7 @@ use crate::cli::model::files::read_manifest;
 /// The number of bins for game lengths and for calibration.
 const BINS: usize = 20;
 /// Calibration bins with fewer samples are dropped as noise.
-const CLASS_MIN: u64 = 20;
+const BIN_SAMPLES_MIN: u64 = 20;
 
 /// The statistics collected from a folder.
 pub struct Collected {
@@ -49,7 +49,7 @@ pub struct ConfigurationFacts {
     /// Ratings over all matches, the best first.
     pub ratings: Vec<RatedPlayer>,
     /// The actual win rate for each bin of predicted win probability.
-    pub calibration: Vec<CalibrationClass>,
+    pub calibration: Vec<CalibrationBin>,
     /// The mean gap between predicted and actual win rate, weighted by sample count.
     pub calibration_error: f64,
 }
@@ -69,7 +69,7 @@ pub struct RatedPlayer {
 
 /// A bin of similar predicted win probabilities.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct CalibrationClass {
+pub struct CalibrationBin {
     /// The mean predicted win probability.
     pub expected: f64,
     /// The actual win rate.
@@ -80,7 +80,7 @@ pub struct CalibrationClass {
 
 /// Accumulates the data of one configuration.
 #[derive(Default)]
-struct Heap {
+struct Accumulator {
     lengths: Vec<usize>,
     /// For each calibration bin: the sum of predictions, the wins and the sample count.
     classes: [(f64, f64, u64); BINS],
@@ -93,7 +93,7 @@ struct Heap {
 
 #[derive(Default)]
 struct Collector {
-    heaps: BTreeMap<String, Heap>,
+    accumulators: BTreeMap<String, Accumulator>,
     games: HashSet<BlobHash>,
     models: HashSet<BlobHash>,
     unreadable: Vec<String>,
@@ -112,16 +112,19 @@ pub fn collect(folder: &Path) -> anyhow::Result<Collected> {
                 .push(format!("{}: {error:#}", path.display()));
         }
     }
-    let facts = |(configuration, heap): (String, Heap)| heap.facts(configuration);
+    let facts =
+        |(configuration, accumulator): (String, Accumulator)| accumulator.facts(configuration);
     Ok(Collected {
-        configurations: collector.heaps.into_iter().map(facts).collect(),
+        configurations: collector.accumulators.into_iter().map(facts).collect(),
         unreadable: collector.unreadable,
     })
 }
 
 impl Collector {
-    fn heap(&mut self, configuration: &str) -> &mut Heap {
-        self.heaps.entry(configuration.to_owned()).or_default()
+    fn accumulator(&mut self, configuration: &str) -> &mut Accumulator {
+        self.accumulators
+            .entry(configuration.to_owned())
+            .or_default()
     }
 
     fn add(&mut self, root: &Path, path: &Path) -> anyhow::Result<()> {
@@ -137,10 +140,10 @@ impl Collector {
         } else if is_manifest(path) {
             let manifest = read_manifest(path)?;
             if self.models.insert(manifest.weights) {
-                let heap = self.heap(manifest.configuration.as_str());
-                heap.networks += 1;
+                let accumulator = self.accumulator(manifest.configuration.as_str());
+                accumulator.networks += 1;
                 let folder = name_of_folder(root, path);
-                heap.losses.add_manifest(&folder, path, &manifest);
+                accumulator.losses.add_manifest(&folder, path, &manifest);
             }
         }
         Ok(())
@@ -153,11 +156,11 @@ impl Collector {
             if !self.games.insert(game_id(header.job, game.number)) {
                 continue;
             }
-            let heap = self.heap(header.configuration.as_str());
-            heap.lengths.push(game.moves.len());
+            let accumulator = self.accumulator(header.configuration.as_str());
+            accumulator.lengths.push(game.moves.len());
             // Under the pie rule players may swap seats, so a seat's value does not predict the winning seat.
             if !header.swap {
-                heap.calibrate(game, configuration.players());
+                accumulator.calibrate(game, configuration.players());
             }
         }
         Ok(())
@@ -171,8 +174,8 @@ impl Collector {
                 step,
                 losses,
             } => {
-                let heap = self.heap(&configuration);
-                heap.losses.add_report(folder, run, step, &losses);
+                let accumulator = self.accumulator(&configuration);
+                accumulator.losses.add_report(folder, run, step, &losses);
             }
             Entry::Match {
                 configuration,
@@ -187,7 +190,7 @@ impl Collector {
                     opponent,
                     score: MatchScore { wins, losses },
                 };
-                self.heap(&configuration).add_match(job, pairing);
+                self.accumulator(&configuration).add_match(job, pairing);
             }
         }
     }
@@ -211,7 +214,7 @@ fn is_manifest(path: &Path) -> bool {
     text.starts_with('{') && text.contains("\"weights\"") && text.contains("\"encoder\"")
 }
 
-impl Heap {
+impl Accumulator {
     /// Adds a match. Runs of the same job play the same games, so only the longest run is kept.
     fn add_match(&mut self, job: Option<JobId>, pairing: Pairing<String>) {
         let known = job.and_then(|job| self.played.get(&job));
@@ -244,8 +247,8 @@ impl Heap {
         let calibration: Vec<_> = self
             .classes
             .iter()
-            .filter(|(_, _, count)| *count >= CLASS_MIN)
-            .map(|&(sum, wins, count)| CalibrationClass {
+            .filter(|(_, _, count)| *count >= BIN_SAMPLES_MIN)
+            .map(|&(sum, wins, count)| CalibrationBin {
                 expected: sum / count as f64,
                 won: wins / count as f64,
                 count,
@@ -256,7 +259,7 @@ impl Heap {
             configuration,
             games: self.lengths.len() as u64,
             moves_mean: moves as f64 / self.lengths.len().max(1) as f64,
-            lengths: classes_of(&self.lengths),
+            lengths: histogram(&self.lengths),
             networks: self.networks,
             matches: self.pairings.len() as u64,
             losses: self.losses.ranked(),
@@ -267,7 +270,7 @@ impl Heap {
     }
 }
 
-fn classes_of(lengths: &[usize]) -> Vec<(f64, f64, u64)> {
+fn histogram(lengths: &[usize]) -> Vec<(f64, f64, u64)> {
     let (Some(least), Some(most)) = (lengths.iter().min(), lengths.iter().max()) else {
         return Vec::new();
     };
@@ -284,10 +287,9 @@ fn classes_of(lengths: &[usize]) -> Vec<(f64, f64, u64)> {
     counts.into_iter().enumerate().map(class).collect()
 }
 
-fn calibration_error(classes: &[CalibrationClass]) -> f64 {
+fn calibration_error(classes: &[CalibrationBin]) -> f64 {
     let count: u64 = classes.iter().map(|class| class.count).sum();
-    let distance =
-        |class: &CalibrationClass| class.count as f64 * (class.expected - class.won).abs();
+    let distance = |class: &CalibrationBin| class.count as f64 * (class.expected - class.won).abs();
     classes.iter().map(distance).sum::<f64>() / count.max(1) as f64
 }
 
@@ -325,11 +327,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_fall_into_classes_that_cover_them() {
-        assert!(classes_of(&[]).is_empty());
-        assert_eq!(classes_of(&[7, 7]), [(7.0, 8.0, 2)]);
+    fn histogram_covers_all_lengths() {
+        assert!(histogram(&[]).is_empty());
+        assert_eq!(histogram(&[7, 7]), [(7.0, 8.0, 2)]);
         let lengths: Vec<usize> = (100..300).collect();
-        let classes = classes_of(&lengths);
+        let classes = histogram(&lengths);
         assert_eq!(classes.iter().map(|class| class.2).sum::<u64>(), 200);
         assert_eq!((classes[0].0, classes[classes.len() - 1].1), (100.0, 300.0));
     }
@@ -337,7 +339,7 @@ mod tests {
     /// Accurate predictions give an error of 0, and confidently wrong predictions an error of 1.
     #[test]
     fn calibration_compares_expectations_with_winners() {
-        let class = |expected, won, count| CalibrationClass {
+        let class = |expected, won, count| CalibrationBin {
             expected,
             won,
             count,
@@ -357,14 +359,14 @@ mod tests {
     /// A resumed or repeated match counts once. Matches with different job ids, or with none, count separately.
     #[test]
     fn the_same_games_count_once() {
-        let mut heap = Heap::default();
+        let mut accumulator = Accumulator::default();
         let mut add = |job: Option<u64>, wins, losses| {
             let pairing = Pairing {
                 player: "a".to_owned(),
                 opponent: "random".to_owned(),
                 score: MatchScore { wins, losses },
             };
-            heap.add_match(job.map(JobId), pairing);
+            accumulator.add_match(job.map(JobId), pairing);
         };
         add(Some(1), 2, 2);
         add(Some(1), 8, 2);
@@ -372,12 +374,12 @@ mod tests {
         add(Some(2), 5, 5);
         add(None, 1, 1);
         add(None, 1, 1);
-        let facts = heap.facts("hex8_2p".to_owned());
+        let facts = accumulator.facts("hex8_2p".to_owned());
         assert_eq!((facts.matches, facts.ratings[0].games), (4, 24));
     }
 
     #[test]
-    fn ratings_are_over_random_where_it_played() {
+    fn random_player_anchors_the_ratings() {
         let pairing = |player: &str, opponent: &str, wins, losses| Pairing {
             player: player.to_owned(),
             opponent: opponent.to_owned(),

@@ -124,7 +124,7 @@ mod tests {
 
     /// Each run gets its own curve, even within one folder. A repeated step is one point.
     #[test]
-    fn every_training_has_its_line() {
+    fn each_run_has_its_own_curve() {
         let mut trainings = Trainings::default();
         let mut report = |folder, run, step, policy| {
             let losses = [("policy".to_owned(), policy), ("aux".to_owned(), 9.0)];

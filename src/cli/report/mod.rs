@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::Exit;
-use crate::cli::common::output::{data, json, table, talk};
+use crate::cli::common::output::{eprint_line, json, print_line, table};
 use charts::{Axes, ReportChart, Series, Spread};
 use collect::{Collected, ConfigurationFacts, RatedPlayer};
 use losses::HEADS;
@@ -77,7 +77,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         drawings.extend(draw(facts, &out)?);
     }
     for problem in &unreadable {
-        talk(&format!("left out: {problem}"));
+        eprint_line(&format!("left out: {problem}"));
     }
     let report = Report {
         configurations,
@@ -89,19 +89,19 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     } else {
         report.configurations.iter().for_each(print);
         for drawing in &report.drawings {
-            data(&drawing.display().to_string());
+            print_line(&drawing.display().to_string());
         }
     }
     Ok(Exit::of(report.unreadable.is_empty()))
 }
 
 fn print(facts: &ConfigurationFacts) {
-    data(&format!(
+    print_line(&format!(
         "{}: {} games, {:.1} moves on average, {} networks, {} matches",
         facts.configuration, facts.games, facts.moves_mean, facts.networks, facts.matches
     ));
     if !facts.calibration.is_empty() {
-        data(&format!(
+        print_line(&format!(
             "  values are off by {:.3} on average (how often a player won, against what its search expected)",
             facts.calibration_error
         ));

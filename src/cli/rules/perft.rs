@@ -6,7 +6,7 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, per
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::output::{data, json, table};
+use crate::cli::common::output::{json, print_line, table};
 
 /// Options of `rules perft`.
 #[derive(Debug, Args)]
@@ -96,7 +96,7 @@ fn print(counts: &PerftCounts, divide: bool) {
         let row = |first: &FirstMove| vec![first.notation.clone(), first.sequences.to_string()];
         table(&["MOVE", "SEQUENCES"], counts.first_moves.iter().map(row));
     }
-    data(&format!(
+    print_line(&format!(
         "{}, {} moves: {} sequences",
         counts.configuration, counts.depth, counts.sequences
     ));

@@ -11,8 +11,8 @@ use riftmesh_rules::record::RecordedGame;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::cli::common::json_text::{JsonMistake, parse, parts};
-use crate::cli::common::text_file::text_of;
+use crate::cli::common::json_text::{JsonTextError, parse, parts};
+use crate::cli::common::text_file::decode_text;
 use crate::cli::local::files::files;
 
 /// The maximum line length. A game on the largest board takes a few megabytes.
@@ -38,7 +38,7 @@ pub struct GameText {
     /// The number of the game's first line, starting at 1.
     line: usize,
     /// The game's JSON, or the position of invalid UTF-8.
-    text: Result<String, JsonMistake>,
+    text: Result<String, JsonTextError>,
 }
 
 /// Reads the games of a file on demand.
@@ -74,7 +74,7 @@ impl RecordFile {
     /// Fails if the file cannot be read as text.
     pub fn read(file: impl Read + 'static) -> anyhow::Result<Self> {
         let mut lines = Lines {
-            text: text_of(file)?,
+            text: decode_text(file)?,
             number: 0,
         };
         let Some(first) = lines.next_line()? else {
@@ -148,9 +148,9 @@ impl GameText {
     ///
     /// # Errors
     /// Fails if the text is not a recorded game. The position is relative to the file.
-    pub fn parse(&self) -> Result<RecordedGame, JsonMistake> {
+    pub fn parse(&self) -> Result<RecordedGame, JsonTextError> {
         let text = self.text.as_ref().map_err(Clone::clone)?;
-        parse(text).map_err(|mistake| JsonMistake {
+        parse(text).map_err(|mistake| JsonTextError {
             line: mistake.line + self.line - 1,
             ..mistake
         })
@@ -205,7 +205,7 @@ impl Lines {
 }
 
 /// Creates an error at the first invalid UTF-8 byte. The bytes start on `line`.
-fn not_text(error: &FromUtf8Error, line: usize) -> JsonMistake {
+fn not_text(error: &FromUtf8Error, line: usize) -> JsonTextError {
     let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
     let line = line + before.iter().filter(|byte| **byte == b'\n').count();
     let column = 1 + before
@@ -213,7 +213,7 @@ fn not_text(error: &FromUtf8Error, line: usize) -> JsonMistake {
         .rev()
         .take_while(|byte| **byte != b'\n')
         .count();
-    JsonMistake {
+    JsonTextError {
         line,
         column,
         cause: "this is not UTF-8 text".to_owned(),
@@ -229,7 +229,7 @@ pub fn is_record_file(path: &Path) -> bool {
     }
     let start = || {
         let mut start = Vec::new();
-        let text = text_of(File::open(path)?)?;
+        let text = decode_text(File::open(path)?)?;
         text.take(START_BYTES).read_to_end(&mut start)?;
         Ok::<_, std::io::Error>(start)
     };

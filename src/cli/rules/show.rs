@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::records::read_game;
 use crate::cli::Exit;
-use crate::cli::common::output::{data, ink, json, table};
+use crate::cli::common::output::{ink, json, print_line, table};
 
 /// The prefix of a position's canonical text.
 const TEXT_START: &str = "RR1;";
@@ -72,8 +72,8 @@ pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
         })?;
         return Ok(Exit::Ok);
     }
-    data(diagram.draw(ink()).trim_end());
-    data(&text);
+    print_line(diagram.draw(ink()).trim_end());
+    print_line(&text);
     if args.legal {
         let rows = legal
             .into_iter()

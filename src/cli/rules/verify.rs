@@ -15,8 +15,8 @@ use serde::Serialize;
 
 use super::records::{GameText, GameTexts, RecordFile, record_files};
 use crate::cli::Exit;
-use crate::cli::common::json_text::{self, JsonMistake};
-use crate::cli::common::output::{Colour, data, ink, json, paint, table, talk};
+use crate::cli::common::json_text::{self, JsonTextError};
+use crate::cli::common::output::{Colour, eprint_line, ink, json, paint, print_line, table};
 
 /// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
@@ -186,7 +186,7 @@ impl Verification {
     fn add_game(
         &mut self,
         path: &Path,
-        result: Result<Result<VerifiedGame, Mismatch>, JsonMistake>,
+        result: Result<Result<VerifiedGame, Mismatch>, JsonTextError>,
     ) {
         let verified = match result {
             Ok(verified) => verified,
@@ -263,16 +263,16 @@ fn print(found: &Verification) {
         }),
     );
     if let Some(divergence) = &found.first_divergence {
-        divergence.lines().iter().for_each(|line| data(line));
+        divergence.lines().iter().for_each(|line| print_line(line));
     }
     for file in &found.empty_files {
-        talk(&format!("no games in {}", file.display()));
+        eprint_line(&format!("no games in {}", file.display()));
     }
     for mismatch in &found.first_mismatches {
-        data(&paint(Colour::Red, mismatch));
+        print_line(&paint(Colour::Red, mismatch));
     }
     for problem in &found.first_unreadable {
-        data(&paint(Colour::Red, &format!("cannot be read: {problem}")));
+        print_line(&paint(Colour::Red, &format!("cannot be read: {problem}")));
     }
     let colour = match found.mismatches + found.unreadable {
         0 => Colour::Green,
@@ -282,7 +282,7 @@ fn print(found: &Verification) {
     if found.unreadable > 0 {
         verdict.push_str(&format!(", {} that cannot be read", found.unreadable));
     }
-    data(&format!(
+    print_line(&format!(
         "{} files, {} games, {} moves, {} decisions, {} single-move cases, {}",
         found.files,
         found.games,

@@ -32,9 +32,9 @@ fn games() -> String {
 }
 
 /// A temporary folder of input files.
-struct Desk(tempfile::TempDir);
+struct TempFiles(tempfile::TempDir);
 
-impl Desk {
+impl TempFiles {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -54,7 +54,7 @@ impl Desk {
 /// The result does not depend on the file's name, encoding or compression.
 #[test]
 fn the_contents_of_a_file_decide_how_it_is_read() {
-    let desk = Desk::new();
+    let temp = TempFiles::new();
     let text = games();
     let lines: Vec<_> = text.lines().collect();
     let wide = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
@@ -83,7 +83,7 @@ fn the_contents_of_a_file_decide_how_it_is_read() {
         ),
     ];
     for (name, contents) in saved {
-        let found = desk.verify(name, contents);
+        let found = temp.verify(name, contents);
         let counts = (found.games, found.moves, found.mismatches, found.unreadable);
         assert_eq!(
             counts,
@@ -92,17 +92,17 @@ fn the_contents_of_a_file_decide_how_it_is_read() {
             found.first_unreadable
         );
     }
-    let all = verify(&[desk.0.path().to_owned()]).unwrap();
+    let all = verify(&[temp.0.path().to_owned()]).unwrap();
     assert_eq!((all.files, all.games), (11, 22), "a folder has them all");
 }
 
 /// An unreadable line says nothing about the rules, so it is counted separately.
 #[test]
-fn a_line_that_cannot_be_read_is_no_mismatch() {
-    let desk = Desk::new();
+fn unreadable_line_is_not_a_mismatch() {
+    let temp = TempFiles::new();
     let text = games();
     let end = text.find('\n').unwrap();
-    let comma = desk.verify("comma.jsonl", text.replacen('\n', ",\n", 1));
+    let comma = temp.verify("comma.jsonl", text.replacen('\n', ",\n", 1));
     assert_eq!((comma.games, comma.mismatches, comma.unreadable), (1, 0, 1));
     let said = &comma.first_unreadable[0];
     let place = format!(
@@ -111,12 +111,12 @@ fn a_line_that_cannot_be_read_is_no_mismatch() {
     );
     assert!(said.ends_with(&place), "{said}");
 
-    let cut = desk.verify("cut.jsonl", &text[..text.len() - 100]);
+    let cut = temp.verify("cut.jsonl", &text[..text.len() - 100]);
     assert_eq!((cut.games, cut.mismatches, cut.unreadable), (1, 0, 1));
     assert!(cut.first_unreadable[0].contains(": line 2, column "));
 
     let latin = [b"\n{\"id\": \"gr\xfcn\"}\n", text.as_bytes()].concat();
-    let latin = desk.verify("latin.jsonl", latin);
+    let latin = temp.verify("latin.jsonl", latin);
     assert_eq!((latin.games, latin.unreadable), (2, 1));
     let said = &latin.first_unreadable[0];
     assert!(
@@ -125,29 +125,29 @@ fn a_line_that_cannot_be_read_is_no_mismatch() {
     );
 
     let other = text.replacen("\"n_plies\":20", "\"n_plies\":21", 1);
-    let other = desk.verify("other.jsonl", other);
+    let other = temp.verify("other.jsonl", other);
     assert_eq!((other.games, other.mismatches, other.unreadable), (2, 1, 0));
 }
 
 /// A failed export leaves an empty file, which must not pass verification silently.
 #[test]
-fn a_file_without_games_is_named() {
-    let desk = Desk::new();
-    let empty = desk.file("empty.jsonl", "\n");
+fn empty_file_is_reported() {
+    let temp = TempFiles::new();
+    let empty = temp.file("empty.jsonl", "\n");
     let error = verify(std::slice::from_ref(&empty))
         .unwrap_err()
         .to_string();
     assert_eq!(error, format!("no games in {}", empty.display()));
-    let error = verify(&[desk.0.path().join("nowhere")]).unwrap_err();
+    let error = verify(&[temp.0.path().join("nowhere")]).unwrap_err();
     assert!(error.to_string().starts_with("there is no file"), "{error}");
-    let full = desk.file("full.jsonl", games());
+    let full = temp.file("full.jsonl", games());
     let both = verify(&[empty.clone(), full]).unwrap();
     assert_eq!((both.games, &both.empty_files[..]), (2, &[empty][..]));
 }
 
 #[test]
-fn single_move_cases_are_told_from_games() {
-    let desk = Desk::new();
+fn single_move_cases_are_detected_by_content() {
+    let temp = TempFiles::new();
     let state = r#"{"board": {"type": "square8", "stacks": {}, "markers": {}, "collapsedSpaces": {}},
         "players": [{"ringsInHand": 18, "eliminatedRings": 0}, {"ringsInHand": 18, "eliminatedRings": 0}],
         "currentPlayer": 1, "currentPhase": "ring_placement"}"#;
@@ -159,7 +159,7 @@ fn single_move_cases_are_told_from_games() {
     };
     let cases = format!("{{\"vectors\": [{}, {}]}}", case(1), case(2));
     for text in [cases.replace('\n', " "), cases] {
-        let found = desk.verify("cases.txt", text);
+        let found = temp.verify("cases.txt", text);
         assert_eq!((found.cases, found.mismatches, found.unreadable), (1, 1, 0));
         let said = &found.first_mismatches[0];
         assert!(
@@ -167,7 +167,7 @@ fn single_move_cases_are_told_from_games() {
             "{said}"
         );
     }
-    let wrong = desk.verify("cases.json", "{\"vectors\": [\n{\"id\": 7}]}");
+    let wrong = temp.verify("cases.json", "{\"vectors\": [\n{\"id\": 7}]}");
     assert_eq!((wrong.mismatches, wrong.unreadable), (0, 1));
     assert!(wrong.first_unreadable[0].contains("line 2, column 2: `vectors.id`: invalid type"));
 }

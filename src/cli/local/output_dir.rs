@@ -9,7 +9,7 @@ use riftmesh_base::{BlobHash, JobId, Seed};
 use riftmesh_learning::checkpoint::Manifest;
 
 use crate::cli::model::files::ModelFiles;
-use crate::interrupt::undivided;
+use crate::interrupt::uninterruptible;
 use riftmesh_node::job::run::{JobOutcome, Left, Pause};
 use riftmesh_node::job::save::{PAUSE, latest_pause, write_pause};
 use riftmesh_node::job::wire::Made;
@@ -21,33 +21,33 @@ pub const MANIFEST: &str = "manifest";
 
 /// The output folder of one training run.
 #[derive(Debug)]
-pub struct NetworkPlace {
+pub struct TrainingOutputDir {
     out: PathBuf,
     /// The run's working directory, with its checkpoints. It is named after the job, so that runs do not collide.
-    desk: PathBuf,
+    work_dir: PathBuf,
     seed: Seed,
     parent: Option<BlobHash>,
 }
 
-impl NetworkPlace {
+impl TrainingOutputDir {
     /// Describes the folder `out` for the training `job`, which has the seed `seed` and starts from `parent`.
     pub fn new(out: &Path, job: JobId, seed: Seed, parent: Option<BlobHash>) -> Self {
         Self {
             out: out.to_owned(),
-            desk: out.join(job.to_string()),
+            work_dir: out.join(job.to_string()),
             seed,
             parent,
         }
     }
 
     /// Returns the run's working directory.
-    pub fn desk(&self) -> &Path {
-        &self.desk
+    pub fn work_dir(&self) -> &Path {
+        &self.work_dir
     }
 
     /// Returns the checkpoint to resume from, if the run was interrupted.
     pub fn pause(&self) -> Option<PathBuf> {
-        latest_pause(&self.desk)
+        latest_pause(&self.work_dir)
     }
 
     /// Returns the manifest in the folder, if this run produced it.
@@ -79,12 +79,12 @@ impl NetworkPlace {
     ///
     /// # Errors
     /// Fails if a write fails. The folder is then unchanged, and the run can resume from its last checkpoint.
-    pub fn settle(&self, outcome: JobOutcome) -> anyhow::Result<Made> {
+    pub fn store_outcome(&self, outcome: JobOutcome) -> anyhow::Result<Made> {
         let mut made = outcome.made;
-        let is_through = match outcome.left {
+        let is_finished = match outcome.left {
             Left::Nothing => true,
             Left::Rest(Pause::Training(pause)) => {
-                write_pause(&pause, self.desk.join(PAUSE))?;
+                write_pause(&pause, self.work_dir.join(PAUSE))?;
                 if self.check(false).is_err() {
                     return Ok(made);
                 }
@@ -93,7 +93,7 @@ impl NetworkPlace {
             // No training step was taken.
             Left::Rest(Pause::Games(_)) | Left::All => return Ok(made),
         };
-        put(&self.desk, &self.out)?;
+        move_network(&self.work_dir, &self.out)?;
         if let Made::Model {
             weights, manifest, ..
         } = &mut made
@@ -101,9 +101,9 @@ impl NetworkPlace {
             *weights = self.out.join(WEIGHTS);
             *manifest = self.out.join(MANIFEST);
         }
-        if is_through {
-            fs::remove_dir_all(&self.desk)
-                .with_context(|| format!("cannot remove {}", self.desk.display()))?;
+        if is_finished {
+            fs::remove_dir_all(&self.work_dir)
+                .with_context(|| format!("cannot remove {}", self.work_dir.display()))?;
         }
         Ok(made)
     }
@@ -129,8 +129,8 @@ pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Fails if a rename fails.
-pub fn put(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub fn move_network(from: &Path, to: &Path) -> anyhow::Result<()> {
     let rename = |name: &str| fs::rename(from.join(name), to.join(name));
-    undivided(|| rename(WEIGHTS).and_then(|()| rename(MANIFEST)))
+    uninterruptible(|| rename(WEIGHTS).and_then(|()| rename(MANIFEST)))
         .with_context(|| format!("cannot put the network into {}", to.display()))
 }

@@ -7,16 +7,16 @@ use clap::{Arg, Command};
 /// Returns `variable` for clap's `env`, or `None` if it is set but blank, so that a blank value counts as unset.
 pub fn unless_empty(variable: &'static str) -> Option<&'static str> {
     let value = std::env::var_os(variable);
-    says_something(value.as_deref()).then_some(variable)
+    is_not_blank(value.as_deref()).then_some(variable)
 }
 
-fn says_something(value: Option<&OsStr>) -> bool {
+fn is_not_blank(value: Option<&OsStr>) -> bool {
     value.is_none_or(|value| !value.to_string_lossy().trim().is_empty())
 }
 
 /// Removes whitespace and empty items from comma-separated options: `a, b,` becomes `a,b`. An option with an empty list
 /// is dropped.
-pub fn tidy_lists(root: &Command, typed: Vec<OsString>) -> Vec<OsString> {
+pub fn normalize_lists(root: &Command, typed: Vec<OsString>) -> Vec<OsString> {
     let mut command = root;
     let mut tidy = Vec::with_capacity(typed.len());
     let mut typed = typed.into_iter();
@@ -79,7 +79,7 @@ mod tests {
 
     fn tidied(line: &[&str]) -> Vec<String> {
         let typed = line.iter().map(OsString::from).collect();
-        let tidy = tidy_lists(&Cli::command(), typed).into_iter();
+        let tidy = normalize_lists(&Cli::command(), typed).into_iter();
         tidy.map(|word| word.into_string().unwrap()).collect()
     }
 
@@ -110,10 +110,10 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_variable_says_nothing() {
-        assert!(says_something(None));
-        assert!(says_something(Some(OsStr::new("riftmesh-join-1"))));
-        assert!(!says_something(Some(OsStr::new(""))));
-        assert!(!says_something(Some(OsStr::new(" "))));
+    fn blank_variable_counts_as_unset() {
+        assert!(is_not_blank(None));
+        assert!(is_not_blank(Some(OsStr::new("riftmesh-join-1"))));
+        assert!(!is_not_blank(Some(OsStr::new(""))));
+        assert!(!is_not_blank(Some(OsStr::new(" "))));
     }
 }

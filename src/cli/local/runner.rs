@@ -13,9 +13,9 @@ use riftmesh_learning::checkpoint::Manifest;
 
 use super::LocalArgs;
 use super::bar::Bar;
-use super::place::NetworkPlace;
+use super::output_dir::TrainingOutputDir;
+use crate::cli::eprint_line;
 use crate::cli::model::files::{ModelFiles, read_manifest};
-use crate::cli::talk;
 use crate::interrupt::stop_flag;
 use riftmesh_api::payload::Payload;
 use riftmesh_node::job::run;
@@ -28,7 +28,7 @@ const OPTIMIZERS: &str = "optimizers";
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 
 /// Runs jobs in this process.
-pub struct LocalBench<'a> {
+pub struct LocalRunner<'a> {
     args: &'a LocalArgs,
     device: Backend,
     tuning: TrainTuning,
@@ -38,7 +38,7 @@ pub struct LocalBench<'a> {
     stop: Arc<AtomicBool>,
 }
 
-impl<'a> LocalBench<'a> {
+impl<'a> LocalRunner<'a> {
     /// Creates a runner for one configuration. From now on Ctrl-C stops the work instead of killing the process.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl<'a> LocalBench<'a> {
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
             stop: stop_flag(|| {
-                talk("stopping; finished work is kept (Ctrl-C again to exit immediately)")
+                eprint_line("stopping; finished work is kept (Ctrl-C again to exit immediately)")
             })?,
         })
     }
@@ -160,8 +160,8 @@ impl<'a> LocalBench<'a> {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Runs a job with its files in `out` and reports progress to `say`. An interrupted run of the same job is resumed.
-    /// A trained network replaces an existing network; see [`NetworkPlace::check`].
+    /// Runs a job with its files in `out` and reports progress to `listener`. An interrupted run of the same job is resumed.
+    /// A trained network replaces an existing network; see [`TrainingOutputDir::check`].
     ///
     /// # Errors
     /// Returns the job's error.
@@ -171,20 +171,21 @@ impl<'a> LocalBench<'a> {
         payload: Payload,
         champion: Option<BlobHash>,
         out: &Path,
-        say: &mut dyn run::JobListener,
+        listener: &mut dyn run::JobListener,
     ) -> anyhow::Result<Made> {
         let seed = payload.job_seed(job);
         let (place, resume) = match &payload {
             Payload::Selfplay { .. } => (None, latest_games(out)),
             Payload::Train(order) => {
-                let place = NetworkPlace::new(out, job, seed, order.parent);
+                let place = TrainingOutputDir::new(out, job, seed, order.parent);
                 let pause = place.pause();
                 (Some(place), pause)
             }
             Payload::Evaluate { .. } => (None, None),
         };
-        let desk = place.as_ref().map_or(out, NetworkPlace::desk);
-        fs::create_dir_all(desk).with_context(|| format!("cannot make {}", desk.display()))?;
+        let work_dir = place.as_ref().map_or(out, TrainingOutputDir::work_dir);
+        fs::create_dir_all(work_dir)
+            .with_context(|| format!("cannot make {}", work_dir.display()))?;
         let assignment = Assignment {
             job,
             configuration: self.configuration.clone(),
@@ -195,15 +196,15 @@ impl<'a> LocalBench<'a> {
             manifests: self.manifests.clone(),
             missing: BTreeSet::new(),
             resume,
-            out: desk.to_owned(),
+            out: work_dir.to_owned(),
             optimizers: out.join(OPTIMIZERS),
             device: self.device.to_string(),
             save_every: Some(SAVE_EVERY),
         };
-        let outcome = run::run_tuned(&assignment, self.tuning, say, &self.stop);
+        let outcome = run::run_tuned(&assignment, self.tuning, listener, &self.stop);
         let outcome = outcome.map_err(|error| error.error)?;
         match place {
-            Some(place) => place.settle(outcome),
+            Some(place) => place.store_outcome(outcome),
             // Self-play resumes from the segment alone, so there is nothing else to keep.
             None => Ok(outcome.made),
         }
@@ -226,8 +227,8 @@ impl<'a> LocalBench<'a> {
                 let (bar, payload, out) = (&bar, payload.clone(), out.clone());
                 let job = *job;
                 scope.spawn(move || {
-                    let mut say = |advance: run::Advance| bar.advance(number, advance);
-                    self.run(job, payload, champion, &out, &mut say)
+                    let mut listener = |advance: run::Advance| bar.advance(number, advance);
+                    self.run(job, payload, champion, &out, &mut listener)
                 })
             };
             let handles: Vec<_> = jobs.iter().enumerate().map(start).collect();
@@ -273,8 +274,8 @@ mod tests {
     }
 
     /// Creates a runner that installs no signal handlers.
-    fn bench(args: &LocalArgs) -> LocalBench<'_> {
-        LocalBench {
+    fn runner(args: &LocalArgs) -> LocalRunner<'_> {
+        LocalRunner {
             args,
             device: Backend::Cpu,
             tuning: TrainTuning::default(),
@@ -285,10 +286,10 @@ mod tests {
         }
     }
 
-    fn games(bench: &LocalBench<'_>, out: &Path) -> (PathBuf, u32) {
+    fn games(runner: &LocalRunner<'_>, out: &Path) -> (PathBuf, u32) {
         let payload = Payload::Selfplay {
             beginner: Beginner::Heuristic,
-            seed: bench.seed(),
+            seed: runner.seed(),
             games: 5,
             simulations: 2,
             full_percent: 100,
@@ -297,9 +298,9 @@ mod tests {
             temperature: None,
             progress_percent: 0,
         };
-        let job = bench.job(&payload, 0, None);
-        let mut say = |_: run::Advance| {};
-        match bench.run(job, payload, None, out, &mut say).unwrap() {
+        let job = runner.job(&payload, 0, None);
+        let mut listener = |_: run::Advance| {};
+        match runner.run(job, payload, None, out, &mut listener).unwrap() {
             Made::Segment { file, earlier, .. } => (file, earlier),
             other => panic!("{other:?}"),
         }
@@ -307,15 +308,15 @@ mod tests {
 
     /// A rerun plays only the missing games, whether or not the interrupted run closed its segment.
     #[test]
-    fn self_play_goes_on_when_it_is_repeated() {
-        let (desk, args) = (tempfile::tempdir().unwrap(), args());
-        let (desk, bench) = (desk.path(), bench(&args));
-        let (whole, earlier) = games(&bench, &desk.join("whole"));
+    fn interrupted_self_play_resumes() {
+        let (work_dir, args) = (tempfile::tempdir().unwrap(), args());
+        let (work_dir, runner) = (work_dir.path(), runner(&args));
+        let (whole, earlier) = games(&runner, &work_dir.join("whole"));
         assert_eq!(earlier, 0);
         let whole = Segment::read(&whole).unwrap();
         let part = |name: &str, count: usize| {
-            fs::create_dir_all(desk.join(name)).unwrap();
-            let file = desk.join(name).join("games.segment");
+            fs::create_dir_all(work_dir.join(name)).unwrap();
+            let file = work_dir.join(name).join("games.segment");
             let mut writer = SegmentWriter::create(&file, &whole.header).unwrap();
             whole.games[..count]
                 .iter()
@@ -326,7 +327,7 @@ mod tests {
         part("killed", 1).finish().unwrap();
         drop(part("killed", 3));
         for (name, had) in [("stopped", 2), ("killed", 3), ("whole", 5)] {
-            let (file, earlier) = games(&bench, &desk.join(name));
+            let (file, earlier) = games(&runner, &work_dir.join(name));
             assert_eq!(earlier, had, "{name}");
             let mut games = Segment::read(&file).unwrap().games;
             games.sort_by_key(|game| game.number);
@@ -339,14 +340,14 @@ mod tests {
     /// Resumed training produces the same network as uninterrupted training. A different learning rate starts a new
     /// run, which replaces the existing network only once it completes.
     #[test]
-    fn training_goes_on_when_it_is_repeated() {
-        let (desk, args) = (tempfile::tempdir().unwrap(), args());
-        let (desk, mut bench) = (desk.path(), bench(&args));
-        let (file, _) = games(&bench, &desk.join("games"));
-        let segment = bench.add_file(&file).unwrap();
-        let train = |bench: &LocalBench<'_>, out: &str, stop: Stop| {
+    fn interrupted_training_resumes() {
+        let (work_dir, args) = (tempfile::tempdir().unwrap(), args());
+        let (work_dir, mut runner) = (work_dir.path(), runner(&args));
+        let (file, _) = games(&runner, &work_dir.join("games"));
+        let segment = runner.add_file(&file).unwrap();
+        let train = |runner: &LocalRunner<'_>, out: &str, stop: Stop| {
             let payload = Payload::Train(TrainOrder {
-                seed: bench.seed(),
+                seed: runner.seed(),
                 shape: NetShape::Tiny,
                 parent: None,
                 segments: vec![segment],
@@ -354,12 +355,12 @@ mod tests {
                 batch: 8,
                 rows: 0,
             });
-            bench.stop.store(stop == Stop::AtOnce, Ordering::Relaxed);
+            runner.stop.store(stop == Stop::AtOnce, Ordering::Relaxed);
             // The first report comes after twenty steps.
-            let mut say =
-                |_: run::Advance| bench.stop.store(stop != Stop::Never, Ordering::Relaxed);
-            let job = bench.job(&payload, 0, None);
-            match bench.run(job, payload, None, &desk.join(out), &mut say) {
+            let mut listener =
+                |_: run::Advance| runner.stop.store(stop != Stop::Never, Ordering::Relaxed);
+            let job = runner.job(&payload, 0, None);
+            match runner.run(job, payload, None, &work_dir.join(out), &mut listener) {
                 Ok(Made::Model {
                     weights,
                     steps,
@@ -370,29 +371,29 @@ mod tests {
             }
         };
         let paused = || {
-            let folders = fs::read_dir(desk.join("part")).unwrap().flatten();
+            let folders = fs::read_dir(work_dir.join("part")).unwrap().flatten();
             folders
                 .filter(|one| one.path().join(PAUSE).exists())
                 .count()
         };
-        let kept = || fs::read(desk.join("part/weights")).unwrap();
-        let whole = train(&bench, "whole", Stop::Never);
-        let part = train(&bench, "part", Stop::Reported);
+        let kept = || fs::read(work_dir.join("part/weights")).unwrap();
+        let whole = train(&runner, "whole", Stop::Never);
+        let part = train(&runner, "part", Stop::Reported);
         assert_eq!((part.1, part.2, paused()), (20, 0, 1));
         assert!(kept() == part.0, "the network as it was then is not there");
-        let rest = train(&bench, "part", Stop::Never);
+        let rest = train(&runner, "part", Stop::Never);
         assert_eq!((rest.1, rest.2, paused()), (30, 20, 0));
         assert!(rest.0 == whole.0, "the weights differ");
-        bench.tune(TrainTuning {
+        runner.tune(TrainTuning {
             rate: Some(1e-3),
             window_rows: None,
         });
         for (stop, steps) in [(Stop::AtOnce, 0), (Stop::Reported, 20)] {
-            let other = train(&bench, "part", stop);
+            let other = train(&runner, "part", stop);
             assert_eq!((other.1, other.2), (steps, 0));
             assert!(kept() == whole.0, "replaced after {steps} steps of 30");
         }
-        let other = train(&bench, "part", Stop::Never);
+        let other = train(&runner, "part", Stop::Never);
         assert_eq!((other.1, other.2), (30, 20));
         assert!(other.0 != whole.0, "the learning rate changed nothing");
         assert!(kept() == other.0, "the new network is not there");
