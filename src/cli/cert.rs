@@ -101,25 +101,43 @@ Exit codes: 0 done or aborted, 1 refused or not done in time (run it again to re
 /// Runs a `cert` command.
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
     match command {
-        CertCommand::Show { ask } => ask_and_print(
-            &ask,
-            "/v1/certificate",
-            |certificate: &CertificateAnswer| print_own(certificate),
-            |_| Exit::Ok,
-        ),
-        CertCommand::List { ask } => ask_and_print(
-            &ask,
-            "/v1/certificates",
-            |known: &CertificatesAnswer| print_known(known),
-            |_| Exit::Ok,
-        ),
+        CertCommand::Show { ask } => run_show(&ask),
+        CertCommand::List { ask } => run_list(&ask),
         CertCommand::Renew { ask } => renew(&ask),
-        CertCommand::Revoke { node, reason, ask } => {
-            let done = format!("{node} is trusted no more");
-            order(&ask, Order::RevokeCertificate { node, reason }, |_| done)
-        }
-        CertCommand::RotateCa(args) => rotate(&args).or_else(|error| Ok(report_failure(&error))),
+        CertCommand::Revoke { node, reason, ask } => run_revoke(node, reason, &ask),
+        CertCommand::RotateCa(args) => run_rotate_ca(&args),
     }
+}
+
+/// Runs `cert show`.
+fn run_show(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/certificate",
+        |certificate: &CertificateAnswer| print_own(certificate),
+        |_| Exit::Ok,
+    )
+}
+
+/// Runs `cert list`.
+fn run_list(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/certificates",
+        |known: &CertificatesAnswer| print_known(known),
+        |_| Exit::Ok,
+    )
+}
+
+/// Runs `cert revoke`.
+fn run_revoke(node: NodeId, reason: String, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    let done = format!("{node} is trusted no more");
+    order(ask, Order::RevokeCertificate { node, reason }, |_| done)
+}
+
+/// Runs `cert rotate-ca`.
+fn run_rotate_ca(args: &RotateArgs) -> anyhow::Result<Exit> {
+    rotate(args).or_else(|error| Ok(report_failure(&error)))
 }
 
 fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {

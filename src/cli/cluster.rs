@@ -37,8 +37,13 @@ Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node a
 pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
     match command {
         ClusterCommand::Create { out } => create(out),
-        ClusterCommand::Upgrade { ask } => order(ask, Order::RaiseLevel, outcome_text),
+        ClusterCommand::Upgrade { ask } => run_upgrade(ask),
     }
+}
+
+/// Runs `cluster upgrade`.
+fn run_upgrade(ask: &OrderArgs) -> anyhow::Result<Exit> {
+    order(ask, Order::RaiseLevel, outcome_text)
 }
 
 fn create(out: &Path) -> anyhow::Result<Exit> {

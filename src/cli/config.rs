@@ -94,12 +94,7 @@ pub struct WriteArgs {
 /// Runs a `config` command.
 pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
     match command {
-        ConfigCommand::Get { key: None, ask } => ask_and_print(
-            &ask,
-            "/v1/settings",
-            |settings: &Vec<SettingAnswer>| print_settings(settings),
-            |_| Exit::Ok,
-        ),
+        ConfigCommand::Get { key: None, ask } => run_all(&ask),
         ConfigCommand::Get {
             key: Some(key),
             ask,
@@ -111,16 +106,29 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
             ask,
         } => set(key, Some(value), &write, &ask),
         ConfigCommand::Unset { key, write, ask } => set(key, None, &write, &ask),
-        ConfigCommand::History { key, ask } => {
-            let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
-            ask_and_print(
-                &ask,
-                &format!("/v1/settings/changes{of}"),
-                |changes: &Vec<SettingChangeAnswer>| print_changes(changes),
-                |_| Exit::Ok,
-            )
-        }
+        ConfigCommand::History { key, ask } => run_history(key, &ask),
     }
+}
+
+/// Runs `config get` without a key.
+fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/settings",
+        |settings: &Vec<SettingAnswer>| print_settings(settings),
+        |_| Exit::Ok,
+    )
+}
+
+/// Runs `config history`.
+fn run_history(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
+    ask_and_print(
+        ask,
+        &format!("/v1/settings/changes{of}"),
+        |changes: &Vec<SettingChangeAnswer>| print_changes(changes),
+        |_| Exit::Ok,
+    )
 }
 
 /// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.

@@ -56,33 +56,39 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
             segments: given,
             out,
             json: as_json,
-        } => {
-            let segments = segments(given)?;
-            check_folder(out)?;
-            let summary = run_export(&segments, out)?;
-            if *as_json {
-                json(&summary)?;
-            } else {
-                print_export(&summary, out);
-            }
-            Ok(Exit::Ok)
-        }
+        } => run_export(given, out, *as_json),
         DataCommand::Inspect {
             segments: given,
             json: as_json,
-        } => {
-            let found = segments(given)?
-                .iter()
-                .map(|path| inspect(path))
-                .collect::<Vec<_>>();
-            if *as_json {
-                json(&found)?;
-            } else {
-                found.iter().for_each(Inspection::print);
-            }
-            Ok(Exit::of(found.iter().all(Inspection::is_good)))
-        }
+        } => run_inspect(given, *as_json),
     }
+}
+
+/// Runs `data export`.
+fn run_export(given: &[PathBuf], out: &Path, as_json: bool) -> anyhow::Result<Exit> {
+    let segments = segments(given)?;
+    check_folder(out)?;
+    let summary = export_with_progress(&segments, out)?;
+    if as_json {
+        json(&summary)?;
+    } else {
+        print_export(&summary, out);
+    }
+    Ok(Exit::Ok)
+}
+
+/// Runs `data inspect`.
+fn run_inspect(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
+    let found = segments(given)?
+        .iter()
+        .map(|path| inspect(path))
+        .collect::<Vec<_>>();
+    if as_json {
+        json(&found)?;
+    } else {
+        found.iter().for_each(Inspection::print);
+    }
+    Ok(Exit::of(found.iter().all(Inspection::is_good)))
 }
 
 /// Checks up front that the folder of `out` exists, because an export may take long and writes only at the end.
@@ -95,7 +101,7 @@ fn check_folder(out: &Path) -> anyhow::Result<()> {
     })
 }
 
-fn run_export(segments: &[PathBuf], out: &Path) -> anyhow::Result<ExportSummary> {
+fn export_with_progress(segments: &[PathBuf], out: &Path) -> anyhow::Result<ExportSummary> {
     let stop = stop_flag(|| eprint_line("stopping; the archive is not kept"))?;
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} rows, {per_sec}, {eta} left")?;
     let bar = ProgressBar::new(0).with_style(style);

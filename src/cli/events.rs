@@ -37,6 +37,10 @@ Exit codes: 0 the count was reached, 1 the node ended the stream or keeps no sta
 /// Runs an `events` command.
 pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
     let EventsCommand::Tail { after, count, ask } = command;
+    tail(*after, *count, ask)
+}
+
+fn tail(after: Option<u64>, count: Option<u64>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let path = match after {
         Some(after) => format!("/v1/events?after={after}"),
         None => "/v1/events".to_owned(),

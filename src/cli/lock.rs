@@ -62,36 +62,52 @@ Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 out
 /// Runs a `lock` command.
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
-        LockCommand::List { ask } => ask_and_print(
-            &ask,
-            "/v1/locks",
-            |locks: &Vec<LockRecord>| print_locks(locks),
-            |_| Exit::Ok,
-        ),
+        LockCommand::List { ask } => run_list(&ask),
         LockCommand::Acquire {
             name,
             by,
             duration,
             ask,
-        } => {
-            let verb = LockVerb::Acquire {
-                name,
-                owner: by,
-                ttl: duration.into(),
-            };
-            order(&ask, Order::Lock(verb), |answer| match answer.reply {
-                // Print only the token, because scripts must pass it to every later command about the lock.
-                Reply::Locked { token, .. } => token.to_string(),
-                _ => answer.said.clone(),
-            })
-        }
-        LockCommand::Release { name, token, ask } => {
-            let token = token.parse()?;
-            let done = format!("{name} is free");
-            let verb = LockVerb::Release { name, token };
-            order(&ask, Order::Lock(verb), |_| done)
-        }
+        } => run_acquire(name, by, duration, &ask),
+        LockCommand::Release { name, token, ask } => run_release(name, &token, &ask),
     }
+}
+
+/// Runs `lock list`.
+fn run_list(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/locks",
+        |locks: &Vec<LockRecord>| print_locks(locks),
+        |_| Exit::Ok,
+    )
+}
+
+/// Runs `lock acquire`.
+fn run_acquire(
+    name: String,
+    by: String,
+    duration: Duration,
+    ask: &OrderArgs,
+) -> anyhow::Result<Exit> {
+    let verb = LockVerb::Acquire {
+        name,
+        owner: by,
+        ttl: duration.into(),
+    };
+    order(ask, Order::Lock(verb), |answer| match answer.reply {
+        // Print only the token, because scripts must pass it to every later command about the lock.
+        Reply::Locked { token, .. } => token.to_string(),
+        _ => answer.said.clone(),
+    })
+}
+
+/// Runs `lock release`.
+fn run_release(name: String, token: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    let token = token.parse()?;
+    let done = format!("{name} is free");
+    let verb = LockVerb::Release { name, token };
+    order(ask, Order::Lock(verb), |_| done)
 }
 
 fn print_locks(locks: &[LockRecord]) {

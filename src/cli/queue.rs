@@ -61,23 +61,42 @@ Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 /// Runs a `queue` command.
 pub fn run(command: &QueueCommand) -> anyhow::Result<Exit> {
     match command {
-        QueueCommand::Status { ask } => ask_and_print(ask, "/v1/queue", print_queue, |_| Exit::Ok),
+        QueueCommand::Status { ask } => run_status(ask),
         QueueCommand::Share {
             tenant,
             weight,
             jobs,
             slots,
             ask,
-        } => {
-            let share = TenantShare {
-                weight: *weight,
-                jobs_live_max: *jobs,
-                slots_max: *slots,
-            };
-            set(tenant, Some(share), ask)
-        }
-        QueueCommand::Unshare { tenant, ask } => set(tenant, None, ask),
+        } => run_share(tenant, *weight, *jobs, *slots, ask),
+        QueueCommand::Unshare { tenant, ask } => run_unshare(tenant, ask),
     }
+}
+
+/// Runs `queue status`.
+fn run_status(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, "/v1/queue", print_queue, |_| Exit::Ok)
+}
+
+/// Runs `queue share`.
+fn run_share(
+    tenant: &str,
+    weight: u16,
+    jobs: Option<u32>,
+    slots: Option<u32>,
+    ask: &OrderArgs,
+) -> anyhow::Result<Exit> {
+    let share = TenantShare {
+        weight,
+        jobs_live_max: jobs,
+        slots_max: slots,
+    };
+    set(tenant, Some(share), ask)
+}
+
+/// Runs `queue unshare`.
+fn run_unshare(tenant: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    set(tenant, None, ask)
 }
 
 fn set(tenant: &str, share: Option<TenantShare>, ask: &OrderArgs) -> anyhow::Result<Exit> {

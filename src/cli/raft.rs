@@ -86,34 +86,57 @@ pub struct ChangeArgs {
 /// Runs a `raft` command.
 pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
     match command {
-        RaftCommand::Status(ask) => ask_and_print(ask, "/v1/raft", print_status, health),
-        RaftCommand::AddLearner(args) => change(args, |found| {
-            let (node, address) = found.to_add()?;
-            Ok(MemberOrder::AddLearner { node, address })
-        }),
-        RaftCommand::AddVoter(args) => change(args, |found| {
-            let (node, address) = found.to_add()?;
-            Ok(MemberOrder::AddVoter { node, address })
-        }),
-        RaftCommand::RemoveVoter(args) => change(args, |found| {
-            found.check_unambiguous()?;
-            Ok(MemberOrder::Remove { node: found.node })
-        }),
+        RaftCommand::Status(ask) => run_status(ask),
+        RaftCommand::AddLearner(args) => run_add_learner(args),
+        RaftCommand::AddVoter(args) => run_add_voter(args),
+        RaftCommand::RemoveVoter(args) => run_remove_voter(args),
         RaftCommand::TransferLeader { node, ask } => transfer(node.as_deref(), ask),
-        RaftCommand::Snapshot(ask) => {
-            match Asker::new(&ask.addr).post::<SnapshotAnswer>("/v1/raft/snapshot", &()) {
-                Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
-                Ok(envelope) => {
-                    let index = envelope.answer.index;
-                    print_line(&format!(
-                        "snapshot up to entry {index} on {}",
-                        envelope.name
-                    ));
-                    Ok(Exit::Ok)
-                }
-                Err(error) => Ok(report_failure(&error)),
-            }
+        RaftCommand::Snapshot(ask) => run_snapshot(ask),
+    }
+}
+
+/// Runs `raft status`.
+fn run_status(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, "/v1/raft", print_status, health)
+}
+
+/// Runs `raft add-learner`.
+fn run_add_learner(args: &ChangeArgs) -> anyhow::Result<Exit> {
+    change(args, |found| {
+        let (node, address) = found.to_add()?;
+        Ok(MemberOrder::AddLearner { node, address })
+    })
+}
+
+/// Runs `raft add-voter`.
+fn run_add_voter(args: &ChangeArgs) -> anyhow::Result<Exit> {
+    change(args, |found| {
+        let (node, address) = found.to_add()?;
+        Ok(MemberOrder::AddVoter { node, address })
+    })
+}
+
+/// Runs `raft remove-voter`.
+fn run_remove_voter(args: &ChangeArgs) -> anyhow::Result<Exit> {
+    change(args, |found| {
+        found.check_unambiguous()?;
+        Ok(MemberOrder::Remove { node: found.node })
+    })
+}
+
+/// Runs `raft snapshot`.
+fn run_snapshot(ask: &AskArgs) -> anyhow::Result<Exit> {
+    match Asker::new(&ask.addr).post::<SnapshotAnswer>("/v1/raft/snapshot", &()) {
+        Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
+        Ok(envelope) => {
+            let index = envelope.answer.index;
+            print_line(&format!(
+                "snapshot up to entry {index} on {}",
+                envelope.name
+            ));
+            Ok(Exit::Ok)
         }
+        Err(error) => Ok(report_failure(&error)),
     }
 }
 

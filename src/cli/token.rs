@@ -93,17 +93,25 @@ pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
             life,
             ask,
         } => create(uses, life, &ask),
-        TokenCommand::List { ask } => ask_and_print(
-            &ask,
-            "/v1/tokens",
-            |tokens: &Vec<JoinTokenView>| print_tokens(tokens),
-            |_| Exit::Ok,
-        ),
-        TokenCommand::Revoke { id, ask } => {
-            let done = format!("nobody joins with token {id} any more");
-            order(&ask, Order::RevokeToken(id), |_| done)
-        }
+        TokenCommand::List { ask } => run_list(&ask),
+        TokenCommand::Revoke { id, ask } => run_revoke(id, &ask),
     }
+}
+
+/// Runs `token list`.
+fn run_list(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/tokens",
+        |tokens: &Vec<JoinTokenView>| print_tokens(tokens),
+        |_| Exit::Ok,
+    )
+}
+
+/// Runs `token revoke`.
+fn run_revoke(id: JoinTokenId, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    let done = format!("nobody joins with token {id} any more");
+    order(ask, Order::RevokeToken(id), |_| done)
 }
 
 /// Creates a token. The secret is generated here and only written to stdout; the cluster receives its hash.

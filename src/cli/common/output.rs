@@ -15,7 +15,7 @@ use riftmesh_api::answers::Envelope;
 /// The first error from writing to stdout. Once it is set, further output is dropped.
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
-/// Writes a line to stdout. [`finish`] reports any write error when the program ends.
+/// Writes a line to stdout. An error is kept for [`write_error`] and reported when the program ends.
 pub fn print_line(line: &str) {
     let line = escape_for_terminal(line, io::stdout().is_terminal());
     write(&format!("{line}\n"));
@@ -63,6 +63,11 @@ pub fn is_open() -> bool {
     STDOUT_ERROR.get().is_none()
 }
 
+/// Returns the first error from writing to stdout, if any.
+pub fn write_error() -> Option<&'static io::Error> {
+    STDOUT_ERROR.get()
+}
+
 /// Records the result of a write to stdout.
 pub fn record_write(outcome: io::Result<()>) {
     if let Err(error) = outcome {
@@ -75,7 +80,7 @@ pub fn record_write(outcome: io::Result<()>) {
 /// `head`, is not a failure.
 pub fn finish(exit: Exit) -> Exit {
     record_write(io::stdout().flush());
-    let lost = STDOUT_ERROR.get();
+    let lost = write_error();
     let Some(error) = lost.filter(|error| error.kind() != ErrorKind::BrokenPipe) else {
         return exit;
     };

@@ -119,27 +119,50 @@ impl From<KindArg> for JobKind {
 pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::List(args) => list::run(&args),
-        JobCommand::Show { id, ask } => {
-            ask_and_print(&ask, &format!("/v1/jobs/{id}"), show::print, |_| Exit::Ok)
-        }
+        JobCommand::Show { id, ask } => run_show(id, &ask),
         JobCommand::History(args) => self::history::run(&args),
         JobCommand::Submit(args) => self::submit::run(*args),
-        JobCommand::Cancel(args) => change(&args, Order::CancelJob, |id| {
-            format!("{id} is cancelled, or will be as soon as its worker has stopped")
-        }),
-        JobCommand::Retry(args) => change(&args, Order::RetryJob, |id| {
-            format!("{id} will be tried again")
-        }),
-        JobCommand::Release(args) => change(&args, Order::TakeJobBack, |id| {
-            format!("{id} was taken from its holder")
-        }),
+        JobCommand::Cancel(args) => run_cancel(&args),
+        JobCommand::Retry(args) => run_retry(&args),
+        JobCommand::Release(args) => run_release(&args),
         JobCommand::Watch { ids, ask } => watch(&ids, &ask),
-        JobCommand::Exec => Ok(if riftmesh_node::job::exec::run() {
-            Exit::Ok
-        } else {
-            Exit::Failed
-        }),
+        JobCommand::Exec => run_exec(),
     }
+}
+
+/// Runs `job show`.
+fn run_show(id: JobId, ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, &format!("/v1/jobs/{id}"), show::print, |_| Exit::Ok)
+}
+
+/// Runs `job cancel`.
+fn run_cancel(args: &JobsArgs) -> anyhow::Result<Exit> {
+    change(args, Order::CancelJob, |id| {
+        format!("{id} is cancelled, or will be as soon as its worker has stopped")
+    })
+}
+
+/// Runs `job retry`.
+fn run_retry(args: &JobsArgs) -> anyhow::Result<Exit> {
+    change(args, Order::RetryJob, |id| {
+        format!("{id} will be tried again")
+    })
+}
+
+/// Runs `job release`.
+fn run_release(args: &JobsArgs) -> anyhow::Result<Exit> {
+    change(args, Order::TakeJobBack, |id| {
+        format!("{id} was taken from its holder")
+    })
+}
+
+/// Runs `job exec`.
+fn run_exec() -> anyhow::Result<Exit> {
+    Ok(if riftmesh_node::job::exec::run() {
+        Exit::Ok
+    } else {
+        Exit::Failed
+    })
 }
 
 /// Sends one order per job. Continues after a refusal, but stops at the first order that gets no response.

@@ -215,8 +215,8 @@ impl<'a> MatchContext<'a> {
         opponent: &PlayerArg,
         number: u64,
     ) -> anyhow::Result<MatchResult> {
-        let candidate = player.resolve(&mut self.runner)?;
-        let against = opponent.resolve(&mut self.runner)?;
+        let candidate = player.resolve(|path| self.runner.add_model(path))?;
+        let against = opponent.resolve(|path| self.runner.add_model(path))?;
         let begin = Instant::now();
         let players = Configuration::try_from(self.runner.configuration())?.players();
         let chance = seating(&candidate, &against).chance(players);

@@ -4,12 +4,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use riftmesh_base::EngineMix;
+use riftmesh_base::{BlobHash, EngineMix};
 use riftmesh_learning::engine::Play;
 use riftmesh_search::parse_budget;
 use riftmesh_statemachine::job::Player;
-
-use super::runner::LocalRunner;
 
 /// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
@@ -129,16 +127,19 @@ impl PlayerArg {
         self.identity == PlayerIdentity::Random
     }
 
-    /// Converts to the [`Player`] used in jobs, and adds a model's files to the runner's inputs.
+    /// Converts to the [`Player`] used in jobs. `add_model` registers a model's files and returns its hash.
     ///
     /// # Errors
     /// Fails if the model does not exist.
-    pub fn resolve(&self, runner: &mut LocalRunner<'_>) -> anyhow::Result<Player> {
+    pub fn resolve(
+        &self,
+        add_model: impl FnOnce(&Path) -> anyhow::Result<BlobHash>,
+    ) -> anyhow::Result<Player> {
         let model = match self.identity()? {
             PlayerIdentity::Random => return Ok(Player::Random),
             PlayerIdentity::Heuristic => return Ok(Player::Heuristic),
             PlayerIdentity::Untrained => None,
-            PlayerIdentity::Model(path) => Some(runner.add_model(path)?),
+            PlayerIdentity::Model(path) => Some(add_model(path)?),
         };
         Ok(Player::new(model, self.engines, self.simulations))
     }

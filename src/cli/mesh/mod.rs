@@ -112,22 +112,28 @@ pub struct PingArgs {
 /// Runs a `mesh` command.
 pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
     match command {
-        MeshCommand::Ping(args) => {
-            exit_when_stdout_closes()?;
-            ping(args).or_else(|error| Ok(report_failure(&error)))
-        }
+        MeshCommand::Ping(args) => run_ping(args),
         MeshCommand::Events {
             follow,
             node,
             count,
             ask,
         } => events(*follow, node.as_deref(), *count, ask),
-        MeshCommand::Timing(ask) => {
-            ask_and_print(ask, "/v1/mesh/timing", print_timing, |_| Exit::Ok)
-        }
+        MeshCommand::Timing(ask) => run_timing(ask),
         MeshCommand::Leave { force, ask } => leave(*force, ask),
         MeshCommand::Testify(args) => testify::run(args),
     }
+}
+
+/// Runs `mesh ping`.
+fn run_ping(args: &PingArgs) -> anyhow::Result<Exit> {
+    exit_when_stdout_closes()?;
+    ping(args).or_else(|error| Ok(report_failure(&error)))
+}
+
+/// Runs `mesh timing`.
+fn run_timing(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, "/v1/mesh/timing", print_timing, |_| Exit::Ok)
 }
 
 /// The output of `mesh ping --json`.

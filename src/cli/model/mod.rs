@@ -148,55 +148,79 @@ Exit codes: 0 done, 1 refused: the match results are insufficient, or the champi
 /// Runs a `model` command.
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
-        ModelCommand::List { ask } => ask_and_print(
-            ask,
-            "/v1/models",
-            |models: &Vec<ModelAnswer>| print_models(models),
-            |_| Exit::Ok,
-        ),
-        ModelCommand::Show { model, ask } => match model_path(&Asker::new(&ask.addr), model) {
-            Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
-            Err(error) => Ok(report_failure(&error)),
-        },
-        ModelCommand::Lineage { model, ask } => match model_path(&Asker::new(&ask.addr), model) {
-            Ok(place) => ask_and_print(
-                ask,
-                &format!("{place}/lineage"),
-                |models: &Vec<ModelAnswer>| print_models(models),
-                |_| Exit::Ok,
-            ),
-            Err(error) => Ok(report_failure(&error)),
-        },
+        ModelCommand::List { ask } => run_list(ask),
+        ModelCommand::Show { model, ask } => run_show(model, ask),
+        ModelCommand::Lineage { model, ask } => run_lineage(model, ask),
         ModelCommand::Import { path, weights, ask } => import::run(ask, path, weights.as_deref()),
         ModelCommand::Export { model, out, ask } => export::run(ask, model, out),
-        ModelCommand::Promote { model, ask } => {
-            decide(ask, model, |model, expected| Order::JudgeModel {
-                configuration: model.configuration.clone(),
-                model: model.entry.record.hash,
-                expected,
-            })
-        }
-        ModelCommand::Reject { model, reason, ask } => {
-            decide(ask, model, |model, _| Order::RejectModel {
-                configuration: model.configuration.clone(),
-                model: model.entry.record.hash,
-                reason: reason.clone(),
-            })
-        }
+        ModelCommand::Promote { model, ask } => run_promote(model, ask),
+        ModelCommand::Reject { model, reason, ask } => run_reject(model, reason, ask),
         ModelCommand::Inspect {
             path,
             weights,
             json,
         } => inspect::run(path, weights.as_deref(), *json),
-        ModelCommand::Rollback { model, reason, ask } => {
-            decide(ask, model, |model, expected| Order::RollBackModel {
-                configuration: model.configuration.clone(),
-                model: model.entry.record.hash,
-                expected,
-                reason: reason.clone(),
-            })
-        }
+        ModelCommand::Rollback { model, reason, ask } => run_rollback(model, reason, ask),
     }
+}
+
+/// Runs `model list`.
+fn run_list(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/models",
+        |models: &Vec<ModelAnswer>| print_models(models),
+        |_| Exit::Ok,
+    )
+}
+
+/// Runs `model show`.
+fn run_show(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
+    match model_path(&Asker::new(&ask.addr), model) {
+        Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
+        Err(error) => Ok(report_failure(&error)),
+    }
+}
+
+/// Runs `model lineage`.
+fn run_lineage(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
+    match model_path(&Asker::new(&ask.addr), model) {
+        Ok(place) => ask_and_print(
+            ask,
+            &format!("{place}/lineage"),
+            |models: &Vec<ModelAnswer>| print_models(models),
+            |_| Exit::Ok,
+        ),
+        Err(error) => Ok(report_failure(&error)),
+    }
+}
+
+/// Runs `model promote`.
+fn run_promote(model: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, expected| Order::JudgeModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        expected,
+    })
+}
+
+/// Runs `model reject`.
+fn run_reject(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, _| Order::RejectModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        reason: reason.to_owned(),
+    })
+}
+
+/// Runs `model rollback`.
+fn run_rollback(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    decide(ask, model, |model, expected| Order::RollBackModel {
+        configuration: model.configuration.clone(),
+        model: model.entry.record.hash,
+        expected,
+        reason: reason.to_owned(),
+    })
 }
 
 /// Returns the API path of the model `wanted`. Nodes accept numbers and hashes; the aliases `champion` and `latest` are

@@ -317,19 +317,22 @@ fn find_devices(cuda: &[String]) -> anyhow::Result<()> {
 /// Runs a `node` command.
 pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {
     match command {
-        NodeCommand::Run(args) => {
-            let lifeline = args.lifeline;
-            let config = args.check()?;
-            find_devices(&config.cuda)?;
-            riftmesh_node::run(config, lifeline)?;
-            Ok(Exit::Ok)
-        }
+        NodeCommand::Run(args) => run_run(*args),
         NodeCommand::List(args) => manage::list(&args),
         NodeCommand::Show(args) => manage::show(&args),
         NodeCommand::Drain(args) => manage::drain(&args),
         NodeCommand::Undrain(args) => manage::undrain(&args),
         NodeCommand::Retire(args) => manage::retire(&args),
     }
+}
+
+/// Runs `node run`.
+fn run_run(args: RunArgs) -> anyhow::Result<Exit> {
+    let lifeline = args.lifeline;
+    let config = args.check()?;
+    find_devices(&config.cuda)?;
+    riftmesh_node::run(config, lifeline)?;
+    Ok(Exit::Ok)
 }
 
 impl RunArgs {
