@@ -6,6 +6,7 @@
 
 pub mod cli;
 mod interrupt;
+mod output;
 mod up;
 
 pub use riftmesh_api::{answers, client, dates, history, orders};

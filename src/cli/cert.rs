@@ -3,19 +3,19 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::rotation::RotationPhase;
 
-use super::status::ask_and_print;
-use super::token::relative_time;
-use super::up::parse_duration;
-use super::{AskArgs, Exit};
 use crate::cli::common::order::{OrderArgs, order, report_failure, send_order};
-use crate::cli::common::output::{eprint_line, json, print_freshness, print_line, table};
-use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope};
-use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::orders::Order;
+use crate::cli::status::ask_and_print;
+use crate::cli::token::relative_time;
+use crate::cli::up::parse_duration;
+use crate::cli::{AskArgs, Exit};
+use crate::output::{eprint_line, json, print_freshness, print_line, table};
 
 /// The interval at which a rotation's progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -299,10 +299,10 @@ fn print_known(known: &CertificatesAnswer) {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_api::answers::RotationAnswer;
     use riftmesh_base::{BlobHash, Millis};
 
     use super::*;
-    use riftmesh_api::answers::RotationAnswer;
 
     /// The progress line names the phase and the nodes still awaited.
     #[test]

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-
-use super::Exit;
-use crate::cli::common::order::{OrderArgs, order, outcome_text};
-use crate::cli::common::output::eprint_line;
 use riftmesh_api::orders::Order;
+
+use crate::cli::Exit;
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
+use crate::output::eprint_line;
 
 /// The `cluster` family.
 #[derive(Debug, Subcommand)]

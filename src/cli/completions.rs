@@ -3,8 +3,8 @@
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
 
-use super::Exit;
-use crate::cli::common::output::print_line;
+use crate::cli::Exit;
+use crate::output::print_line;
 
 /// Options of `completions`.
 #[derive(Debug, Args)]

@@ -1,17 +1,17 @@
 //! `config`: reads and writes cluster-wide settings.
 
 use clap::{Args, Subcommand};
-use riftmesh_statemachine::lock::LockGuard;
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
-
-use super::status::{ask_and_print, percent_encode};
-use super::{AskArgs, Exit};
-use crate::cli::common::dates::format_date;
-use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
-use crate::cli::common::output::{eprint_line, json, print_line, source, table};
 use riftmesh_api::answers::{Envelope, SettingAnswer, SettingChangeAnswer};
 use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
+use riftmesh_statemachine::lock::LockGuard;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::status::{ask_and_print, percent_encode};
+use crate::cli::{AskArgs, Exit};
+use crate::output::{eprint_line, json, print_line, source, table};
 
 /// The `config` family.
 #[derive(Debug, Subcommand)]

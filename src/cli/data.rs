@@ -10,14 +10,14 @@ use riftmesh_learning::gates::{DataGate, GameFlag};
 use riftmesh_learning::record::SegmentHeader;
 use riftmesh_learning::replay::Reject;
 use riftmesh_learning::segment::Segment;
+use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
 
-use super::Exit;
-use crate::cli::common::output::{eprint_line, json, print_line, table};
+use crate::cli::Exit;
 use crate::cli::local::files::segments;
 use crate::interrupt::stop_flag;
-use riftmesh_node::job::run::REVISION;
+use crate::output::{eprint_line, json, print_line, table};
 
 /// The `data` family.
 #[derive(Debug, Subcommand)]

@@ -3,13 +3,13 @@
 use std::io::BufRead;
 
 use clap::Subcommand;
-
-use super::{AskArgs, Exit};
-use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{eprint_line, is_open, print_line};
-use crate::interrupt::exit_when_stdout_closes;
 use riftmesh_api::answers::EventLine;
 use riftmesh_api::client::Asker;
+
+use crate::cli::common::order::report_failure;
+use crate::cli::{AskArgs, Exit};
+use crate::interrupt::exit_when_stdout_closes;
+use crate::output::{eprint_line, is_open, print_line};
 
 /// The `events` family.
 #[derive(Debug, Subcommand)]

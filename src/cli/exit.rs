@@ -1,8 +1,11 @@
 //! The exit codes, in one place; `--help` quotes them.
 
+use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
 use riftmesh_api::answers::Health;
+
+use crate::output::{eprint_line, record_write, write_error};
 
 /// The list of exit codes in `riftmesh --help`.
 pub const EXIT_CODES_HELP: &str = "\
@@ -58,5 +61,20 @@ impl From<Health> for Exit {
             Health::Degraded => Self::Failed,
             Health::NoQuorum => Self::NoQuorum,
         }
+    }
+}
+
+/// Flushes stdout and returns the final exit code: success becomes failure if output was lost. A broken pipe, as with
+/// `head`, is not a failure.
+pub fn finish(exit: Exit) -> Exit {
+    record_write(io::stdout().flush());
+    let lost = write_error();
+    let Some(error) = lost.filter(|error| error.kind() != ErrorKind::BrokenPipe) else {
+        return exit;
+    };
+    eprint_line(&format!("error: cannot write to stdout: {error}"));
+    match exit {
+        Exit::Ok => Exit::Failed,
+        worse => worse,
     }
 }

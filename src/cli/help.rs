@@ -2,8 +2,8 @@
 
 use clap::{Parser, Subcommand};
 
-use super::common::output::{eprint_line, record_write};
-use super::{Cli, Command, Exit, exit};
+use crate::cli::{Cli, Command, Exit, exit};
+use crate::output::{eprint_line, record_write};
 
 /// Printed for `riftmesh` without a command.
 const WELCOME: &str = "\

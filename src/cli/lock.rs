@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use riftmesh_api::orders::Order;
 use riftmesh_statemachine::lock::{LockRecord, LockVerb};
 use riftmesh_statemachine::reply::Reply;
 
-use super::status::ask_and_print;
-use super::up::parse_duration;
-use super::{AskArgs, Exit};
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::output::table;
-use riftmesh_api::orders::Order;
+use crate::cli::status::ask_and_print;
+use crate::cli::up::parse_duration;
+use crate::cli::{AskArgs, Exit};
+use crate::output::table;
 
 /// The `lock` family.
 #[derive(Debug, Subcommand)]

@@ -34,10 +34,10 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_storage::caught::is_caught;
 
-use common::address::{AddressParser, LOCAL_NODES};
-pub(crate) use common::output::{count, eprint_line, fit, is_ansi_terminal, print_line, write};
+use self::common::address::{AddressParser, LOCAL_NODES};
+use crate::output::eprint_line;
+
 pub use exit::Exit;
-pub(crate) use status::{leader_line, rating};
 
 /// A self-play training cluster for RingRift in one binary.
 #[derive(Debug, Parser)]
@@ -169,7 +169,7 @@ pub fn main() -> Exit {
             print(panic);
         }
     }));
-    common::output::finish(parse_and_run())
+    exit::finish(parse_and_run())
 }
 
 fn parse_and_run() -> Exit {

@@ -1,14 +1,14 @@
 //! `queue`: shows the queue's load and sets the tenants' shares.
 
 use clap::Subcommand;
+use riftmesh_api::orders::Order;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::TenantShare;
 
-use super::status::ask_and_print;
-use super::{AskArgs, Exit};
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::output::{print_line, table};
-use riftmesh_api::orders::Order;
+use crate::cli::status::ask_and_print;
+use crate::cli::{AskArgs, Exit};
+use crate::output::{print_line, table};
 
 /// The `queue` family.
 #[derive(Debug, Subcommand)]

@@ -3,22 +3,23 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use riftmesh_base::{LogIndex, NodeId};
-use riftmesh_raft::{AutopilotReport, MemberOrder, MemberStatus, RaftRole, RaftStatus};
-use riftmesh_statemachine::roster::Role;
-
-use super::status::ask_and_print;
-use super::up::parse_duration;
-use super::{AskArgs, Exit};
-use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{Colour, age, eprint_line, json, paint, print_line, table};
 use riftmesh_api::answers::{
     Envelope, MemberAnswer, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer,
 };
 use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::{LogIndex, NodeId};
+use riftmesh_raft::{AutopilotReport, MemberOrder, MemberStatus, RaftRole, RaftStatus};
+use riftmesh_statemachine::roster::Role;
+
+use crate::cli::common::order::report_failure;
+use crate::cli::status::ask_and_print;
+use crate::cli::up::parse_duration;
+use crate::cli::{AskArgs, Exit};
+use crate::output::{Colour, age, eprint_line, json, paint, print_line, table};
 
 /// The interval at which an unfinished membership change is resent.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A voter that has not answered the leader for this long is missing.
 const SILENCE_MS: u64 = 10_000;
 

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use rand::RngExt;
+use riftmesh_api::client::Asker;
 use riftmesh_base::{BlobHash, HostAddress, LogIndex, NodeId, Term};
 use riftmesh_node::reach::own_address;
-use riftmesh_raft::epoch;
 use riftmesh_raft::recovery::{self, Holdings};
 use riftmesh_raft::saved::{FILE_BYTES_MAX, SavedFile, SavedOrigin};
-use riftmesh_raft::{RaftStore, inspect};
+use riftmesh_raft::{RaftStore, epoch, inspect};
 use riftmesh_statemachine::query::StateSummary;
 use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::format::is_content;
@@ -19,11 +19,10 @@ use riftmesh_storage::inspect::StoppedNode;
 use riftmesh_storage::{DataDir, durable};
 use serde::Serialize;
 
-use super::inspect::{megabytes, print_state_summary};
-use super::{AskArgs, Exit};
 use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{eprint_line, json, print_line};
-use riftmesh_api::client::Asker;
+use crate::cli::inspect::{megabytes, print_state_summary};
+use crate::cli::{AskArgs, Exit};
+use crate::output::{eprint_line, json, print_line};
 
 /// The `snapshot` family.
 #[derive(Debug, Subcommand)]

@@ -1,17 +1,16 @@
 //! `status`: shows the cluster's health, jobs and training progress.
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use super::{AskArgs, Exit};
-use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{
-    Colour, age, count, json, paint, print_freshness, print_line, table,
-};
 use riftmesh_api::answers::{
     Envelope, Health, LeaderAnswer, ProgressAnswer, QuorumAnswer, StatusAnswer,
 };
 use riftmesh_api::client::Asker;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cli::common::order::report_failure;
+use crate::cli::{AskArgs, Exit};
+use crate::output::status::{leader_line, quorum_line, rating};
+use crate::output::{Colour, age, count, json, paint, print_freshness, print_line, table};
 
 /// The examples in `status --help`.
 pub const STATUS_EXAMPLES: &str = "\
@@ -101,29 +100,6 @@ pub fn quorum(args: &AskArgs) -> anyhow::Result<Exit> {
     })
 }
 
-/// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
-pub fn leader_line(leader: &LeaderAnswer) -> String {
-    match (&leader.name, leader.confirmed) {
-        (Some(name), true) => format!(
-            "leader {} (term {}, quorum ack {}, {})",
-            paint(Colour::Bold, name),
-            leader.term,
-            age(leader.quorum_ack_ms),
-            paint(Colour::Green, "confirmed")
-        ),
-        (Some(name), false) => format!(
-            "leader {} ({name} is believed to lead term {}, quorum not confirmed)",
-            paint(Colour::Red, "unknown"),
-            leader.term
-        ),
-        (None, _) => format!(
-            "leader {} (term {})",
-            paint(Colour::Red, "unknown"),
-            leader.term
-        ),
-    }
-}
-
 fn print_status(status: &StatusAnswer) {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
@@ -182,30 +158,6 @@ fn progress_lines(progress: &ProgressAnswer) -> String {
         progress.rows,
         count(progress.verdicts.len(), "verdict"),
         count(promoted, "promotion")
-    )
-}
-
-/// Formats a rating, such as `+120 Elo`.
-pub fn rating(milli_elo: Option<i64>) -> String {
-    milli_elo.map_or_else(
-        || "unrated".to_owned(),
-        |rating| format!("{:+} Elo", rating / 1_000),
-    )
-}
-
-fn quorum_line(quorum: &QuorumAnswer) -> String {
-    let state = if quorum.confirmed {
-        paint(Colour::Green, "confirmed")
-    } else {
-        paint(Colour::Red, "not confirmed")
-    };
-    let tolerance = quorum
-        .failure_tolerance
-        .map_or_else(|| "unknown".to_owned(), |n| n.to_string());
-    format!(
-        "quorum {state}: {} of {} voters needed, {tolerance} may fail",
-        quorum.needed,
-        quorum.voters.len()
     )
 }
 

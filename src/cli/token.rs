@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::{Subcommand, ValueEnum};
+use riftmesh_api::answers::CertificateAnswer;
+use riftmesh_api::client::Asker;
+use riftmesh_api::orders::Order;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JoinTokenId, Millis, Role};
 use riftmesh_statemachine::trust::{JoinTokenView, NewToken};
 use riftmesh_transport::{JoinToken, TokenSecret};
 use serde::Serialize;
 
-use super::status::ask_and_print;
-use super::up::parse_duration;
-use super::{AskArgs, Exit};
 use crate::cli::common::order::{OrderArgs, order, report_failure, send_order};
-use crate::cli::common::output::{eprint_line, json, print_line, table};
-use riftmesh_api::answers::CertificateAnswer;
-use riftmesh_api::client::Asker;
-use riftmesh_api::orders::Order;
+use crate::cli::status::ask_and_print;
+use crate::cli::up::parse_duration;
+use crate::cli::{AskArgs, Exit};
+use crate::output::{eprint_line, json, print_line, table};
 
 /// The `token` family.
 #[derive(Debug, Subcommand)]

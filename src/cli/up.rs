@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::device::DeviceChoice;
-
-use super::Exit;
-use crate::up::{Until, UpOptions};
-pub(super) use riftmesh_base::duration::parse_duration;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::tuning::Tuning;
+
+use crate::cli::Exit;
+use crate::up::{Until, UpOptions};
+
+pub(super) use riftmesh_base::duration::parse_duration;
 
 /// Options of `up`. An omitted option keeps the value saved in the directory, if any, or else its default.
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use console::{measure_text_width, strip_ansi_codes};
 
-use crate::cli::fit;
+use crate::output::fit;
 
 /// The size of a terminal in characters.
 #[derive(Debug, Clone, Copy)]

@@ -8,17 +8,19 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::{ConfigurationName, Seed};
 use riftmesh_learning::device::{Backend, DeviceChoice};
-use serde::{Deserialize, Serialize};
-
-use super::{UpOptions, ports};
 use riftmesh_node::leader::settings::{LoopSettings, Preset};
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_storage::format::is_content;
+use serde::{Deserialize, Serialize};
+
+use super::{UpOptions, ports};
 
 /// The free disk space required to start.
 const FREE_BYTES_MIN: u64 = 512 << 20;
+
 /// The file that stores the layout and marks a directory as belonging to `up`.
 const MARKER: &str = "up.json";
+
 /// The temporary name of [`MARKER`] while it is written. A full disk may leave it behind.
 const MARKER_TEMPORARY: &str = "up.json.new";
 

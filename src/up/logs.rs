@@ -7,6 +7,7 @@ use std::time::Duration;
 
 /// The size above which a log is rotated. One old file is kept.
 const LOG_BYTES_MAX: u64 = 16 << 20;
+
 /// The interval between size checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

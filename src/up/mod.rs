@@ -17,21 +17,21 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_base::ConfigurationName;
-use riftmesh_learning::device::{Backend, DeviceChoice};
-
-use super::cli::{count, eprint_line, is_ansi_terminal};
-use super::interrupt::interrupts_or_stdout_closed;
-use layout::{NodeLayout, Prepared};
-use report::Report;
 use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
+use riftmesh_base::ConfigurationName;
+use riftmesh_learning::device::{Backend, DeviceChoice};
 use riftmesh_node::exit_evidence::Supervision;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_node::logging::LogSettings;
-use supervise::{NodeCommandLine, Notice, Supervised};
-use view::View;
+
+use self::layout::{NodeLayout, Prepared};
+use self::report::Report;
+use self::supervise::{NodeCommandLine, Notice, Supervised};
+use self::view::View;
+use crate::interrupt::interrupts_or_stdout_closed;
+use crate::output::{count, eprint_line, is_ansi_terminal};
 
 /// The maximum number of supervisor notices waiting to be shown.
 const NOTICES_MAX: usize = 64;

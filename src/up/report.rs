@@ -3,26 +3,30 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use riftmesh_api::answers::{MatchRequest, ProgressAnswer, StatusAnswer};
+use riftmesh_api::client::Asker;
+use riftmesh_api::orders::Order;
 use riftmesh_base::JobId;
 use riftmesh_learning::stats::MatchScore;
+use riftmesh_node::job::judge::seating;
+use riftmesh_node::leader::settings::LoopSettings;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobRecord, JobState, MatchRecord, Output, Player};
 
 use super::view::View;
-use riftmesh_api::answers::{MatchRequest, ProgressAnswer, StatusAnswer};
-use riftmesh_api::client::Asker;
-use riftmesh_api::orders::Order;
-use riftmesh_node::job::judge::seating;
-use riftmesh_node::leader::settings::LoopSettings;
 
 /// The number of games per match in the final report.
 const FINAL_GAMES: u32 = 200;
+
 /// The number of games in the early check.
 const EARLY_GAMES: u32 = 100;
+
 /// The time of the early check.
 const EARLY_AT: Duration = Duration::from_secs(300);
+
 /// The search budget at which the champion must meet its goal against random play.
 const STRONG_SIMULATIONS: u32 = 32;
+
 /// The final report gives up after this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 

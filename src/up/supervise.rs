@@ -11,13 +11,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-
 use riftmesh_node::exit_evidence::Supervision;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
+
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
+
 /// The backoff is reset after a node has run this long.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
+
 /// The time a node gets to shut down before it is killed.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
 

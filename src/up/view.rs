@@ -3,13 +3,16 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::block::{Block, TerminalSize};
-use crate::cli::{leader_line, print_line, rating, write};
 use riftmesh_api::answers::{ProgressAnswer, StatusAnswer};
 use riftmesh_base::Millis;
 
+use super::block::{Block, TerminalSize};
+use crate::output::status::{leader_line, rating};
+use crate::output::{print_line, write};
+
 /// The time window over which rates are measured.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
+
 /// The interval between status lines if stdout is not a terminal.
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
 

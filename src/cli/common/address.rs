@@ -6,7 +6,6 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Command, Error};
-
 use riftmesh_api::client::parse_addresses;
 
 /// The default addresses: those of `riftmesh up`, and of a node that was started by hand.

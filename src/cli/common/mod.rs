@@ -5,7 +5,6 @@ pub mod dates;
 pub mod json_text;
 pub mod normalize;
 pub mod order;
-pub mod output;
 pub mod text_file;
 
 #[cfg(test)]

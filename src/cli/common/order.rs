@@ -2,13 +2,13 @@
 
 use anyhow::ensure;
 use clap::Args;
-use serde::Serialize;
-
-use super::output::{eprint_line, json, print_line};
-use crate::cli::{AskArgs, Exit};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
+use serde::Serialize;
+
+use crate::cli::{AskArgs, Exit};
+use crate::output::{eprint_line, json, print_line};
 
 /// Options shared by all commands that send an order.
 #[derive(Debug, Clone, Args)]

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{NodeArgs, load_state, megabytes, open};
 use crate::cli::Exit;
-use crate::cli::common::output::{json, print_line};
+use crate::output::{json, print_line};
 
 /// The output of `inspect archive`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -52,6 +52,7 @@ struct BrokenBatch {
 const ADVICE_MISSING: &str = "start this voter: it fetches the batch from another one. If none has it, copy the file from \
                               a backup to where it should be; without it the jobs in it, and the proof of all before, \
                               are lost";
+
 const ADVICE_DAMAGED: &str = "move the file away and start this voter: it fetches the batch from another one. If none \
                               has it, copy the file from a backup";
 

@@ -12,8 +12,8 @@ use riftmesh_statemachine::query::StateSummary;
 use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
 use serde::Serialize;
 
-use super::Exit;
-use crate::cli::common::output::{json, print_line};
+use crate::cli::Exit;
+use crate::output::{json, print_line};
 
 /// The maximum number of bytes of entries to read at once.
 const READ_BYTES: usize = 8 << 20;

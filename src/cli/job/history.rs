@@ -1,17 +1,17 @@
 //! `job history`: lists finished jobs, page by page.
 
 use clap::Args;
+use riftmesh_api::answers::{Envelope, JobAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, HistoryQuery};
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 
 use super::KindArg;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{eprint_line, json, print_freshness, print_line, table_lines};
 use crate::cli::{AskArgs, Exit, parse_configuration};
-use riftmesh_api::answers::{Envelope, JobAnswer};
-use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, HistoryQuery};
+use crate::output::{eprint_line, json, print_freshness, print_line, table_lines};
 
 /// The examples in `job history --help`.
 pub const EXAMPLES: &str = "\

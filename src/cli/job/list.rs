@@ -1,17 +1,17 @@
 //! `job list`: lists the newest jobs.
 
 use clap::{Args, ValueEnum};
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::client::{AskError, Asker};
 use riftmesh_base::ConfigurationName;
 use riftmesh_statemachine::job::{JobPhase, JobRecord};
 
 use super::KindArg;
 use super::show::progress;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{eprint_line, json, print_freshness, table};
 use crate::cli::node::manage;
 use crate::cli::{AskArgs, Exit, parse_configuration};
-use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::{AskError, Asker};
+use crate::output::{eprint_line, json, print_freshness, table};
 
 /// The maximum number of jobs that a node returns in one list.
 pub const LISTED_MAX: u32 = 1_000;

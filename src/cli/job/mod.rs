@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::orders::Order;
 use riftmesh_base::JobId;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_statemachine::job::{JobKind, JobRecord, JobState};
@@ -16,13 +18,11 @@ use riftmesh_statemachine::job::{JobKind, JobRecord, JobState};
 use self::history::HistoryArgs;
 use self::list::{JobListArgs, LISTED_MAX};
 use self::submit::SubmitArgs;
-use super::status::ask_and_print;
-use super::{AskArgs, Exit};
 use crate::cli::common::order::{OrderArgs, order, report_failure};
-use crate::cli::common::output::{eprint_line, is_open, print_line};
+use crate::cli::status::ask_and_print;
+use crate::cli::{AskArgs, Exit};
 use crate::interrupt::exit_when_stdout_closes;
-use riftmesh_api::client::{AskError, Asker, CallFailure};
-use riftmesh_api::orders::Order;
+use crate::output::{eprint_line, is_open, print_line};
 
 /// The polling interval of `job watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -273,10 +273,10 @@ fn print_changes(jobs: &[JobRecord], before: &Seen, json: bool) -> anyhow::Resul
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use riftmesh_api::orders::OrderId;
 
     use super::*;
     use crate::cli::common::fake_node::fake_node as node;
-    use riftmesh_api::orders::OrderId;
 
     #[derive(Parser)]
     struct Line {

@@ -1,11 +1,11 @@
 //! `job show`: prints the details of one job.
 
+use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 
 use crate::cli::common::dates::format_date;
-use crate::cli::common::output::{print_line, wrapped};
-use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
+use crate::output::{print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;

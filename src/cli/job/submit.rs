@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::orders::{Order, OrderAnswer, check_jobs};
+use riftmesh_api::payload::Payload;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::check_job;
@@ -22,9 +25,6 @@ use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
 use crate::cli::common::text_file::decode_text;
 use crate::cli::up::parse_duration;
 use crate::cli::{AskArgs, Exit};
-use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::orders::{Order, OrderAnswer, check_jobs};
-use riftmesh_api::payload::Payload;
 
 /// The maximum size of a job file.
 const FILE_BYTES_MAX: u64 = 8 << 20;

@@ -3,7 +3,6 @@
 use std::sync::Mutex;
 
 use indicatif::{ProgressBar, ProgressStyle};
-
 use riftmesh_node::job::run::Advance;
 
 /// A progress bar for one or more concurrent jobs.

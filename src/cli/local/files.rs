@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_learning::segment::SEGMENT_MAGIC;
 
-use crate::cli::eprint_line;
+use crate::output::eprint_line;
 
 /// The maximum folder depth of a search.
 const DEPTH_MAX: usize = 8;
+
 /// The maximum number of files in one search.
 const FILES_MAX: usize = 200_000;
 

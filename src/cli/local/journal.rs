@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The journal's file name.
 pub const JOURNAL: &str = "journal.ndjson";
+
 /// Largest journal that is read.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 

@@ -5,10 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::ratings::{Pairing, rate};
 use riftmesh_learning::stats::MatchScore;
 use riftmesh_learning::{Backend, NetShape};
+use riftmesh_node::job::judge::seating;
+use riftmesh_node::job::wire::Made;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::Player;
 use serde::Serialize;
@@ -17,11 +20,8 @@ use super::LocalArgs;
 use super::journal::{Entry, Journal};
 use super::player::PlayerArg;
 use super::runner::LocalRunner;
-use crate::cli::common::output::{json, print_line, table};
 use crate::cli::{Exit, parse_configuration};
-use riftmesh_api::payload::Payload;
-use riftmesh_node::job::judge::seating;
-use riftmesh_node::job::wire::Made;
+use crate::output::{json, print_line, table};
 
 /// Settings that a match and a tournament share.
 #[derive(Debug, Args)]

@@ -11,14 +11,14 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_learning::device::{Backend, DeviceChoice, Precision};
 use riftmesh_learning::measure::{MeasuredNet, matrix_product};
 use riftmesh_learning::{NetShape, selfplay};
+use riftmesh_node::hardware;
+use riftmesh_node::job::run::{CONCURRENT, REVISION};
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
 use serde::Serialize;
 
-use crate::cli::common::output::{eprint_line, json, table};
 use crate::cli::{Exit, parse_configuration};
-use riftmesh_node::hardware;
-use riftmesh_node::job::run::{CONCURRENT, REVISION};
+use crate::output::{eprint_line, json, table};
 
 /// Returns the largest difference in logits, values or relative gradient that rounding can explain. With 16 bits,
 /// rounding alone moves a gradient by 1 % of its length.
@@ -31,6 +31,7 @@ fn disagreement_max(precision: Precision) -> f64 {
 
 /// The number of positions used for benchmarks and for comparing a GPU with the CPU.
 const POSITIONS: usize = 64;
+
 /// The number of positions for comparing the CPU with the reference implementation, which is about 100 times slower.
 const POSITIONS_DEFINED: usize = 16;
 

@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_base::{BlobHash, JobId, Seed};
 use riftmesh_learning::checkpoint::Manifest;
-
-use crate::cli::model::files::ModelFiles;
-use crate::interrupt::uninterruptible;
 use riftmesh_node::job::run::{JobOutcome, Left, Pause};
 use riftmesh_node::job::save::{PAUSE, latest_pause, write_pause};
 use riftmesh_node::job::wire::Made;
 
+use crate::cli::model::files::ModelFiles;
+use crate::interrupt::uninterruptible;
+
 /// The file name of a network's weights.
 pub const WEIGHTS: &str = "weights";
+
 /// The file name of a network's manifest.
 pub const MANIFEST: &str = "manifest";
 

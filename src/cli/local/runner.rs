@@ -7,23 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
+use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
 use riftmesh_learning::checkpoint::Manifest;
-
-use super::LocalArgs;
-use super::bar::Bar;
-use super::output_dir::TrainingOutputDir;
-use crate::cli::eprint_line;
-use crate::cli::model::files::{ModelFiles, read_manifest};
-use crate::interrupt::stop_flag;
-use riftmesh_api::payload::Payload;
 use riftmesh_node::job::run;
 use riftmesh_node::job::training::TrainTuning;
 use riftmesh_node::job::wire::{Assignment, Made};
 
+use super::LocalArgs;
+use super::bar::Bar;
+use super::output_dir::TrainingOutputDir;
+use crate::cli::model::files::{ModelFiles, read_manifest};
+use crate::interrupt::stop_flag;
+use crate::output::eprint_line;
+
 /// The folder of optimiser states next to a model, laid out as on a worker.
 const OPTIMIZERS: &str = "optimizers";
+
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 
@@ -256,13 +257,13 @@ fn latest_games(out: &Path) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_api::payload::{Beginner, TrainOrder};
     use riftmesh_base::EngineMix;
     use riftmesh_learning::segment::{Segment, SegmentWriter};
     use riftmesh_learning::{DeviceChoice, NetShape};
+    use riftmesh_node::job::save::PAUSE;
 
     use super::*;
-    use riftmesh_api::payload::{Beginner, TrainOrder};
-    use riftmesh_node::job::save::PAUSE;
 
     fn args() -> LocalArgs {
         LocalArgs {

@@ -4,19 +4,19 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
+use riftmesh_api::payload::{Beginner, Payload};
 use riftmesh_base::{ConfigurationName, EngineMix};
 use riftmesh_learning::load::EvaluatorFigures;
 use riftmesh_learning::{Backend, NetShape};
+use riftmesh_node::job::replay_check::PlayedAgain;
+use riftmesh_node::job::wire::Made;
 use riftmesh_search::{TemperatureSchedule, parse_budget};
 use serde::Serialize;
 
 use super::LocalArgs;
 use super::runner::LocalRunner;
-use crate::cli::common::output::{eprint_line, json, print_line};
 use crate::cli::{Exit, parse_configuration};
-use riftmesh_api::payload::{Beginner, Payload};
-use riftmesh_node::job::replay_check::PlayedAgain;
-use riftmesh_node::job::wire::Made;
+use crate::output::{eprint_line, json, print_line};
 
 /// Options of `selfplay`.
 #[derive(Debug, Args)]

@@ -6,12 +6,16 @@ use std::time::Instant;
 
 use anyhow::Context;
 use clap::Args;
+use riftmesh_api::payload::{Payload, TrainOrder};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_learning::checkpoint::Manifest;
 use riftmesh_learning::gates::GateReport;
 use riftmesh_learning::optimizer::OptimizerSettings;
 use riftmesh_learning::segment::Segment;
 use riftmesh_learning::{Backend, NetShape};
+use riftmesh_node::job::run::Advance;
+use riftmesh_node::job::training::TrainTuning;
+use riftmesh_node::job::wire::Made;
 use serde::Serialize;
 
 use super::LocalArgs;
@@ -20,13 +24,9 @@ use super::files::segments;
 use super::journal::{Entry, Journal};
 use super::output_dir::TrainingOutputDir;
 use super::runner::LocalRunner;
-use crate::cli::common::output::{json, print_line};
 use crate::cli::model::files::read_manifest;
-use crate::cli::{Exit, eprint_line, parse_configuration};
-use riftmesh_api::payload::{Payload, TrainOrder};
-use riftmesh_node::job::run::Advance;
-use riftmesh_node::job::training::TrainTuning;
-use riftmesh_node::job::wire::Made;
+use crate::cli::{Exit, parse_configuration};
+use crate::output::{eprint_line, json, print_line};
 
 /// Options of `train`.
 #[derive(Debug, Args)]

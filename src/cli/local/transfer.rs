@@ -6,14 +6,14 @@ use anyhow::Context;
 use clap::Args;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::transfer::transfer;
+use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
 
 use super::output_dir::{MANIFEST, WEIGHTS, check_free, move_network};
-use crate::cli::common::output::{json, print_line};
 use crate::cli::model::files::ModelFiles;
 use crate::cli::{Exit, parse_configuration};
-use riftmesh_node::job::run::REVISION;
+use crate::output::{json, print_line};
 
 /// Options of `transfer`.
 #[derive(Debug, Args)]

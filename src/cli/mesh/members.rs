@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
+use riftmesh_api::client::{AskError, Asker};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId, Role};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{
-    Colour, eprint_line, is_ansi_terminal, is_open, json, page, paint, print_line, source,
-    table_lines, write,
-};
 use crate::cli::node::RoleArg;
 use crate::cli::up::parse_duration;
 use crate::cli::{AskArgs, Exit};
 use crate::interrupt::exit_when_stdout_closes;
-use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use crate::output::{
+    Colour, eprint_line, is_ansi_terminal, is_open, json, page, paint, print_line, source,
+    table_lines, write,
+};
 
 /// Member fields that change constantly and are not reported as changes.
 const VOLATILE_FIELDS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "report", "told_ms"];
@@ -377,10 +377,10 @@ fn differences(before: &[MemberAnswer], now: &[MemberAnswer], at: Millis) -> Vec
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use riftmesh_api::answers::{DeviceReport, LoadReport, NodeReport};
     use riftmesh_base::SessionId;
 
     use super::*;
-    use riftmesh_api::answers::{DeviceReport, LoadReport, NodeReport};
 
     fn member(node: u64, name: &str) -> MemberAnswer {
         MemberAnswer {

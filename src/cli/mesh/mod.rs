@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
+use riftmesh_api::answers::{
+    CertificateAnswer, Envelope, MeshLine, PingAnswer, PingRequest, QuorumAnswer, TimingAnswer,
+};
+use riftmesh_api::client::{AskError, Asker};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_transport::PeerTraffic;
@@ -15,21 +19,18 @@ use serde::{Deserialize, Serialize};
 
 use self::members::micros;
 use self::testify::TestifyArgs;
-use super::raft::find;
-use super::status::ask_and_print;
-use super::token::relative_time;
-use super::up::parse_duration;
-use super::{AskArgs, Exit};
 use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{eprint_line, is_open, json, print_line};
+use crate::cli::raft::find;
+use crate::cli::status::ask_and_print;
+use crate::cli::token::relative_time;
+use crate::cli::up::parse_duration;
+use crate::cli::{AskArgs, Exit};
 use crate::interrupt::exit_when_stdout_closes;
-use riftmesh_api::answers::{
-    CertificateAnswer, Envelope, MeshLine, PingAnswer, PingRequest, QuorumAnswer, TimingAnswer,
-};
-use riftmesh_api::client::{AskError, Asker};
+use crate::output::{eprint_line, is_open, json, print_line};
 
 /// A ping counts as lost after this time.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_000);
+
 /// The maximum value of `--count`.
 const PINGS_MAX: u32 = 10_000;
 
@@ -389,8 +390,9 @@ fn may_leave(asker: &Asker, force: bool) -> Result<(), AskError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use riftmesh_api::answers::MeshHappening;
+
+    use super::*;
 
     fn ping(rtt_us: Option<u64>) -> PingAnswer {
         PingAnswer {

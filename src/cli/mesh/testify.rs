@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use riftmesh_node::exit_evidence::Supervision;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::output::{eprint_line, json, print_line};
 use crate::cli::node::config_file;
-use riftmesh_node::exit_evidence::Supervision;
+use crate::output::{eprint_line, json, print_line};
 
 /// Options of `mesh testify`.
 #[derive(Debug, Args)]

@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
+use riftmesh_api::answers::{Envelope, ModelAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable::replace_file;
@@ -10,11 +13,8 @@ use serde::Serialize;
 
 use super::model_path;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{json, print_line};
 use crate::cli::{AskArgs, Exit};
-use riftmesh_api::answers::{Envelope, ModelAnswer};
-use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, unpack};
+use crate::output::{json, print_line};
 
 /// The output of `model export --json`.
 #[derive(Debug, Serialize)]

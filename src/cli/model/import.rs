@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use anyhow::Context;
-
-use super::files::ModelFiles;
-use crate::cli::common::order::report_failure;
-use crate::cli::common::output::{json, print_line};
-use crate::cli::{AskArgs, Exit};
 use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_api::model_bundle::pack;
+
+use super::files::ModelFiles;
+use crate::cli::common::order::report_failure;
+use crate::cli::{AskArgs, Exit};
+use crate::output::{json, print_line};
 
 /// Validates the model locally, so that errors are reported early, then uploads it.
 pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<Exit> {

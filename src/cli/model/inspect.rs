@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::files::ModelFiles;
 use crate::cli::Exit;
-use crate::cli::common::output::{json, print_line, table};
+use crate::output::{json, print_line, table};
 
 /// A tensor's shape and the magnitude of its values.
 #[derive(Debug, Serialize)]

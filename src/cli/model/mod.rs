@@ -10,17 +10,17 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::Subcommand;
-use riftmesh_base::BlobHash;
-use riftmesh_statemachine::models::ModelState;
-
-use super::status::{ask_and_print, percent_encode};
-use super::{AskArgs, Exit};
-use crate::cli::common::dates::format_date;
-use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
-use crate::cli::common::output::{eprint_line, print_line, table};
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
+use riftmesh_base::BlobHash;
+use riftmesh_statemachine::models::ModelState;
+
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::status::{ask_and_print, percent_encode};
+use crate::cli::{AskArgs, Exit};
+use crate::output::{eprint_line, print_line, table};
 
 /// The `model` family.
 #[derive(Debug, Subcommand)]

@@ -12,16 +12,17 @@ use anyhow::{Context, ensure};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parser};
+use riftmesh_node::NodeConfig;
 use toml::de::{DeTable, DeValue};
 
 use super::{NodeCommand, RunArgs};
 use crate::cli::common::normalize::normalize_lists;
 use crate::cli::common::text_file::decode_text;
 use crate::cli::{Cli, Command as Family};
-use riftmesh_node::NodeConfig;
 
 /// The maximum size of the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
+
 /// The option that names the file. It is not allowed inside the file.
 const CONFIG: &str = "config";
 

@@ -3,21 +3,21 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use riftmesh_api::answers::{
+    DeviceReport, Envelope, MemberAnswer, ProtocolRange, RaftAnswer, WorkAnswer,
+};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::orders::{Order, OrderAnswer};
 use riftmesh_base::{Millis, NodeId, Role};
 
 use crate::cli::common::order::{report_failure, send_order};
-use crate::cli::common::output::{eprint_line, json, print_freshness, print_line, table};
 use crate::cli::mesh::members::{
     MemberFilter, fetch_filtered_members, format_address, format_state, micros,
 };
 use crate::cli::raft::{ResolvedNode, find};
 use crate::cli::up::parse_duration;
 use crate::cli::{AskArgs, Exit};
-use riftmesh_api::answers::{
-    DeviceReport, Envelope, MemberAnswer, ProtocolRange, RaftAnswer, WorkAnswer,
-};
-use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::orders::{Order, OrderAnswer};
+use crate::output::{eprint_line, json, print_freshness, print_line, table};
 
 /// The interval at which a draining node is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,11 +12,15 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum, value_parser};
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::{NODE_NAME_BYTES_MAX, ZONE_BYTES_MAX};
 use riftmesh_base::text::is_printable;
 use riftmesh_base::{ConfigurationName, HostAddress, Millis, Role, Seed};
 use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_membership::PAUSE_TOLERANCES;
+use riftmesh_node::leader::settings::{LoopSettings, Preset};
+use riftmesh_node::leader::tuning::Tuning;
+use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::check_label;
 use riftmesh_storage::LogKind;
@@ -24,13 +28,9 @@ use riftmesh_transport::JoinToken;
 use zeroize::Zeroizing;
 
 use self::manage::{DRAIN_EXAMPLES, DrainArgs, ListArgs, NamedNode, RetireArgs};
-use super::Exit;
-use super::common::normalize::unless_empty;
-use super::common::text_file::decode_text;
-use riftmesh_base::duration::parse_duration;
-use riftmesh_node::leader::settings::{LoopSettings, Preset};
-use riftmesh_node::leader::tuning::Tuning;
-use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
+use crate::cli::Exit;
+use crate::cli::common::normalize::unless_empty;
+use crate::cli::common::text_file::decode_text;
 
 /// The `node` family.
 #[derive(Debug, Subcommand)]
@@ -224,6 +224,7 @@ impl RedactedToken {
 
 /// The maximum number of bytes read from a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 4 << 10;
+
 /// The minimum `--job-silence`. Healthy jobs are silent for several seconds.
 const SILENCE_MIN: Millis = Millis::from_secs(10);
 
@@ -422,10 +423,10 @@ impl RunArgs {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use riftmesh_node::reach::Reach;
 
     use super::*;
     use crate::cli::{Cli, Command};
-    use riftmesh_node::reach::Reach;
 
     fn run(options: &str) -> anyhow::Result<NodeConfig> {
         let line = format!("riftmesh node run --name n --seeds 127.0.0.1:7700 {options}");

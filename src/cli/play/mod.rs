@@ -20,12 +20,12 @@ use riftmesh_learning::checkpoint::write_whole;
 use riftmesh_learning::device::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 
-use super::Exit;
-use crate::cli::common::output::{eprint_line, ink, print_line, write};
+use self::players::Opponent;
+use self::session::{PlayEffect, PlaySession};
+use crate::cli::Exit;
 use crate::cli::local::player::PlayerArg;
 use crate::cli::rules::records::read_game;
-use players::Opponent;
-use session::{PlayEffect, PlaySession};
+use crate::output::{eprint_line, ink, print_line, write};
 
 /// Options of `play`.
 #[derive(Debug, Args)]

@@ -9,12 +9,12 @@ use riftmesh_learning::device::{Backend, DeviceChoice};
 use riftmesh_learning::engine::{Play, Turn, without_noise};
 use riftmesh_learning::evaluator::NetEvaluator;
 use riftmesh_learning::train::untrained;
+use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
 
 use crate::cli::local::player::{PlayerArg, PlayerIdentity};
 use crate::cli::model::files::ModelFiles;
-use riftmesh_node::job::run::REVISION;
 
 /// A computer player.
 pub enum Opponent {

@@ -12,6 +12,7 @@ use super::input::{self, HELP, TypedLine};
 
 /// Up to this many moves are listed with descriptions. Longer lists show only the notation.
 const LINES_MAX: usize = 24;
+
 /// Columns of a long list of moves.
 const LIST_COLUMNS: usize = 6;
 

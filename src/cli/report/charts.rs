@@ -6,8 +6,10 @@ use plotters::prelude::*;
 
 /// Width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (900, 520);
+
 /// The maximum number of series with their own colour and legend entry. More would be indistinguishable.
 const NAMED_MAX: usize = 10;
+
 /// The maximum number of points per line. Longer lines are downsampled.
 const POINTS_MAX: usize = 2_000;
 
@@ -306,6 +308,7 @@ mod tests {
             );
         }
     }
+
     /// Only the first series get legend entries; the rest are drawn unnamed.
     #[test]
     fn many_lines_stay_legible() {

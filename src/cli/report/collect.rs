@@ -19,6 +19,7 @@ use crate::cli::model::files::read_manifest;
 
 /// The number of bins for game lengths and for calibration.
 const BINS: usize = 20;
+
 /// Calibration bins with fewer samples are dropped as noise.
 const BIN_SAMPLES_MIN: u64 = 20;
 

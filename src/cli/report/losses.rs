@@ -9,6 +9,7 @@ use serde::Serialize;
 
 /// The losses that are charted. The other heads have much lower weights.
 pub const HEADS: [&str; 3] = ["policy", "value", "policy_entropy"];
+
 /// The name of the single curve for a cluster's networks, which have no folders and are each trained from the previous
 /// network.
 const CLUSTER: &str = "networks of a cluster";

@@ -11,11 +11,11 @@ use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
 
-use super::Exit;
-use crate::cli::common::output::{eprint_line, json, print_line, table};
-use charts::{Axes, ReportChart, Series, Spread};
-use collect::{Collected, ConfigurationFacts, RatedPlayer};
-use losses::HEADS;
+use self::charts::{Axes, ReportChart, Series, Spread};
+use self::collect::{Collected, ConfigurationFacts, RatedPlayer};
+use self::losses::HEADS;
+use crate::cli::Exit;
+use crate::output::{eprint_line, json, print_line, table};
 
 /// Options of `report`.
 #[derive(Debug, Args)]

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use super::Exit;
+use crate::cli::Exit;
 
 /// The `rules` family.
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,7 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, per
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::output::{json, print_line, table};
+use crate::output::{json, print_line, table};
 
 /// Options of `rules perft`.
 #[derive(Debug, Args)]

@@ -17,10 +17,13 @@ use crate::cli::local::files::files;
 
 /// The maximum line length. A game on the largest board takes a few megabytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;
+
 /// The maximum size of a file with multi-line values, which is read into memory.
 const WHOLE_BYTES_MAX: u64 = 512 << 20;
+
 /// The number of leading bytes searched for a record's field names.
 const START_BYTES: u64 = 64 << 10;
+
 /// File extensions of record files, optionally followed by `.gz`.
 const ENDINGS: [&str; 3] = [".jsonl", ".ndjson", ".json"];
 

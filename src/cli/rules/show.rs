@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::records::read_game;
 use crate::cli::Exit;
-use crate::cli::common::output::{ink, json, print_line, table};
+use crate::output::{ink, json, print_line, table};
 
 /// The prefix of a position's canonical text.
 const TEXT_START: &str = "RR1;";

@@ -16,12 +16,14 @@ use serde::Serialize;
 use super::records::{GameText, GameTexts, RecordFile, record_files};
 use crate::cli::Exit;
 use crate::cli::common::json_text::{self, JsonTextError};
-use crate::cli::common::output::{Colour, eprint_line, ink, json, paint, print_line, table};
+use crate::output::{Colour, eprint_line, ink, json, paint, print_line, table};
 
 /// The number of games held in memory and verified in parallel.
 const GAMES_AT_ONCE: usize = 256;
+
 /// The maximum number of mismatches, and of read errors, that are printed.
 const PROBLEMS_SHOWN: usize = 20;
+
 /// The delay before the progress bar appears.
 const BAR_AFTER: Duration = Duration::from_secs(2);
 

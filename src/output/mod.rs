@@ -1,16 +1,16 @@
 //! Terminal output. Data goes to stdout and messages to stderr; colour is used only on a terminal.
 
+pub mod status;
+
 use std::borrow::Cow;
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 
 use comfy_table::{ContentArrangement, Table, presets};
+use riftmesh_api::answers::Envelope;
 use riftmesh_base::text::{is_printable, printable};
 use riftmesh_rules::diagram::Ink;
 use serde::Serialize;
-
-use crate::cli::Exit;
-use riftmesh_api::answers::Envelope;
 
 /// The first error from writing to stdout. Once it is set, further output is dropped.
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
@@ -73,21 +73,6 @@ pub fn record_write(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         // Later errors follow from the first.
         STDOUT_ERROR.set(error).ok();
-    }
-}
-
-/// Flushes stdout and returns the final exit code: success becomes failure if output was lost. A broken pipe, as with
-/// `head`, is not a failure.
-pub fn finish(exit: Exit) -> Exit {
-    record_write(io::stdout().flush());
-    let lost = write_error();
-    let Some(error) = lost.filter(|error| error.kind() != ErrorKind::BrokenPipe) else {
-        return exit;
-    };
-    eprint_line(&format!("error: cannot write to stdout: {error}"));
-    match exit {
-        Exit::Ok => Exit::Failed,
-        worse => worse,
     }
 }
 
