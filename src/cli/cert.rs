@@ -7,14 +7,14 @@ use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, CertificatesAnsw
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::rotation::RotationPhase;
 
+use crate::cli::Exit;
+use crate::cli::common::dates::relative_time;
 use crate::cli::common::order::{OrderArgs, order, report_failure, send_order};
-use crate::cli::status::ask_and_print;
-use crate::cli::token::relative_time;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{eprint_line, json, print_freshness, print_line, table};
 
 /// The interval at which a rotation's progress is polled.

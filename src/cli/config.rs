@@ -7,10 +7,10 @@ use riftmesh_api::orders::Order;
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
+use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
-use crate::cli::status::{ask_and_print, percent_encode};
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
 use crate::output::{eprint_line, json, print_line, source, table};
 
 /// The `config` family.

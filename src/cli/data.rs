@@ -15,7 +15,7 @@ use riftmesh_rules::Configuration;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::local::files::segments;
+use crate::cli::common::files::segments;
 use crate::interrupt::stop_flag;
 use crate::output::{eprint_line, json, print_line, table};
 

@@ -6,8 +6,9 @@ use clap::Subcommand;
 use riftmesh_api::answers::EventLine;
 use riftmesh_api::client::Asker;
 
+use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use riftmesh_api::orders::Order;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_statemachine::lock::{LockRecord, LockVerb};
 use riftmesh_statemachine::reply::Reply;
 
+use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::status::ask_and_print;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::table;
 
 /// The `lock` family.

@@ -16,6 +16,7 @@ mod inspect;
 mod job;
 mod local;
 mod lock;
+mod members;
 mod mesh;
 mod model;
 mod node;
@@ -29,12 +30,10 @@ mod status;
 mod token;
 mod up;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
-use riftmesh_base::ConfigurationName;
-use riftmesh_rules::{Configuration, UnknownConfiguration};
+use clap::{CommandFactory, Parser, Subcommand};
 use riftmesh_storage::caught::is_caught;
 
-use self::common::address::{AddressParser, LOCAL_NODES};
+use self::common::query::AskArgs;
 use crate::output::eprint_line;
 
 pub use exit::Exit;
@@ -74,7 +73,7 @@ enum Command {
     #[command(after_help = status::QUORUM_EXAMPLES)]
     Quorum(AskArgs),
     /// List the nodes and their liveness, or watch for changes
-    Members(mesh::members::MembersArgs),
+    Members(members::MembersArgs),
     /// Diagnose connections and failure detection between nodes
     #[command(subcommand)]
     Mesh(mesh::MeshCommand),
@@ -144,22 +143,6 @@ enum Command {
     },
 }
 
-/// Options shared by all commands that contact a node.
-#[derive(Debug, Clone, Args)]
-pub struct AskArgs {
-    /// HTTP addresses of nodes, tried in order; any node can answer
-    #[arg(long, env = "RIFTMESH_ADDR", value_parser = AddressParser, default_value = LOCAL_NODES)]
-    addr: Vec<String>,
-    /// Print the answer as JSON
-    #[arg(long)]
-    json: bool,
-}
-
-/// Parses the name of a configuration that this build can play.
-fn parse_configuration(text: &str) -> Result<ConfigurationName, UnknownConfiguration> {
-    text.parse::<Configuration>().map(ConfigurationName::from)
-}
-
 /// Parses the process's arguments and runs the command.
 pub fn main() -> Exit {
     let print = std::panic::take_hook();
@@ -218,7 +201,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Status(args) => status::status(&args),
         Command::Leader(args) => status::leader(&args),
         Command::Quorum(args) => status::quorum(&args),
-        Command::Members(args) => mesh::members::run(&args),
+        Command::Members(args) => members::run(&args),
         Command::Mesh(command) => mesh::run(&command),
         Command::Job(command) => job::run(command),
         Command::Raft(command) => raft::run(&command),

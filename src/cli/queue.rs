@@ -5,9 +5,9 @@ use riftmesh_api::orders::Order;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::TenantShare;
 
+use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::status::ask_and_print;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{print_line, table};
 
 /// The `queue` family.

@@ -7,14 +7,14 @@ use riftmesh_api::answers::{
     Envelope, MemberAnswer, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer,
 };
 use riftmesh_api::client::{AskError, Asker};
-use riftmesh_base::{LogIndex, NodeId};
+use riftmesh_base::LogIndex;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_raft::{AutopilotReport, MemberOrder, MemberStatus, RaftRole, RaftStatus};
-use riftmesh_statemachine::roster::Role;
 
+use crate::cli::Exit;
+use crate::cli::common::nodes::{ResolvedNode, find};
 use crate::cli::common::order::report_failure;
-use crate::cli::status::ask_and_print;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{Colour, age, eprint_line, json, paint, print_line, table};
 
 /// The interval at which an unfinished membership change is resent.
@@ -138,91 +138,6 @@ fn run_snapshot(ask: &AskArgs) -> anyhow::Result<Exit> {
             Ok(Exit::Ok)
         }
         Err(error) => Ok(report_failure(&error)),
-    }
-}
-
-/// A node that was named on the command line.
-pub(super) struct ResolvedNode {
-    pub node: NodeId,
-    /// The member record, or `None` if the node was given by id and is not listed.
-    pub member: Option<MemberAnswer>,
-    /// The id and state of every node that matches the name.
-    matching: Vec<String>,
-}
-
-impl ResolvedNode {
-    /// Fails if several nodes match. Removal is irreversible, and the user may mean a dead node as well as the live
-    /// node of the same name.
-    pub fn check_unambiguous(&self) -> Result<(), String> {
-        if self.matching.len() < 2 {
-            return Ok(());
-        }
-        Err(format!(
-            "that may be {}; give the id of the node to remove",
-            self.matching.join(" or ")
-        ))
-    }
-
-    /// Returns the node's id and address, if it is able to replicate the log.
-    fn to_add(&self) -> Result<(NodeId, String), String> {
-        let member = self.member.as_ref().ok_or_else(|| {
-            format!(
-                "the mesh does not know {}; start it with `riftmesh node run --role voter` and this cluster's seeds first",
-                self.node
-            )
-        })?;
-        if member.role == Some(Role::Worker) {
-            return Err(format!(
-                "{} runs as a worker and keeps no log; stop it and start it with `--role voter`",
-                member.name
-            ));
-        }
-        if member.state != "up" {
-            return Err(format!(
-                "{} is {}; it can only be added while it runs",
-                member.name, member.state
-            ));
-        }
-        Ok((self.node, member.address.clone()))
-    }
-}
-
-/// Finds a node by its name, its id, or an id prefix of at least six digits.
-pub(super) fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, String> {
-    let by_id = |member: &MemberAnswer| {
-        wanted.len() >= 6 && member.node.to_string().starts_with(&wanted.to_lowercase())
-    };
-    let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
-    let mut matching: Vec<MemberAnswer> = members
-        .into_iter()
-        .filter(|member| member.name == wanted || by_id(member))
-        .collect();
-    let described = |member: &MemberAnswer| format!("{} ({})", member.node, member.state);
-    let described: Vec<String> = matching.iter().map(described).collect();
-    // A node that rejoins with a new id leaves an old record with the same name in the roster.
-    if matching.len() > 1 {
-        matching.retain(|member| member.state == "up");
-    }
-    match (matching.pop(), matching.is_empty()) {
-        (Some(member), true) => Ok(ResolvedNode {
-            node: member.node,
-            member: Some(member),
-            matching: described,
-        }),
-        (Some(_), false) => Err(format!(
-            "more than one node is called `{wanted}`; give its id (`riftmesh members --json`)"
-        )),
-        (None, _) => match wanted.parse() {
-            Ok(node) => Ok(ResolvedNode {
-                node,
-                member: None,
-                matching: described,
-            }),
-            Err(_) => Err(format!(
-                "no node is called `{wanted}`; these are known: {}",
-                names.join(", ")
-            )),
-        },
     }
 }
 
@@ -415,80 +330,4 @@ fn headline(status: &RaftStatus) -> String {
         status.term,
         status.failure_tolerance()
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn member(node: u64, name: &str, role: Role, state: &str) -> MemberAnswer {
-        MemberAnswer {
-            node: NodeId(node),
-            name: name.to_owned(),
-            role: Some(role),
-            address: format!("10.0.0.{}:7700", node & 0xff),
-            advertised: Vec::new(),
-            relay: None,
-            http: None,
-            state: state.to_owned(),
-            generation: None,
-            version: None,
-            rtt_us: None,
-            draining: false,
-            drained_in_ms: None,
-            labels: Vec::new(),
-            zone: None,
-            protocols: None,
-            report: None,
-            told_ms: None,
-            since_ms: None,
-            session: None,
-            slots: 0,
-            jobs: 0,
-            work: None,
-            resting: None,
-        }
-    }
-
-    fn mesh() -> Vec<MemberAnswer> {
-        vec![
-            member(0xabcd_ef00_0000_0001, "a", Role::Voter, "up"),
-            member(0xabcd_ef00_0000_0002, "b", Role::Voter, "down"),
-            member(3, "b", Role::Voter, "up"),
-            member(4, "w", Role::Worker, "up"),
-            member(5, "c", Role::Voter, "down"),
-        ]
-    }
-
-    /// A node is found by name, id or id prefix. If two nodes share a name, the live node is chosen.
-    #[test]
-    fn nodes_are_found() {
-        let found = |wanted| find(wanted, mesh()).map(|found| found.node);
-        assert_eq!(found("a"), Ok(NodeId(0xabcd_ef00_0000_0001)));
-        assert_eq!(found("b"), Ok(NodeId(3)));
-        assert_eq!(found("abcdef0000000002"), Ok(NodeId(0xabcd_ef00_0000_0002)));
-        assert_eq!(found("00000000000000ff"), Ok(NodeId(0xff)));
-        let alone = |wanted| find(wanted, mesh()).unwrap().check_unambiguous();
-        assert!(alone("a").is_ok() && alone("abcdef0000000002").is_ok());
-        let either = alone("b").unwrap_err();
-        assert!(
-            either.contains("abcdef0000000002 (down) or 0000000000000003 (up)"),
-            "{either}"
-        );
-        let nobody = found("zz").unwrap_err();
-        assert!(
-            nobody.contains("`zz`") && nobody.contains("a, b, b, w, c"),
-            "{nobody}"
-        );
-    }
-
-    /// A node that cannot replicate the log is refused, with advice.
-    #[test]
-    fn only_a_running_voter_can_be_added() {
-        let to_add = |wanted| find(wanted, mesh()).unwrap().to_add();
-        assert_eq!(to_add("a").unwrap().1, "10.0.0.1:7700");
-        assert!(to_add("w").unwrap_err().contains("--role voter"));
-        assert!(to_add("c").unwrap_err().contains("is down"));
-        assert!(to_add("00000000000000ff").unwrap_err().contains("node run"));
-    }
 }

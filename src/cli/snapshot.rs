@@ -19,9 +19,11 @@ use riftmesh_storage::inspect::StoppedNode;
 use riftmesh_storage::{DataDir, durable};
 use serde::Serialize;
 
+use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
-use crate::cli::inspect::{megabytes, print_state_summary};
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::state_summary::print_state_summary;
+use crate::cli::common::units::megabytes;
 use crate::output::{eprint_line, json, print_line};
 
 /// The `snapshot` family.

@@ -1,16 +1,11 @@
 //! `status`: shows the cluster's health, jobs and training progress.
 
-use riftmesh_api::answers::{
-    Envelope, Health, LeaderAnswer, ProgressAnswer, QuorumAnswer, StatusAnswer,
-};
-use riftmesh_api::client::Asker;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use riftmesh_api::answers::{Health, LeaderAnswer, ProgressAnswer, QuorumAnswer, StatusAnswer};
 
-use crate::cli::common::order::report_failure;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::Exit;
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::status::{leader_line, quorum_line, rating};
-use crate::output::{Colour, age, count, json, paint, print_freshness, print_line, table};
+use crate::output::{Colour, age, count, paint, print_line, table};
 
 /// The examples in `status --help`.
 pub const STATUS_EXAMPLES: &str = "\
@@ -33,37 +28,6 @@ Examples:
   riftmesh quorum
   riftmesh quorum --json
 Exit codes: 0 all voters are up, 1 one is down, 2 no quorum, 3 no node answered";
-
-/// Fetches `path`, prints the response as JSON or with `print`, and returns the exit code chosen by `exit`.
-pub fn ask_and_print<T: DeserializeOwned + Serialize>(
-    args: &AskArgs,
-    path: &str,
-    print: impl FnOnce(&T),
-    exit: impl FnOnce(&T) -> Exit,
-) -> anyhow::Result<Exit> {
-    let envelope: Envelope<T> = match Asker::new(&args.addr).get(path) {
-        Ok(envelope) => envelope,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    if args.json {
-        json(&envelope)?;
-    } else {
-        print(&envelope.answer);
-        print_freshness(&envelope);
-    }
-    Ok(exit(&envelope.answer))
-}
-
-/// Percent-encodes `text` for use in a URL.
-pub fn percent_encode(text: &str) -> String {
-    let one = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(one).collect()
-}
 
 /// Runs `status`.
 pub fn status(args: &AskArgs) -> anyhow::Result<Exit> {

@@ -7,16 +7,17 @@ use clap::{Subcommand, ValueEnum};
 use riftmesh_api::answers::CertificateAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JoinTokenId, Millis, Role};
 use riftmesh_statemachine::trust::{JoinTokenView, NewToken};
 use riftmesh_transport::{JoinToken, TokenSecret};
 use serde::Serialize;
 
+use crate::cli::Exit;
+use crate::cli::common::dates::relative_time;
 use crate::cli::common::order::{OrderArgs, order, report_failure, send_order};
-use crate::cli::status::ask_and_print;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{eprint_line, json, print_line, table};
 
 /// The `token` family.
@@ -194,14 +195,5 @@ fn state(token: &JoinTokenView, left: u64, now: Millis) -> &'static str {
         "used up"
     } else {
         "open"
-    }
-}
-
-/// Formats a wall-clock time relative to `now`, such as `in 5.0s` or `5.0s ago`.
-pub(super) fn relative_time(time: Millis, now: Millis) -> String {
-    if time <= now {
-        format!("{} ago", now.since(time))
-    } else {
-        format!("in {}", time.since(now))
     }
 }

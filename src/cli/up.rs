@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use riftmesh_base::ConfigurationName;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_learning::device::DeviceChoice;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::tuning::Tuning;
 
 use crate::cli::Exit;
+use crate::cli::common::values::parse_configuration;
 use crate::up::{Until, UpOptions};
-
-pub(super) use riftmesh_base::duration::parse_duration;
 
 /// Options of `up`. An omitted option keeps the value saved in the directory, if any, or else its default.
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ pub struct UpArgs {
     #[arg(long)]
     slots: Option<u16>,
     /// Board and number of players to train [default: hex8_2p]
-    #[arg(long, value_parser = super::parse_configuration)]
+    #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
     /// Preset for the training settings [default: tiny]
     #[arg(long, value_enum)]

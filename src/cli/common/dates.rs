@@ -16,6 +16,15 @@ pub fn format_date(date: Option<&str>, at: Millis) -> String {
     }
 }
 
+/// Formats a wall-clock time relative to `now`, such as `in 5.0s` or `5.0s ago`.
+pub fn relative_time(time: Millis, now: Millis) -> String {
+    if time <= now {
+        format!("{} ago", now.since(time))
+    } else {
+        format!("in {}", time.since(now))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

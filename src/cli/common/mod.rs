@@ -2,10 +2,21 @@
 
 pub mod address;
 pub mod dates;
+pub mod files;
+pub mod journal;
 pub mod json_text;
+pub mod members;
+pub mod model_files;
+pub mod nodes;
 pub mod normalize;
 pub mod order;
+pub mod player;
+pub mod query;
+pub mod records;
+pub mod state_summary;
 pub mod text_file;
+pub mod units;
+pub mod values;
 
 #[cfg(test)]
 #[path = "../../../api/src/client/fake_node.rs"]

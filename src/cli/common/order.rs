@@ -7,7 +7,8 @@ use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use serde::Serialize;
 
-use crate::cli::{AskArgs, Exit};
+use super::query::AskArgs;
+use crate::cli::Exit;
 use crate::output::{eprint_line, json, print_line};
 
 /// Options shared by all commands that send an order.

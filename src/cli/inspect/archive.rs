@@ -9,8 +9,9 @@ use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_storage::inspect::StoppedNode;
 use serde::Serialize;
 
-use super::{NodeArgs, load_state, megabytes, open};
+use super::{NodeArgs, load_state, open};
 use crate::cli::Exit;
+use crate::cli::common::units::megabytes;
 use crate::output::{json, print_line};
 
 /// The output of `inspect archive`.

@@ -13,6 +13,8 @@ use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
 use serde::Serialize;
 
 use crate::cli::Exit;
+use crate::cli::common::state_summary::print_state_summary;
+use crate::cli::common::units::megabytes;
 use crate::output::{json, print_line};
 
 /// The maximum number of bytes of entries to read at once.
@@ -265,44 +267,6 @@ fn print_state(answer: &StateAnswer) {
     }
 }
 
-pub(super) fn print_state_summary(
-    last: Option<(Term, LogIndex)>,
-    voters: &[NodeId],
-    hash: BlobHash,
-    summary: &StateSummary,
-) {
-    let last = last.map_or_else(
-        || "before any entry".to_owned(),
-        |(term, index)| format!("after entry {index} of term {term}"),
-    );
-    let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
-    print_line(&format!("state {last}, hash {hash}"));
-    print_line(&format!("voters there: {}", voters.join(", ")));
-    let cluster = summary
-        .cluster
-        .map_or_else(|| "not founded".to_owned(), |cluster| cluster.to_string());
-    print_line(&format!(
-        "cluster {cluster} at level {}, cluster time {}",
-        summary.level, summary.now
-    ));
-    let jobs = summary.jobs.iter().filter(|(_, count)| **count > 0);
-    let jobs: Vec<_> = jobs
-        .map(|(phase, count)| format!("{count} {phase}"))
-        .collect();
-    print_line(&format!(
-        "jobs {}; nodes {}, sessions {}, locks {}, settings {}",
-        if jobs.is_empty() {
-            "none".to_owned()
-        } else {
-            jobs.join(", ")
-        },
-        summary.nodes,
-        summary.sessions,
-        summary.locks,
-        summary.settings
-    ));
-}
-
 #[derive(Debug, Serialize)]
 struct SnapshotAnswer {
     path: PathBuf,
@@ -341,9 +305,4 @@ fn snapshot(args: &NodeArgs) -> anyhow::Result<Exit> {
         print_state(&answer.state);
     }
     Ok(answer.state.exit())
-}
-
-/// Formats a size, such as `1.50 MB`.
-pub(super) fn megabytes(bytes: u64) -> String {
-    format!("{:.2} MB", bytes as f64 / 1e6)
 }

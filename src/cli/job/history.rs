@@ -8,9 +8,11 @@ use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 
 use super::KindArg;
+use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
-use crate::cli::{AskArgs, Exit, parse_configuration};
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, print_freshness, print_line, table_lines};
 
 /// The examples in `job history --help`.

@@ -8,9 +8,11 @@ use riftmesh_statemachine::job::{JobPhase, JobRecord};
 
 use super::KindArg;
 use super::show::progress;
+use crate::cli::Exit;
+use crate::cli::common::nodes::fetch_named_member;
 use crate::cli::common::order::report_failure;
-use crate::cli::node::manage;
-use crate::cli::{AskArgs, Exit, parse_configuration};
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, print_freshness, table};
 
 /// The maximum number of jobs that a node returns in one list.
@@ -67,7 +69,7 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
 /// Returns the matching jobs, and a hint for the user if the list may be incomplete.
 fn fetch_jobs(args: &JobListArgs) -> Result<(Envelope<Vec<JobRecord>>, Option<String>), AskError> {
     let holder = args.node.as_ref();
-    let holder = holder.map(|wanted| manage::fetch_named_member(&args.ask, wanted));
+    let holder = holder.map(|wanted| fetch_named_member(&args.ask, wanted));
     let holder = holder.transpose()?.map(|member| member.node);
     // Nodes filter only by kind and state. The other filters are applied here, so fetch as many jobs as possible.
     let asked = match (&args.configuration, holder) {

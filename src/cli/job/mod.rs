@@ -18,9 +18,9 @@ use riftmesh_statemachine::job::{JobKind, JobRecord, JobState};
 use self::history::HistoryArgs;
 use self::list::{JobListArgs, LISTED_MAX};
 use self::submit::SubmitArgs;
+use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, report_failure};
-use crate::cli::status::ask_and_print;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
 

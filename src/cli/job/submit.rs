@@ -9,6 +9,7 @@ use clap::Args;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::{Order, OrderAnswer, check_jobs};
 use riftmesh_api::payload::Payload;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::check_job;
@@ -20,11 +21,12 @@ use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Terms};
 use serde::de::{DeserializeOwned, IntoDeserializer, value};
 use serde::{Deserialize, Deserializer};
 
+use crate::cli::Exit;
 use crate::cli::common::json_text::{parse, parse_part, parts};
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::query::AskArgs;
 use crate::cli::common::text_file::decode_text;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::values::parse_configuration;
 
 /// The maximum size of a job file.
 const FILE_BYTES_MAX: u64 = 8 << 20;
@@ -64,7 +66,7 @@ pub struct SubmitArgs {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct JobText {
     /// Board and number of players, such as `hex8_2p`
-    #[arg(long, value_parser = crate::cli::parse_configuration, required_unless_present = "file")]
+    #[arg(long, value_parser = parse_configuration, required_unless_present = "file")]
     configuration: Option<ConfigurationName>,
     /// The work to do, as JSON or as `@FILE`
     #[arg(long, value_parser = parse_payload, required_unless_present = "file")]

@@ -17,10 +17,11 @@ use riftmesh_statemachine::job::Player;
 use serde::Serialize;
 
 use super::LocalArgs;
-use super::journal::{Entry, Journal};
-use super::player::PlayerArg;
 use super::runner::LocalRunner;
-use crate::cli::{Exit, parse_configuration};
+use crate::cli::Exit;
+use crate::cli::common::journal::{Entry, Journal};
+use crate::cli::common::player::PlayerArg;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{json, print_line, table};
 
 /// Settings that a match and a tournament share.

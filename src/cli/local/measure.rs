@@ -17,7 +17,8 @@ use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
 use serde::Serialize;
 
-use crate::cli::{Exit, parse_configuration};
+use crate::cli::Exit;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, table};
 
 /// Returns the largest difference in logits, values or relative gradient that rounding can explain. With 16 bits,

@@ -2,12 +2,9 @@
 //! this process.
 
 pub mod bar;
-pub mod files;
-pub mod journal;
 pub mod matches;
 pub mod measure;
 pub mod output_dir;
-pub mod player;
 pub mod runner;
 pub mod selfplay;
 pub mod train;

@@ -11,7 +11,7 @@ use riftmesh_node::job::run::{JobOutcome, Left, Pause};
 use riftmesh_node::job::save::{PAUSE, latest_pause, write_pause};
 use riftmesh_node::job::wire::Made;
 
-use crate::cli::model::files::ModelFiles;
+use crate::cli::common::model_files::ModelFiles;
 use crate::interrupt::uninterruptible;
 
 /// The file name of a network's weights.

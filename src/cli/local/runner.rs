@@ -18,7 +18,7 @@ use riftmesh_node::job::wire::{Assignment, Made};
 use super::LocalArgs;
 use super::bar::Bar;
 use super::output_dir::TrainingOutputDir;
-use crate::cli::model::files::{ModelFiles, read_manifest};
+use crate::cli::common::model_files::{ModelFiles, read_manifest};
 use crate::interrupt::stop_flag;
 use crate::output::eprint_line;
 

@@ -15,7 +15,8 @@ use serde::Serialize;
 
 use super::LocalArgs;
 use super::runner::LocalRunner;
-use crate::cli::{Exit, parse_configuration};
+use crate::cli::Exit;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, print_line};
 
 /// Options of `selfplay`.

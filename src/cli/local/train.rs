@@ -20,12 +20,13 @@ use serde::Serialize;
 
 use super::LocalArgs;
 use super::bar::Bar;
-use super::files::segments;
-use super::journal::{Entry, Journal};
 use super::output_dir::TrainingOutputDir;
 use super::runner::LocalRunner;
-use crate::cli::model::files::read_manifest;
-use crate::cli::{Exit, parse_configuration};
+use crate::cli::Exit;
+use crate::cli::common::files::segments;
+use crate::cli::common::journal::{Entry, Journal};
+use crate::cli::common::model_files::read_manifest;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, print_line};
 
 /// Options of `train`.

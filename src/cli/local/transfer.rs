@@ -11,8 +11,9 @@ use riftmesh_rules::Configuration;
 use serde::Serialize;
 
 use super::output_dir::{MANIFEST, WEIGHTS, check_free, move_network};
-use crate::cli::model::files::ModelFiles;
-use crate::cli::{Exit, parse_configuration};
+use crate::cli::Exit;
+use crate::cli::common::model_files::ModelFiles;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{json, print_line};
 
 /// Options of `transfer`.

@@ -1,6 +1,5 @@
 //! `mesh`: diagnoses the SWIM membership from one node's point of view.
 
-pub mod members;
 mod testify;
 
 use std::io::BufRead;
@@ -12,19 +11,19 @@ use riftmesh_api::answers::{
     CertificateAnswer, Envelope, MeshLine, PingAnswer, PingRequest, QuorumAnswer, TimingAnswer,
 };
 use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_transport::PeerTraffic;
 use serde::{Deserialize, Serialize};
 
-use self::members::micros;
 use self::testify::TestifyArgs;
+use crate::cli::Exit;
+use crate::cli::common::dates::relative_time;
+use crate::cli::common::nodes::find;
 use crate::cli::common::order::report_failure;
-use crate::cli::raft::find;
-use crate::cli::status::ask_and_print;
-use crate::cli::token::relative_time;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, json, print_line};
 

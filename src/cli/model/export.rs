@@ -12,8 +12,9 @@ use riftmesh_storage::durable::replace_file;
 use serde::Serialize;
 
 use super::model_path;
+use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::AskArgs;
 use crate::output::{json, print_line};
 
 /// The output of `model export --json`.

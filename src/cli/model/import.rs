@@ -7,9 +7,10 @@ use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_api::model_bundle::pack;
 
-use super::files::ModelFiles;
+use crate::cli::Exit;
+use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::order::report_failure;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::AskArgs;
 use crate::output::{json, print_line};
 
 /// Validates the model locally, so that errors are reported early, then uploads it.

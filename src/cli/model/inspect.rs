@@ -7,8 +7,8 @@ use riftmesh_learning::evaluator::check_fits;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
 
-use super::files::ModelFiles;
 use crate::cli::Exit;
+use crate::cli::common::model_files::ModelFiles;
 use crate::output::{json, print_line, table};
 
 /// A tensor's shape and the magnitude of its values.

@@ -1,7 +1,6 @@
 //! `model`: inspects and changes the model registry.
 
 mod export;
-pub mod files;
 mod import;
 mod inspect;
 
@@ -16,10 +15,10 @@ use riftmesh_api::orders::Order;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::models::ModelState;
 
+use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
-use crate::cli::status::{ask_and_print, percent_encode};
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
 use crate::output::{eprint_line, print_line, table};
 
 /// The `model` family.

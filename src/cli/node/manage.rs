@@ -8,15 +8,19 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::{Order, OrderAnswer};
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, NodeId, Role};
 
-use crate::cli::common::order::{report_failure, send_order};
-use crate::cli::mesh::members::{
-    MemberFilter, fetch_filtered_members, format_address, format_state, micros,
+use crate::cli::Exit;
+use crate::cli::common::members::{
+    MemberFilter, fetch_filtered_members, format_address, format_state,
 };
-use crate::cli::raft::{ResolvedNode, find};
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::nodes::{
+    fetch_members, fetch_named_member, find, find_member, require_listed,
+};
+use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::units::micros;
 use crate::output::{eprint_line, json, print_freshness, print_line, table};
 
 /// The interval at which a draining node is polled.
@@ -415,10 +419,6 @@ fn wait_until_idle(ask: &AskArgs, node: NodeId, end: Instant) -> Result<MemberAn
     }
 }
 
-fn fetch_members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
-    Asker::new(&ask.addr).get("/v1/members")
-}
-
 fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, AskError> {
     let members = fetch_members(ask)?.answer;
     Ok(members.into_iter().find(|member| member.node == node))
@@ -426,24 +426,6 @@ fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, AskErr
 
 fn target(args: &NamedNode) -> Result<MemberAnswer, AskError> {
     fetch_named_member(&args.ask, &args.node)
-}
-
-/// Fetches the member whose name or id prefix is `wanted`.
-pub(in crate::cli) fn fetch_named_member(
-    ask: &AskArgs,
-    wanted: &str,
-) -> Result<MemberAnswer, AskError> {
-    find_member(wanted, fetch_members(ask)?.answer)
-}
-
-/// Finds `wanted` in `members`, and fails if it is not listed.
-fn find_member(wanted: &str, members: Vec<MemberAnswer>) -> Result<MemberAnswer, AskError> {
-    require_listed(wanted, find(wanted, members).map_err(AskError::Refused)?)
-}
-
-fn require_listed(wanted: &str, found: ResolvedNode) -> Result<MemberAnswer, AskError> {
-    let unknown = || AskError::Refused(format!("the cluster does not know node {wanted}"));
-    found.member.ok_or_else(unknown)
 }
 
 #[cfg(test)]

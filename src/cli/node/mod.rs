@@ -31,6 +31,7 @@ use self::manage::{DRAIN_EXAMPLES, DrainArgs, ListArgs, NamedNode, RetireArgs};
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;
 use crate::cli::common::text_file::decode_text;
+use crate::cli::common::values::{RoleArg, parse_configuration};
 
 /// The `node` family.
 #[derive(Debug, Subcommand)]
@@ -150,7 +151,7 @@ pub struct RunArgs {
     #[arg(long, value_parser = parse_zone)]
     zone: Option<String>,
     /// Boards and player counts to train; use the same on each voter
-    #[arg(long, value_delimiter = ',', default_value = "hex8_2p", value_parser = super::parse_configuration)]
+    #[arg(long, value_delimiter = ',', default_value = "hex8_2p", value_parser = parse_configuration)]
     configuration: Vec<ConfigurationName>,
     /// Preset for the training settings
     #[arg(long, value_enum, default_value_t = Preset::Tiny)]
@@ -163,15 +164,6 @@ pub struct RunArgs {
     /// Exit when stdin closes (used by `up`)
     #[arg(long, hide = true)]
     lifeline: bool,
-}
-
-/// A role on the command line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RoleArg {
-    /// Replicates the log and votes
-    Voter,
-    /// Runs jobs
-    Worker,
 }
 
 /// A log engine on the command line.

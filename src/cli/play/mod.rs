@@ -23,8 +23,8 @@ use riftmesh_rules::{Configuration, Position, RuleOptions};
 use self::players::Opponent;
 use self::session::{PlayEffect, PlaySession};
 use crate::cli::Exit;
-use crate::cli::local::player::PlayerArg;
-use crate::cli::rules::records::read_game;
+use crate::cli::common::player::PlayerArg;
+use crate::cli::common::records::read_game;
 use crate::output::{eprint_line, ink, print_line, write};
 
 /// Options of `play`.

@@ -13,8 +13,8 @@ use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
 
-use crate::cli::local::player::{PlayerArg, PlayerIdentity};
-use crate::cli::model::files::ModelFiles;
+use crate::cli::common::model_files::ModelFiles;
+use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 
 /// A computer player.
 pub enum Opponent {

@@ -13,9 +13,9 @@ use riftmesh_rules::Configuration;
 use serde::Serialize;
 
 use super::losses::{Training, Trainings};
-use crate::cli::local::files::{files, starts_with};
-use crate::cli::local::journal::{self, Entry, JOURNAL};
-use crate::cli::model::files::read_manifest;
+use crate::cli::common::files::{files, starts_with};
+use crate::cli::common::journal::{self, Entry, JOURNAL};
+use crate::cli::common::model_files::read_manifest;
 
 /// The number of bins for game lengths and for calibration.
 const BINS: usize = 20;

@@ -1,7 +1,6 @@
 //! `rules`: checks and explores the game's rules.
 
 mod perft;
-pub mod records;
 mod show;
 mod verify;
 

@@ -8,8 +8,8 @@ use riftmesh_rules::diagram::Diagram;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation, words};
 use serde::Serialize;
 
-use super::records::read_game;
 use crate::cli::Exit;
+use crate::cli::common::records::read_game;
 use crate::output::{ink, json, print_line, table};
 
 /// The prefix of a position's canonical text.

@@ -13,9 +13,9 @@ use riftmesh_rules::diagram::{Diagram, differing_cells};
 use riftmesh_rules::record::{Mismatch, MismatchStates, VerifiedGame, verify_game};
 use serde::Serialize;
 
-use super::records::{GameText, GameTexts, RecordFile, record_files};
 use crate::cli::Exit;
 use crate::cli::common::json_text::{self, JsonTextError};
+use crate::cli::common::records::{GameText, GameTexts, RecordFile, record_files};
 use crate::output::{Colour, eprint_line, ink, json, paint, print_line, table};
 
 /// The number of games held in memory and verified in parallel.

@@ -6,7 +6,7 @@ use anyhow::Context;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
 
-use crate::cli::common::json_text;
+use super::json_text;
 
 /// The files of a model.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use riftmesh_rules::record::RecordedGame;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::cli::common::json_text::{JsonTextError, parse, parts};
-use crate::cli::common::text_file::decode_text;
-use crate::cli::local::files::files;
+use super::files::files;
+use super::json_text::{JsonTextError, parse, parts};
+use super::text_file::decode_text;
 
 /// The maximum line length. A game on the largest board takes a few megabytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;

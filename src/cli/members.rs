@@ -3,18 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::Asker;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{Millis, NodeId, Role};
+use riftmesh_base::{Millis, NodeId};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::cli::Exit;
+use crate::cli::common::members::{
+    MemberFilter, fetch_filtered_members, format_address, format_state,
+};
 use crate::cli::common::order::report_failure;
-use crate::cli::node::RoleArg;
-use crate::cli::up::parse_duration;
-use crate::cli::{AskArgs, Exit};
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{
     Colour, eprint_line, is_ansi_terminal, is_open, json, page, paint, print_line, source,
@@ -50,68 +54,6 @@ pub struct MembersArgs {
     ask: AskArgs,
 }
 
-/// Options that select members. An omitted option matches every member.
-#[derive(Debug, Clone, Default, Args)]
-pub struct MemberFilter {
-    /// Only nodes in these states
-    #[arg(long, value_enum, value_delimiter = ',')]
-    state: Vec<StateArg>,
-    /// Only nodes with this role
-    #[arg(long, value_enum)]
-    role: Option<RoleArg>,
-    /// Only nodes with all of these labels
-    #[arg(long, value_delimiter = ',')]
-    label: Vec<String>,
-    /// Only nodes in these zones
-    #[arg(long, value_delimiter = ',')]
-    zone: Vec<String>,
-    /// Only nodes whose name contains this text
-    #[arg(long)]
-    name: Option<String>,
-    /// Only nodes that are draining (getting no new jobs)
-    #[arg(long)]
-    draining: bool,
-}
-
-/// States as `members` shows them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum StateArg {
-    /// Responding
-    Up,
-    /// Missed a recent probe
-    Suspect,
-    /// Stopped responding
-    Down,
-    /// Announced that it was leaving
-    Left,
-    /// Registered in the cluster, but never seen by gossip
-    Unknown,
-}
-
-impl MemberFilter {
-    /// True if `member` passes the filter.
-    pub fn admits(&self, member: &MemberAnswer) -> bool {
-        let role = self.role.map(|role| match role {
-            RoleArg::Voter => Role::Voter,
-            RoleArg::Worker => Role::Worker,
-        });
-        let mut states = self.state.iter().filter_map(ValueEnum::to_possible_value);
-        (self.state.is_empty() || states.any(|state| state.get_name() == member.state))
-            && role.is_none_or(|role| member.role == Some(role))
-            && self.label.iter().all(|label| member.labels.contains(label))
-            && (self.zone.is_empty()
-                || member
-                    .zone
-                    .as_ref()
-                    .is_some_and(|zone| self.zone.contains(zone)))
-            && self
-                .name
-                .as_ref()
-                .is_none_or(|part| member.name.contains(part))
-            && (!self.draining || member.draining)
-    }
-}
-
 /// Runs `members`.
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     let asker = Asker::new(&args.ask.addr);
@@ -129,16 +71,6 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     }
     let fine = |member: &MemberAnswer| member.state == "up" || member.state == "left";
     Ok(Exit::of(envelope.answer.iter().all(fine)))
-}
-
-/// Fetches the members that pass `filter`.
-pub fn fetch_filtered_members(
-    asker: &Asker,
-    filter: &MemberFilter,
-) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
-    let mut envelope: Envelope<Vec<MemberAnswer>> = asker.get("/v1/members")?;
-    envelope.answer.retain(|member| filter.admits(member));
-    Ok(envelope)
 }
 
 /// Polls the members. Redraws the table on a terminal, and otherwise prints each change.
@@ -225,14 +157,6 @@ fn row(member: &MemberAnswer) -> Vec<String> {
     ]
 }
 
-/// Formats the member's address, or its relay if it has one.
-pub fn format_address(member: &MemberAnswer) -> String {
-    match &member.relay {
-        Some(relay) => format!("through {relay}"),
-        None => member.address.clone(),
-    }
-}
-
 /// Formats CPU and memory usage.
 pub fn load(reported: &ReportAnswer) -> String {
     let load = &reported.report.load;
@@ -254,20 +178,6 @@ pub fn devices(reported: &ReportAnswer) -> Option<String> {
         .map(|(model, count)| format!("{count}x {model}"))
         .collect();
     (!kinds.is_empty()).then(|| kinds.join(", "))
-}
-
-/// Formats the member's state, including its drain status.
-pub fn format_state(member: &MemberAnswer) -> String {
-    match (member.draining, member.jobs) {
-        (false, _) => member.state.clone(),
-        (true, 0) => format!("{}, drained", member.state),
-        (true, _) => format!("{}, draining", member.state),
-    }
-}
-
-/// Formats microseconds as milliseconds, such as `1.23 ms`.
-pub fn micros(micros: u64) -> String {
-    format!("{}.{:02} ms", micros / 1_000, micros % 1_000 / 10)
 }
 
 /// A change to a member between two polls.
@@ -378,7 +288,7 @@ fn differences(before: &[MemberAnswer], now: &[MemberAnswer], at: Millis) -> Vec
 mod tests {
     use clap::Parser;
     use riftmesh_api::answers::{DeviceReport, LoadReport, NodeReport};
-    use riftmesh_base::SessionId;
+    use riftmesh_base::{Role, SessionId};
 
     use super::*;
 

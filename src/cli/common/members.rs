@@ -1,0 +1,97 @@
+//! Filters and formats the members of the mesh.
+
+use clap::{Args, ValueEnum};
+use riftmesh_api::answers::{Envelope, MemberAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::Role;
+
+use super::values::RoleArg;
+
+/// Options that select members. An omitted option matches every member.
+#[derive(Debug, Clone, Default, Args)]
+pub struct MemberFilter {
+    /// Only nodes in these states
+    #[arg(long, value_enum, value_delimiter = ',')]
+    state: Vec<StateArg>,
+    /// Only nodes with this role
+    #[arg(long, value_enum)]
+    role: Option<RoleArg>,
+    /// Only nodes with all of these labels
+    #[arg(long, value_delimiter = ',')]
+    label: Vec<String>,
+    /// Only nodes in these zones
+    #[arg(long, value_delimiter = ',')]
+    zone: Vec<String>,
+    /// Only nodes whose name contains this text
+    #[arg(long)]
+    name: Option<String>,
+    /// Only nodes that are draining (getting no new jobs)
+    #[arg(long)]
+    draining: bool,
+}
+
+impl MemberFilter {
+    /// True if `member` passes the filter.
+    pub fn admits(&self, member: &MemberAnswer) -> bool {
+        let role = self.role.map(|role| match role {
+            RoleArg::Voter => Role::Voter,
+            RoleArg::Worker => Role::Worker,
+        });
+        let mut states = self.state.iter().filter_map(ValueEnum::to_possible_value);
+        (self.state.is_empty() || states.any(|state| state.get_name() == member.state))
+            && role.is_none_or(|role| member.role == Some(role))
+            && self.label.iter().all(|label| member.labels.contains(label))
+            && (self.zone.is_empty()
+                || member
+                    .zone
+                    .as_ref()
+                    .is_some_and(|zone| self.zone.contains(zone)))
+            && self
+                .name
+                .as_ref()
+                .is_none_or(|part| member.name.contains(part))
+            && (!self.draining || member.draining)
+    }
+}
+
+/// States as `members` shows them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum StateArg {
+    /// Responding
+    Up,
+    /// Missed a recent probe
+    Suspect,
+    /// Stopped responding
+    Down,
+    /// Announced that it was leaving
+    Left,
+    /// Registered in the cluster, but never seen by gossip
+    Unknown,
+}
+
+/// Fetches the members that pass `filter`.
+pub fn fetch_filtered_members(
+    asker: &Asker,
+    filter: &MemberFilter,
+) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
+    let mut envelope: Envelope<Vec<MemberAnswer>> = asker.get("/v1/members")?;
+    envelope.answer.retain(|member| filter.admits(member));
+    Ok(envelope)
+}
+
+/// Formats the member's address, or its relay if it has one.
+pub fn format_address(member: &MemberAnswer) -> String {
+    match &member.relay {
+        Some(relay) => format!("through {relay}"),
+        None => member.address.clone(),
+    }
+}
+
+/// Formats the member's state, including its drain status.
+pub fn format_state(member: &MemberAnswer) -> String {
+    match (member.draining, member.jobs) {
+        (false, _) => member.state.clone(),
+        (true, 0) => format!("{}, drained", member.state),
+        (true, _) => format!("{}, draining", member.state),
+    }
+}

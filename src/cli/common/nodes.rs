@@ -1,0 +1,187 @@
+//! Resolves a node name or id given on the command line.
+
+use riftmesh_api::answers::{Envelope, MemberAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::{NodeId, Role};
+
+use super::query::AskArgs;
+
+/// A node that was named on the command line.
+pub struct ResolvedNode {
+    pub node: NodeId,
+    /// The member record, or `None` if the node was given by id and is not listed.
+    pub member: Option<MemberAnswer>,
+    /// The id and state of every node that matches the name.
+    matching: Vec<String>,
+}
+
+impl ResolvedNode {
+    /// Fails if several nodes match. Removal is irreversible, and the user may mean a dead node as well as the live
+    /// node of the same name.
+    pub fn check_unambiguous(&self) -> Result<(), String> {
+        if self.matching.len() < 2 {
+            return Ok(());
+        }
+        Err(format!(
+            "that may be {}; give the id of the node to remove",
+            self.matching.join(" or ")
+        ))
+    }
+
+    /// Returns the node's id and address, if it is able to replicate the log.
+    pub fn to_add(&self) -> Result<(NodeId, String), String> {
+        let member = self.member.as_ref().ok_or_else(|| {
+            format!(
+                "the mesh does not know {}; start it with `riftmesh node run --role voter` and this cluster's seeds first",
+                self.node
+            )
+        })?;
+        if member.role == Some(Role::Worker) {
+            return Err(format!(
+                "{} runs as a worker and keeps no log; stop it and start it with `--role voter`",
+                member.name
+            ));
+        }
+        if member.state != "up" {
+            return Err(format!(
+                "{} is {}; it can only be added while it runs",
+                member.name, member.state
+            ));
+        }
+        Ok((self.node, member.address.clone()))
+    }
+}
+
+/// Finds a node by its name, its id, or an id prefix of at least six digits.
+pub fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, String> {
+    let by_id = |member: &MemberAnswer| {
+        wanted.len() >= 6 && member.node.to_string().starts_with(&wanted.to_lowercase())
+    };
+    let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
+    let mut matching: Vec<MemberAnswer> = members
+        .into_iter()
+        .filter(|member| member.name == wanted || by_id(member))
+        .collect();
+    let described = |member: &MemberAnswer| format!("{} ({})", member.node, member.state);
+    let described: Vec<String> = matching.iter().map(described).collect();
+    // A node that rejoins with a new id leaves an old record with the same name in the roster.
+    if matching.len() > 1 {
+        matching.retain(|member| member.state == "up");
+    }
+    match (matching.pop(), matching.is_empty()) {
+        (Some(member), true) => Ok(ResolvedNode {
+            node: member.node,
+            member: Some(member),
+            matching: described,
+        }),
+        (Some(_), false) => Err(format!(
+            "more than one node is called `{wanted}`; give its id (`riftmesh members --json`)"
+        )),
+        (None, _) => match wanted.parse() {
+            Ok(node) => Ok(ResolvedNode {
+                node,
+                member: None,
+                matching: described,
+            }),
+            Err(_) => Err(format!(
+                "no node is called `{wanted}`; these are known: {}",
+                names.join(", ")
+            )),
+        },
+    }
+}
+
+pub fn fetch_members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
+    Asker::new(&ask.addr).get("/v1/members")
+}
+
+/// Fetches the member whose name or id prefix is `wanted`.
+pub fn fetch_named_member(ask: &AskArgs, wanted: &str) -> Result<MemberAnswer, AskError> {
+    find_member(wanted, fetch_members(ask)?.answer)
+}
+
+/// Finds `wanted` in `members`, and fails if it is not listed.
+pub fn find_member(wanted: &str, members: Vec<MemberAnswer>) -> Result<MemberAnswer, AskError> {
+    require_listed(wanted, find(wanted, members).map_err(AskError::Refused)?)
+}
+
+pub fn require_listed(wanted: &str, found: ResolvedNode) -> Result<MemberAnswer, AskError> {
+    let unknown = || AskError::Refused(format!("the cluster does not know node {wanted}"));
+    found.member.ok_or_else(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(node: u64, name: &str, role: Role, state: &str) -> MemberAnswer {
+        MemberAnswer {
+            node: NodeId(node),
+            name: name.to_owned(),
+            role: Some(role),
+            address: format!("10.0.0.{}:7700", node & 0xff),
+            advertised: Vec::new(),
+            relay: None,
+            http: None,
+            state: state.to_owned(),
+            generation: None,
+            version: None,
+            rtt_us: None,
+            draining: false,
+            drained_in_ms: None,
+            labels: Vec::new(),
+            zone: None,
+            protocols: None,
+            report: None,
+            told_ms: None,
+            since_ms: None,
+            session: None,
+            slots: 0,
+            jobs: 0,
+            work: None,
+            resting: None,
+        }
+    }
+
+    fn mesh() -> Vec<MemberAnswer> {
+        vec![
+            member(0xabcd_ef00_0000_0001, "a", Role::Voter, "up"),
+            member(0xabcd_ef00_0000_0002, "b", Role::Voter, "down"),
+            member(3, "b", Role::Voter, "up"),
+            member(4, "w", Role::Worker, "up"),
+            member(5, "c", Role::Voter, "down"),
+        ]
+    }
+
+    /// A node is found by name, id or id prefix. If two nodes share a name, the live node is chosen.
+    #[test]
+    fn nodes_are_found() {
+        let found = |wanted| find(wanted, mesh()).map(|found| found.node);
+        assert_eq!(found("a"), Ok(NodeId(0xabcd_ef00_0000_0001)));
+        assert_eq!(found("b"), Ok(NodeId(3)));
+        assert_eq!(found("abcdef0000000002"), Ok(NodeId(0xabcd_ef00_0000_0002)));
+        assert_eq!(found("00000000000000ff"), Ok(NodeId(0xff)));
+        let alone = |wanted| find(wanted, mesh()).unwrap().check_unambiguous();
+        assert!(alone("a").is_ok() && alone("abcdef0000000002").is_ok());
+        let either = alone("b").unwrap_err();
+        assert!(
+            either.contains("abcdef0000000002 (down) or 0000000000000003 (up)"),
+            "{either}"
+        );
+        let nobody = found("zz").unwrap_err();
+        assert!(
+            nobody.contains("`zz`") && nobody.contains("a, b, b, w, c"),
+            "{nobody}"
+        );
+    }
+
+    /// A node that cannot replicate the log is refused, with advice.
+    #[test]
+    fn only_a_running_voter_can_be_added() {
+        let to_add = |wanted| find(wanted, mesh()).unwrap().to_add();
+        assert_eq!(to_add("a").unwrap().1, "10.0.0.1:7700");
+        assert!(to_add("w").unwrap_err().contains("--role voter"));
+        assert!(to_add("c").unwrap_err().contains("is down"));
+        assert!(to_add("00000000000000ff").unwrap_err().contains("node run"));
+    }
+}

@@ -1,0 +1,54 @@
+//! Sends a query to a node and prints the response.
+
+use clap::Args;
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::client::Asker;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::address::{AddressParser, LOCAL_NODES};
+use super::order::report_failure;
+use crate::cli::Exit;
+use crate::output::{json, print_freshness};
+
+/// Options shared by all commands that contact a node.
+#[derive(Debug, Clone, Args)]
+pub struct AskArgs {
+    /// HTTP addresses of nodes, tried in order; any node can answer
+    #[arg(long, env = "RIFTMESH_ADDR", value_parser = AddressParser, default_value = LOCAL_NODES)]
+    pub addr: Vec<String>,
+    /// Print the answer as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Fetches `path`, prints the response as JSON or with `print`, and returns the exit code chosen by `exit`.
+pub fn ask_and_print<T: DeserializeOwned + Serialize>(
+    args: &AskArgs,
+    path: &str,
+    print: impl FnOnce(&T),
+    exit: impl FnOnce(&T) -> Exit,
+) -> anyhow::Result<Exit> {
+    let envelope: Envelope<T> = match Asker::new(&args.addr).get(path) {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    if args.json {
+        json(&envelope)?;
+    } else {
+        print(&envelope.answer);
+        print_freshness(&envelope);
+    }
+    Ok(exit(&envelope.answer))
+}
+
+/// Percent-encodes `text` for use in a URL.
+pub fn percent_encode(text: &str) -> String {
+    let one = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
+            char::from(byte).to_string()
+        }
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(one).collect()
+}
