@@ -14,6 +14,7 @@ mod exit;
 mod help;
 mod inspect;
 mod job;
+mod leader;
 mod local;
 mod lock;
 mod members;
@@ -22,7 +23,9 @@ mod model;
 mod node;
 mod play;
 mod queue;
+mod quorum;
 mod raft;
+mod recover;
 mod report;
 mod rules;
 mod snapshot;
@@ -67,10 +70,10 @@ enum Command {
     #[command(after_help = status::STATUS_EXAMPLES)]
     Status(AskArgs),
     /// Show the current leader and whether a quorum confirms it
-    #[command(after_help = status::LEADER_EXAMPLES)]
+    #[command(after_help = leader::LEADER_EXAMPLES)]
     Leader(AskArgs),
     /// Show each voter and how many may fail
-    #[command(after_help = status::QUORUM_EXAMPLES)]
+    #[command(after_help = quorum::QUORUM_EXAMPLES)]
     Quorum(AskArgs),
     /// List the nodes and their liveness, or watch for changes
     Members(members::MembersArgs),
@@ -99,7 +102,7 @@ enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Recover from a lost quorum using one surviving voter
-    Recover(snapshot::RecoverArgs),
+    Recover(recover::RecoverArgs),
     /// Stream changes of the cluster's state
     #[command(subcommand)]
     Events(events::EventsCommand),
@@ -124,7 +127,7 @@ enum Command {
     /// Compare two players in a match
     Match(local::matches::MatchArgs),
     /// Play a round robin and compute Elo ratings
-    Tournament(local::matches::TournamentArgs),
+    Tournament(local::tournament::TournamentArgs),
     /// Adapt a trained network to another number of players
     Transfer(local::transfer::TransferArgs),
     /// Benchmark a CPU or GPU and check its results
@@ -198,9 +201,9 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Up(args) => up::run(args),
         Command::Node(command) => node::run(command),
         Command::Cluster(command) => cluster::run(&command),
-        Command::Status(args) => status::status(&args),
-        Command::Leader(args) => status::leader(&args),
-        Command::Quorum(args) => status::quorum(&args),
+        Command::Status(args) => status::run(&args),
+        Command::Leader(args) => leader::run(&args),
+        Command::Quorum(args) => quorum::run(&args),
         Command::Members(args) => members::run(&args),
         Command::Mesh(command) => mesh::run(&command),
         Command::Job(command) => job::run(command),
@@ -210,7 +213,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Config(command) => config::run(command),
         Command::Lock(command) => lock::run(command),
         Command::Snapshot(command) => snapshot::run(&command),
-        Command::Recover(args) => snapshot::recover(&args),
+        Command::Recover(args) => recover::run(&args),
         Command::Events(command) => events::run(&command),
         Command::Inspect(command) => inspect::run(&command),
         Command::Token(command) => token::run(command),
@@ -219,8 +222,8 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Play(args) => play::run(&args),
         Command::Selfplay(args) => local::selfplay::run(&args),
         Command::Train(args) => local::train::run(&args),
-        Command::Match(args) => local::matches::run_match(&args),
-        Command::Tournament(args) => local::matches::run_tournament(&args),
+        Command::Match(args) => local::matches::run(&args),
+        Command::Tournament(args) => local::tournament::run(&args),
         Command::Transfer(args) => local::transfer::run(&args),
         Command::Measure(args) => local::measure::run(&args),
         Command::Data(command) => data::run(&command),

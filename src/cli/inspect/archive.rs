@@ -9,7 +9,7 @@ use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_storage::inspect::StoppedNode;
 use serde::Serialize;
 
-use super::{NodeArgs, load_state, open};
+use super::stopped_node::{NodeArgs, load_state, open};
 use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{json, print_line};

@@ -1,24 +1,15 @@
 //! `inspect`: reads the data directory of a stopped node without changing it.
 
 mod archive;
+mod log;
+mod snapshot;
+mod state;
+mod stopped_node;
 
-use std::path::{Path, PathBuf};
+use clap::Subcommand;
 
-use anyhow::Context;
-use clap::{Args, Subcommand};
-use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
-use riftmesh_raft::inspect::{self, EntryContent, EntryView, LogSummary, StoppedState};
-use riftmesh_statemachine::query::StateSummary;
-use riftmesh_storage::inspect::{StoppedLog, StoppedNode};
-use serde::Serialize;
-
+use self::stopped_node::NodeArgs;
 use crate::cli::Exit;
-use crate::cli::common::state_summary::print_state_summary;
-use crate::cli::common::units::megabytes;
-use crate::output::{json, print_line};
-
-/// The maximum number of bytes of entries to read at once.
-const READ_BYTES: usize = 8 << 20;
 
 /// The `inspect` family.
 #[derive(Debug, Subcommand)]
@@ -63,246 +54,12 @@ Exit codes: 0 the archive is intact or empty, 1 a batch is missing or damaged, t
     Archive(NodeArgs),
 }
 
-/// Options shared by all `inspect` commands.
-#[derive(Debug, Clone, Args)]
-pub struct NodeArgs {
-    /// Data directory of a stopped node
-    pub(super) dir: PathBuf,
-    /// Print as JSON
-    #[arg(long)]
-    pub(super) json: bool,
-}
-
 /// Runs an `inspect` command.
 pub fn run(command: &InspectCommand) -> anyhow::Result<Exit> {
     match command {
-        InspectCommand::Log { node, from, count } => log(node, *from, *count),
-        InspectCommand::State(node) => state(node),
-        InspectCommand::Snapshot(node) => snapshot(node),
-        InspectCommand::Archive(node) => self::archive::run(node),
+        InspectCommand::Log { node, from, count } => log::run(node, *from, *count),
+        InspectCommand::State(node) => state::run(node),
+        InspectCommand::Snapshot(node) => snapshot::run(node),
+        InspectCommand::Archive(node) => archive::run(node),
     }
-}
-
-pub(super) fn open(dir: &Path) -> anyhow::Result<StoppedNode> {
-    StoppedNode::open(dir).with_context(|| format!("cannot look into {}", dir.display()))
-}
-
-#[derive(Debug, Serialize)]
-struct LogAnswer {
-    node: NodeId,
-    engine: &'static str,
-    disk_bytes: u64,
-    entry_count: u64,
-    entry_bytes: u64,
-    entry_bytes_max: u64,
-    log: LogSummary,
-    shown: Vec<EntryView>,
-}
-
-fn log(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exit> {
-    let node = open(&args.dir)?;
-    let Some(log) = node.log()? else {
-        anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
-    };
-    let report = &log.report;
-    let answer = LogAnswer {
-        node: node.node(),
-        engine: report.kind.name(),
-        disk_bytes: report.disk_bytes,
-        entry_count: report.entries,
-        entry_bytes: report.entry_bytes,
-        entry_bytes_max: report.entry_bytes_max,
-        log: inspect::summary(&report.head)?,
-        shown: entries(&log, from, count)?,
-    };
-    if args.json {
-        json(&answer)?;
-    } else {
-        print_log(&answer);
-    }
-    Ok(Exit::Ok)
-}
-
-fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Vec<EntryView>> {
-    let Some((first, last)) = log.report.head.entries else {
-        return Ok(Vec::new());
-    };
-    let tail = (last + 1).saturating_sub(count);
-    let mut next = from.unwrap_or(tail).max(first);
-    let end = next.saturating_add(count).min(last + 1);
-    let mut views = Vec::new();
-    while next < end {
-        let read = log.entries(next, end, READ_BYTES)?;
-        for (index, bytes) in &read {
-            views.push(inspect::entry(*index, bytes)?);
-        }
-        match read.last() {
-            Some((index, _)) => next = index + 1,
-            None => break,
-        }
-    }
-    Ok(views)
-}
-
-fn print_log(answer: &LogAnswer) {
-    let or_none = |index: Option<LogIndex>| {
-        index.map_or_else(|| "none".to_owned(), |index| index.to_string())
-    };
-    let log = &answer.log;
-    let vote = log.vote.map_or_else(
-        || "none".to_owned(),
-        |(term, node)| format!("term {term} for {node}"),
-    );
-    let bounds = log.entries.map_or_else(
-        || "no entries".to_owned(),
-        |(first, last)| format!("entries {first} to {last}"),
-    );
-    print_line(&format!(
-        "node {}: {bounds} on {}, {} on disk",
-        answer.node,
-        answer.engine,
-        megabytes(answer.disk_bytes)
-    ));
-    print_line(&format!(
-        "vote {vote}, committed {}, purged {}; {} entries of {} in all, the longest {} bytes",
-        or_none(log.committed),
-        or_none(log.purged),
-        answer.entry_count,
-        megabytes(answer.entry_bytes),
-        answer.entry_bytes_max
-    ));
-    for entry in &answer.shown {
-        print_line(&format!(
-            "{} term {} of {} ({} bytes): {}",
-            entry.index,
-            entry.term,
-            entry.leader,
-            entry.bytes,
-            describe_entry(&entry.content)
-        ));
-    }
-}
-
-fn describe_entry(content: &EntryContent) -> String {
-    match content {
-        EntryContent::Blank => "a leader begins".to_owned(),
-        EntryContent::Members { voters, learners } => {
-            let list = |nodes: &Vec<NodeId>| {
-                let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-                ids.join(", ")
-            };
-            let voters: Vec<_> = voters.iter().map(list).collect();
-            format!(
-                "voters {}; learners {}",
-                voters.join(" and "),
-                list(learners)
-            )
-        }
-        EntryContent::Commands { now, commands } => {
-            format!("at {now}: {}", commands.join("; "))
-        }
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct StateAnswer {
-    node: NodeId,
-    last: Option<(Term, LogIndex)>,
-    voters: Vec<NodeId>,
-    hash: BlobHash,
-    summary: StateSummary,
-    violations: Vec<String>,
-}
-
-impl StateAnswer {
-    fn of(node: NodeId, stopped: &StoppedState) -> Self {
-        let violations = stopped.state.validate().err().unwrap_or_default();
-        Self {
-            node,
-            last: stopped.last,
-            voters: stopped.voters.clone(),
-            hash: stopped.state.hash(),
-            summary: stopped.state.summary(),
-            violations: violations.iter().map(ToString::to_string).collect(),
-        }
-    }
-
-    fn exit(&self) -> Exit {
-        if self.violations.is_empty() {
-            Exit::Ok
-        } else {
-            Exit::Failed
-        }
-    }
-}
-
-/// Rebuilds the state from the snapshot and every entry of the log.
-pub(super) fn load_state(node: &StoppedNode, args: &NodeArgs) -> anyhow::Result<StoppedState> {
-    let saved = node.snapshot()?.map(|snapshot| snapshot.saved);
-    let Some(log) = node.log()? else {
-        anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
-    };
-    let entries = log.report.head.entries;
-    Ok(inspect::state(saved.as_ref(), entries, |from, to, max| {
-        log.entries(from, to, max)
-    })?)
-}
-
-fn state(args: &NodeArgs) -> anyhow::Result<Exit> {
-    let node = open(&args.dir)?;
-    let stopped = load_state(&node, args)?;
-    let answer = StateAnswer::of(node.node(), &stopped);
-    if args.json {
-        json(&answer)?;
-    } else {
-        print_state(&answer);
-    }
-    Ok(answer.exit())
-}
-
-fn print_state(answer: &StateAnswer) {
-    print_state_summary(answer.last, &answer.voters, answer.hash, &answer.summary);
-    for violation in &answer.violations {
-        print_line(&format!("violated: {violation}"));
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct SnapshotAnswer {
-    path: PathBuf,
-    file_bytes: u64,
-    image_bytes: u64,
-    image_hash: BlobHash,
-    state: StateAnswer,
-}
-
-fn snapshot(args: &NodeArgs) -> anyhow::Result<Exit> {
-    let node = open(&args.dir)?;
-    let Some(found) = node.snapshot()? else {
-        anyhow::bail!(
-            "{} holds no snapshot: the node has not made one yet (`raft snapshot` makes one on a running node)",
-            args.dir.display()
-        );
-    };
-    let stopped = inspect::snapshot(&found.saved)?;
-    let answer = SnapshotAnswer {
-        path: found.report.path,
-        file_bytes: found.report.file_bytes,
-        image_bytes: found.report.image_bytes,
-        image_hash: found.report.image_hash,
-        state: StateAnswer::of(node.node(), &stopped),
-    };
-    if args.json {
-        json(&answer)?;
-    } else {
-        print_line(&format!(
-            "{}: {}, image {} with hash {}",
-            answer.path.display(),
-            megabytes(answer.file_bytes),
-            megabytes(answer.image_bytes),
-            answer.image_hash
-        ));
-        print_state(&answer.state);
-    }
-    Ok(answer.state.exit())
 }

@@ -1,17 +1,24 @@
 //! `job show`: prints the details of one job.
 
 use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
-use riftmesh_base::Millis;
+use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 
+use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
+use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
 
+/// Runs `job show`.
+pub fn run(id: JobId, ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, &format!("/v1/jobs/{id}"), print, |_| Exit::Ok)
+}
+
 /// Prints a job's details and the outcome of each attempt.
-pub fn print(job: &JobAnswer) {
+fn print(job: &JobAnswer) {
     lines(job).iter().for_each(|line| print_line(line));
 }
 
@@ -110,7 +117,7 @@ pub fn progress(job: &JobRecord) -> String {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::{JobId, NodeId};
+    use riftmesh_base::NodeId;
     use riftmesh_statemachine::job::{JobKind, JobSpec};
     use riftmesh_statemachine::terms::Terms;
 

@@ -2,11 +2,13 @@
 //! this process.
 
 pub mod bar;
+pub mod match_context;
 pub mod matches;
 pub mod measure;
 pub mod output_dir;
 pub mod runner;
 pub mod selfplay;
+pub mod tournament;
 pub mod train;
 pub mod transfer;
 

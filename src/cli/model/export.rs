@@ -11,7 +11,7 @@ use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable::replace_file;
 use serde::Serialize;
 
-use super::model_path;
+use super::resolve::model_path;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;

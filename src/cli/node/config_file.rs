@@ -15,7 +15,8 @@ use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parse
 use riftmesh_node::NodeConfig;
 use toml::de::{DeTable, DeValue};
 
-use super::{NodeCommand, RunArgs};
+use super::NodeCommand;
+use super::run::RunArgs;
 use crate::cli::common::normalize::normalize_lists;
 use crate::cli::common::text_file::decode_text;
 use crate::cli::{Cli, Command as Family};

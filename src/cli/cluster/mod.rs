@@ -1,13 +1,14 @@
 //! `cluster`: creates a cluster's credential and raises its feature level.
 
-use std::path::{Path, PathBuf};
+mod create;
+mod upgrade;
+
+use std::path::PathBuf;
 
 use clap::Subcommand;
-use riftmesh_api::orders::Order;
 
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order, outcome_text};
-use crate::output::eprint_line;
+use crate::cli::common::order::OrderArgs;
 
 /// The `cluster` family.
 #[derive(Debug, Subcommand)]
@@ -36,26 +37,7 @@ Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node a
 /// Runs a `cluster` command.
 pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
     match command {
-        ClusterCommand::Create { out } => create(out),
-        ClusterCommand::Upgrade { ask } => run_upgrade(ask),
+        ClusterCommand::Create { out } => create::run(out),
+        ClusterCommand::Upgrade { ask } => upgrade::run(ask),
     }
-}
-
-/// Runs `cluster upgrade`.
-fn run_upgrade(ask: &OrderArgs) -> anyhow::Result<Exit> {
-    order(ask, Order::RaiseLevel, outcome_text)
-}
-
-fn create(out: &Path) -> anyhow::Result<Exit> {
-    anyhow::ensure!(
-        !out.exists(),
-        "{} exists; a credential is never overwritten",
-        out.display()
-    );
-    riftmesh_node::make_credential(out)?;
-    eprint_line(&format!(
-        "wrote {}; copy it to each machine of the cluster, readable by its riftmesh user alone",
-        out.display()
-    ));
-    Ok(Exit::Ok)
 }

@@ -1,17 +1,17 @@
 //! `lock`: manages cluster-wide locks with fencing tokens.
 
+mod acquire;
+mod list;
+mod release;
+
 use std::time::Duration;
 
 use clap::Subcommand;
-use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_statemachine::lock::{LockRecord, LockVerb};
-use riftmesh_statemachine::reply::Reply;
 
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order};
-use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::table;
+use crate::cli::common::order::OrderArgs;
+use crate::cli::common::query::AskArgs;
 
 /// The `lock` family.
 #[derive(Debug, Subcommand)]
@@ -62,65 +62,13 @@ Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 out
 /// Runs a `lock` command.
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
-        LockCommand::List { ask } => run_list(&ask),
+        LockCommand::List { ask } => list::run(&ask),
         LockCommand::Acquire {
             name,
             by,
             duration,
             ask,
-        } => run_acquire(name, by, duration, &ask),
-        LockCommand::Release { name, token, ask } => run_release(name, &token, &ask),
+        } => acquire::run(name, by, duration, &ask),
+        LockCommand::Release { name, token, ask } => release::run(name, &token, &ask),
     }
-}
-
-/// Runs `lock list`.
-fn run_list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
-        ask,
-        "/v1/locks",
-        |locks: &Vec<LockRecord>| print_locks(locks),
-        |_| Exit::Ok,
-    )
-}
-
-/// Runs `lock acquire`.
-fn run_acquire(
-    name: String,
-    by: String,
-    duration: Duration,
-    ask: &OrderArgs,
-) -> anyhow::Result<Exit> {
-    let verb = LockVerb::Acquire {
-        name,
-        owner: by,
-        ttl: duration.into(),
-    };
-    order(ask, Order::Lock(verb), |answer| match answer.reply {
-        // Print only the token, because scripts must pass it to every later command about the lock.
-        Reply::Locked { token, .. } => token.to_string(),
-        _ => answer.said.clone(),
-    })
-}
-
-/// Runs `lock release`.
-fn run_release(name: String, token: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    let token = token.parse()?;
-    let done = format!("{name} is free");
-    let verb = LockVerb::Release { name, token };
-    order(ask, Order::Lock(verb), |_| done)
-}
-
-fn print_locks(locks: &[LockRecord]) {
-    table(
-        &["LOCK", "OWNER", "TOKEN", "SINCE", "UNTIL"],
-        locks.iter().map(|lock| {
-            vec![
-                lock.name.clone(),
-                lock.owner.clone(),
-                lock.token.to_string(),
-                format!("cluster time {}", lock.since),
-                format!("cluster time {}", lock.until),
-            ]
-        }),
-    );
 }

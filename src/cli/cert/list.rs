@@ -1,0 +1,49 @@
+//! `cert list`: lists issued certificates and revoked nodes.
+
+use riftmesh_api::answers::CertificatesAnswer;
+use riftmesh_base::time::wall_clock;
+
+use crate::cli::Exit;
+use crate::cli::common::dates::relative_time;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::{print_line, table};
+
+/// Runs `cert list`.
+pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/certificates",
+        |known: &CertificatesAnswer| print_known(known),
+        |_| Exit::Ok,
+    )
+}
+
+fn print_known(known: &CertificatesAnswer) {
+    let now = wall_clock();
+    table(
+        &["NODE", "ROLE", "TOKEN", "ISSUED", "EXPIRES"],
+        known.certificates.iter().map(|certificate| {
+            vec![
+                certificate.node.to_string(),
+                certificate.role.to_string(),
+                certificate.token.to_string(),
+                relative_time(certificate.issued, now),
+                relative_time(certificate.expires, now),
+            ]
+        }),
+    );
+    if known.revoked.is_empty() {
+        return;
+    }
+    print_line("");
+    table(
+        &["TRUSTED NO MORE", "SINCE", "REASON"],
+        known.revoked.iter().map(|revoked| {
+            vec![
+                revoked.node.to_string(),
+                relative_time(revoked.at, now),
+                revoked.reason.clone(),
+            ]
+        }),
+    );
+}

@@ -1,0 +1,75 @@
+//! `cert`: manages node certificates and the certificate authority.
+
+mod list;
+mod renew;
+mod revoke;
+mod rotate_ca;
+mod show;
+
+use clap::Subcommand;
+use riftmesh_base::NodeId;
+
+use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
+use crate::cli::Exit;
+use crate::cli::common::order::OrderArgs;
+use crate::cli::common::query::AskArgs;
+
+/// The `cert` family.
+#[derive(Debug, Subcommand)]
+pub enum CertCommand {
+    /// Show a node's certificate and the connections it has rejected
+    #[command(after_help = "\
+Example:
+  riftmesh cert show --json
+Exit codes: 0 shown, 3 no node answered")]
+    Show {
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// List the certificates issued for join tokens, and the revoked nodes
+    #[command(after_help = "\
+Example:
+  riftmesh cert list --json
+Exit codes: 0 shown, 3 no node answered")]
+    List {
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Renew the certificate of the node at --addr now
+    #[command(after_help = "\
+Example:
+  riftmesh cert renew                  on the node's machine; renewal is automatic at half the lifetime
+Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 outcome unknown")]
+    Renew {
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Revoke a node's certificate permanently. Run this on a voter's machine
+    #[command(after_help = "\
+Example:
+  riftmesh cert revoke 4f1c9a0b12d3e4f5 --reason 'stolen from the rack'
+Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
+    Revoke {
+        /// Node id, as shown by `members`
+        node: NodeId,
+        /// Reason to record
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        ask: OrderArgs,
+    },
+    /// Replace the certificate authority without downtime, or resume doing so. Run this on a voter's machine
+    #[command(name = "rotate-ca", after_help = ROTATE_EXAMPLES)]
+    RotateCa(RotateArgs),
+}
+
+/// Runs a `cert` command.
+pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
+    match command {
+        CertCommand::Show { ask } => show::run(&ask),
+        CertCommand::List { ask } => list::run(&ask),
+        CertCommand::Renew { ask } => renew::run(&ask),
+        CertCommand::Revoke { node, reason, ask } => revoke::run(node, reason, &ask),
+        CertCommand::RotateCa(args) => rotate_ca::run(&args),
+    }
+}

@@ -1,0 +1,26 @@
+//! `cert renew`: renews a node's certificate ahead of schedule.
+
+use riftmesh_api::answers::{CertificateAnswer, Envelope};
+use riftmesh_api::client::Asker;
+
+use super::show::print_own;
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{json, print_freshness};
+
+/// Runs `cert renew`.
+pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
+    let renewed: Envelope<CertificateAnswer> =
+        match Asker::new(&ask.addr).post("/v1/certificate/renew", &()) {
+            Ok(envelope) => envelope,
+            Err(error) => return Ok(report_failure(&error)),
+        };
+    if ask.json {
+        json(&renewed)?;
+    } else {
+        print_own(&renewed.answer);
+        print_freshness(&renewed);
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,13 @@
+//! `cert revoke`: revokes a node's certificate.
+
+use riftmesh_api::orders::Order;
+use riftmesh_base::NodeId;
+
+use crate::cli::Exit;
+use crate::cli::common::order::{OrderArgs, order};
+
+/// Runs `cert revoke`.
+pub fn run(node: NodeId, reason: String, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    let done = format!("{node} is trusted no more");
+    order(ask, Order::RevokeCertificate { node, reason }, |_| done)
+}

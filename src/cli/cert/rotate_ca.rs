@@ -1,0 +1,168 @@
+//! `cert rotate-ca`: replaces the certificate authority of a running cluster.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, Envelope};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::orders::Order;
+use riftmesh_base::duration::parse_duration;
+use riftmesh_statemachine::rotation::RotationPhase;
+
+use crate::cli::Exit;
+use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::query::AskArgs;
+use crate::output::{eprint_line, json, print_line};
+
+/// The interval at which a rotation's progress is polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub const ROTATE_EXAMPLES: &str = "\
+Examples:
+  riftmesh cert rotate-ca              start or resume, and wait for completion
+  riftmesh cert rotate-ca --status     show the phase and the remaining nodes
+  riftmesh cert rotate-ca --force      skip the remaining nodes
+First every node trusts both authorities, then every node gets a certificate from the new authority, and finally the old
+authority is dropped. Older join tokens stop working at that point. The new key is sent between voters encrypted and
+stored in their data directories (`authority.credential`); give that file to new voters from then on.
+Exit codes: 0 done or aborted, 1 refused or not done in time (run it again to resume), 3 no node answered, 4 outcome unknown";
+
+/// Options of `cert rotate-ca`.
+#[derive(Debug, Args)]
+pub struct RotateArgs {
+    /// Only show the progress
+    #[arg(long, conflicts_with_all = ["force", "abort"])]
+    status: bool,
+    /// End the current phase without the remaining nodes; they need a new token or the credential to rejoin
+    #[arg(long, conflicts_with = "abort")]
+    force: bool,
+    /// Abort the rotation; not possible once nodes have certificates from the new authority
+    #[arg(long)]
+    abort: bool,
+    /// Time to wait for completion, such as 30s or 5m; run the command again to resume
+    #[arg(long, value_parser = parse_duration, default_value = "5m")]
+    wait: Duration,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Runs `cert rotate-ca`.
+pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
+    rotate(args).or_else(|error| Ok(report_failure(&error)))
+}
+
+fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
+    let asker = Asker::new(&args.ask.addr);
+    let end = Instant::now() + args.wait;
+    let fetch = || asker.get::<AuthorityAnswer>("/v1/authority");
+    let before = fetch()?;
+    match (&before.answer.rotation, args.status) {
+        (_, true) => return Ok(print_progress(&args.ask, &before)),
+        (None, false) if args.abort || args.force => {
+            return Err(AskError::Refused(
+                "the authority is not being replaced".to_owned(),
+            ));
+        }
+        (Some(_), false) if args.abort => {
+            send_order(&args.ask, Order::AbortRotation)?;
+            return Ok(print_progress(&args.ask, &fetch()?));
+        }
+        (Some(rotation), false) if args.force => {
+            send_order(&args.ask, Order::ForceRotation(rotation.phase))?;
+        }
+        (Some(_), false) => {}
+        (None, false) => {
+            asker.post::<CertificateAnswer>("/v1/authority/rotate", &())?;
+        }
+    }
+    let mut last_line = String::new();
+    loop {
+        let now = fetch()?;
+        let line = progress(&now.answer);
+        if line != last_line && !args.ask.json {
+            eprint_line(&line);
+        }
+        last_line = line;
+        // The responding node may not have seen the rotation start yet, so also require that the trusted authorities
+        // have changed.
+        let over = now.answer.rotation.is_none() && now.answer.trusted != before.answer.trusted;
+        if over || Instant::now() >= end {
+            let exit = print_progress(&args.ask, &now);
+            return Ok(if over { exit } else { Exit::Failed });
+        }
+        std::thread::park_timeout(POLL_INTERVAL);
+    }
+}
+
+fn print_progress(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> Exit {
+    if !ask.json {
+        print_line(&progress(&envelope.answer));
+    } else if let Err(error) = json(envelope) {
+        eprint_line(&format!("error: {error}"));
+    }
+    Exit::Ok
+}
+
+/// Describes the rotation's progress in one line.
+fn progress(answer: &AuthorityAnswer) -> String {
+    match (&answer.rotation, answer.trusted.first()) {
+        (Some(rotation), _) => {
+            let what = match rotation.phase {
+                RotationPhase::Trusting => "nodes learn to trust it",
+                RotationPhase::Renewing => "nodes get certificates of it",
+            };
+            let (next, done) = (rotation.next.short(), rotation.done.len());
+            let awaited = if rotation.awaited.is_empty() {
+                "none is waited for".to_owned()
+            } else {
+                format!("waiting for {}", rotation.awaited.join(", "))
+            };
+            format!("authority {next} is on its way: {what}; {done} done, {awaited}")
+        }
+        (None, Some(present)) => format!("authority {} is the only one", present.short()),
+        (None, None) => "the authority was never replaced".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_api::answers::RotationAnswer;
+    use riftmesh_base::{BlobHash, Millis};
+
+    use super::*;
+
+    /// The progress line names the phase and the nodes still awaited.
+    #[test]
+    fn rotation_progress_is_formatted() {
+        let (old, next) = (BlobHash([0xaa; 32]), BlobHash([0xbb; 32]));
+        let under_way = |phase, done: &[&str], awaited: &[&str]| AuthorityAnswer {
+            trusted: vec![old, next],
+            rotation: Some(RotationAnswer {
+                next,
+                phase,
+                begun: Millis(1),
+                done: done.iter().map(ToString::to_string).collect(),
+                awaited: awaited.iter().map(ToString::to_string).collect(),
+            }),
+        };
+        let over = |trusted| AuthorityAnswer {
+            trusted,
+            rotation: None,
+        };
+        let answers = [
+            over(vec![]),
+            under_way(RotationPhase::Trusting, &["a"], &["b", "w1"]),
+            under_way(RotationPhase::Renewing, &["a", "b"], &[]),
+            over(vec![next]),
+        ];
+        assert_eq!(
+            answers.each_ref().map(progress),
+            [
+                "the authority was never replaced",
+                "authority bbbbbbbb is on its way: nodes learn to trust it; 1 done, waiting for b, w1",
+                "authority bbbbbbbb is on its way: nodes get certificates of it; 2 done, none is waited for",
+                "authority bbbbbbbb is the only one",
+            ]
+        );
+    }
+}

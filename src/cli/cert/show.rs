@@ -1,0 +1,58 @@
+//! `cert show`: shows a node's own certificate.
+
+use riftmesh_api::answers::CertificateAnswer;
+use riftmesh_base::time::wall_clock;
+
+use crate::cli::Exit;
+use crate::cli::common::dates::relative_time;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::print_line;
+
+/// Runs `cert show`.
+pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/certificate",
+        |certificate: &CertificateAnswer| print_own(certificate),
+        |_| Exit::Ok,
+    )
+}
+
+pub fn print_own(certificate: &CertificateAnswer) {
+    let now = wall_clock();
+    print_line(&format!(
+        "{} of cluster {}, certified by authority {}",
+        certificate.role,
+        certificate.cluster,
+        certificate.authority.short()
+    ));
+    let who = if certificate.holds_authority {
+        "by itself: it holds the cluster's authority"
+    } else {
+        "by the voters"
+    };
+    print_line(&format!(
+        "expires {}, is renewed {} {who}",
+        relative_time(certificate.expires, now),
+        relative_time(certificate.renews, now),
+    ));
+    if let Some(end) = certificate.authority_expires {
+        print_line(&format!(
+            "the authority expires {}",
+            relative_time(end, now)
+        ));
+    }
+    if let [_, others @ ..] = certificate.trusted.as_slice()
+        && !others.is_empty()
+    {
+        let names: Vec<_> = others.iter().map(|other| other.short()).collect();
+        print_line(&format!(
+            "the authority is being replaced: {} is trusted too (`cert rotate-ca --status`)",
+            names.join(", ")
+        ));
+    }
+    print_line(&format!("key {}", certificate.key.short()));
+    for (reason, count) in &certificate.refused {
+        print_line(&format!("turned away since the start: {count} x {reason}"));
+    }
+}

@@ -1,0 +1,59 @@
+//! `config get`: shows one setting or all settings.
+
+use riftmesh_api::answers::{Envelope, SettingAnswer};
+use riftmesh_api::client::Asker;
+
+use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::{eprint_line, json, print_line, source, table};
+
+/// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.
+pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let envelope: Envelope<Vec<SettingAnswer>> = match Asker::new(&ask.addr).get("/v1/settings") {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    let mut settings = envelope.answer.iter();
+    let found = settings.find(|setting| setting.record.key == key);
+    let Some(setting) = found.cloned() else {
+        eprint_line(&format!(
+            "error: there is no setting `{key}`; `config get` lists them"
+        ));
+        eprint_line(&source(&envelope));
+        return Ok(Exit::Failed);
+    };
+    if ask.json {
+        json(&envelope.with(setting))?;
+    } else {
+        print_line(&setting.record.value);
+    }
+    Ok(Exit::Ok)
+}
+
+/// Runs `config get` without a key.
+pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        ask,
+        "/v1/settings",
+        |settings: &Vec<SettingAnswer>| print_settings(settings),
+        |_| Exit::Ok,
+    )
+}
+
+fn print_settings(settings: &[SettingAnswer]) {
+    table(
+        &["KEY", "VALUE", "REVISION", "BY", "AT"],
+        settings.iter().map(|reported| {
+            let setting = &reported.record;
+            vec![
+                setting.key.clone(),
+                setting.value.clone(),
+                setting.revision.to_string(),
+                setting.author.clone(),
+                format_date(reported.changed_date.as_deref(), setting.changed),
+            ]
+        }),
+    );
+}

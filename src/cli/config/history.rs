@@ -1,0 +1,36 @@
+//! `config history`: lists recent changes of settings.
+
+use riftmesh_api::answers::SettingChangeAnswer;
+
+use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
+use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
+use crate::output::table;
+
+/// Runs `config history`.
+pub fn run(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
+    ask_and_print(
+        ask,
+        &format!("/v1/settings/changes{of}"),
+        |changes: &Vec<SettingChangeAnswer>| print_changes(changes),
+        |_| Exit::Ok,
+    )
+}
+
+fn print_changes(changes: &[SettingChangeAnswer]) {
+    table(
+        &["REVISION", "KEY", "VALUE", "BY", "AT"],
+        changes.iter().map(|reported| {
+            let change = &reported.change;
+            let value = change.value.as_deref().unwrap_or("(deleted)");
+            vec![
+                change.revision.to_string(),
+                change.key.clone(),
+                value.to_owned(),
+                change.author.clone(),
+                format_date(reported.at_date.as_deref(), change.at),
+            ]
+        }),
+    );
+}

@@ -1,0 +1,82 @@
+//! `config`: reads and writes cluster-wide settings.
+
+mod get;
+mod history;
+mod set;
+
+use clap::Subcommand;
+
+use self::set::{SET_EXAMPLES, WriteArgs};
+use crate::cli::Exit;
+use crate::cli::common::order::OrderArgs;
+use crate::cli::common::query::AskArgs;
+
+/// The `config` family.
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Show one setting, or all settings
+    #[command(after_help = "\
+Examples:
+  riftmesh config get
+  riftmesh config get autopilot.voters               the bare value, for scripts
+Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
+    Get {
+        /// Show only this setting
+        key: Option<String>,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Write a setting
+    #[command(after_help = SET_EXAMPLES)]
+    Set {
+        /// Name of the setting: printable ASCII without spaces
+        key: String,
+        /// New value: any text
+        value: String,
+        #[command(flatten)]
+        write: WriteArgs,
+        #[command(flatten)]
+        ask: OrderArgs,
+    },
+    /// Delete a setting
+    #[command(after_help = SET_EXAMPLES)]
+    Unset {
+        /// Setting to delete
+        key: String,
+        #[command(flatten)]
+        write: WriteArgs,
+        #[command(flatten)]
+        ask: OrderArgs,
+    },
+    /// List recent changes, newest first
+    #[command(after_help = "\
+Examples:
+  riftmesh config history
+  riftmesh config history autopilot.voters --json
+Exit codes: 0 shown, 3 no node answered")]
+    History {
+        /// Show only changes of this setting
+        key: Option<String>,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+}
+
+/// Runs a `config` command.
+pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
+    match command {
+        ConfigCommand::Get { key: None, ask } => get::run_all(&ask),
+        ConfigCommand::Get {
+            key: Some(key),
+            ask,
+        } => get::run(&key, &ask),
+        ConfigCommand::Set {
+            key,
+            value,
+            write,
+            ask,
+        } => set::run(key, Some(value), &write, &ask),
+        ConfigCommand::Unset { key, write, ask } => set::run(key, None, &write, &ask),
+        ConfigCommand::History { key, ask } => history::run(key, &ask),
+    }
+}

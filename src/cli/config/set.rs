@@ -1,0 +1,65 @@
+//! `config set` and `config unset`: write or delete a setting.
+
+use clap::Args;
+use riftmesh_api::orders::Order;
+use riftmesh_statemachine::lock::LockGuard;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+
+use crate::cli::Exit;
+use crate::cli::common::order::{OrderArgs, order, outcome_text};
+
+pub const SET_EXAMPLES: &str = "\
+Examples:
+  riftmesh config set autopilot.replace-after 10m --by ana
+  riftmesh config set window open --if-revision 4    only if nobody has changed it since
+  riftmesh config unset window
+Exit codes: 0 done, 1 refused: a condition does not hold, 3 no node answered, 4 outcome unknown";
+
+/// Conditions of a write.
+#[derive(Debug, Clone, Args)]
+pub struct WriteArgs {
+    /// Only if the setting has this revision
+    #[arg(long, conflicts_with = "if_absent")]
+    if_revision: Option<u64>,
+    /// Only if the setting does not exist
+    #[arg(long)]
+    if_absent: bool,
+    /// Only while this lock is held with the fencing token in --token
+    #[arg(long, requires = "token")]
+    lock: Option<String>,
+    /// Fencing token of the lock, such as `t4521984`
+    #[arg(long, requires = "lock")]
+    token: Option<String>,
+    /// Author to record in the history
+    #[arg(long, default_value = "operator")]
+    by: String,
+}
+
+/// Runs `config set`.
+pub fn run(
+    key: String,
+    value: Option<String>,
+    write: &WriteArgs,
+    ask: &OrderArgs,
+) -> anyhow::Result<Exit> {
+    let guard = match (&write.lock, &write.token) {
+        (Some(name), Some(token)) => Some(LockGuard {
+            name: name.clone(),
+            token: token.parse()?,
+        }),
+        (_, _) => None,
+    };
+    let expected = match (write.if_revision, write.if_absent) {
+        (Some(revision), _) => Expected::Revision(revision),
+        (None, true) => Expected::Absent,
+        (None, false) => Expected::Any,
+    };
+    let write = SettingWrite {
+        key,
+        value,
+        expected,
+        author: write.by.clone(),
+        guard,
+    };
+    order(ask, Order::WriteSetting(write), outcome_text)
+}

@@ -1,0 +1,156 @@
+//! `data inspect`: summarizes segments and checks them against the rules.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use riftmesh_learning::gates::{DataGate, GameFlag};
+use riftmesh_learning::record::SegmentHeader;
+use riftmesh_learning::replay::Reject;
+use riftmesh_learning::segment::Segment;
+use riftmesh_rules::Configuration;
+use serde::Serialize;
+
+use crate::cli::Exit;
+use crate::cli::common::files::segments;
+use crate::output::{json, print_line};
+
+/// A summary of one segment.
+#[derive(Debug, Serialize)]
+struct Inspection {
+    file: PathBuf,
+    /// The reason the segment cannot be read, if any.
+    error: Option<String>,
+    header: Option<SegmentHeader>,
+    games: usize,
+    rows: usize,
+    decisions: usize,
+    moves: usize,
+    /// The size of a truncated last record.
+    torn_bytes: u64,
+    /// The number of games that are valid under the rules.
+    accepted: u64,
+    wins: Vec<u64>,
+    rejected: BTreeMap<Reject, u64>,
+    flagged: BTreeMap<GameFlag, u64>,
+}
+
+impl Inspection {
+    fn check(&mut self, segment: &Segment, configuration: Configuration) {
+        let mut gate = DataGate::new();
+        if gate.admit_segment(&segment.header, configuration).is_ok() {
+            for game in &segment.games {
+                // The gate counts the result.
+                drop(gate.admit_game(&segment.header, configuration, game));
+            }
+        }
+        self.accepted = gate.accepted;
+        self.wins = gate.wins[..configuration.players()].to_vec();
+        self.rejected = gate.rejected;
+        self.flagged = gate.flagged;
+    }
+
+    fn is_good(&self) -> bool {
+        self.error.is_none() && self.rejected.is_empty()
+    }
+
+    fn print(&self) {
+        print_line(&self.file.display().to_string());
+        if let Some(error) = &self.error {
+            print_line(&format!("  refused  {error}"));
+        }
+        let Some(header) = &self.header else {
+            return;
+        };
+        let model = header
+            .model
+            .map_or_else(|| "no model".to_owned(), |model| model.to_string());
+        print_line(&format!(
+            "  {} by {model} at {} simulations, {}, seed {}",
+            header.configuration, header.simulations, header.job, header.seed
+        ));
+        print_line(&format!(
+            "  versions rules {}, codec {}, encoder {}{}",
+            header.rules,
+            header.codec,
+            header.encoder,
+            if header.swap { ", pie rule" } else { "" }
+        ));
+        let games = self.games.max(1);
+        print_line(&format!(
+            "  {} games, {} rows; per game {} moves, {} decisions; won by seat {:?}",
+            self.games,
+            self.rows,
+            self.moves / games,
+            self.decisions / games,
+            self.wins
+        ));
+        if self.torn_bytes > 0 {
+            print_line(&format!(
+                "  not finished: {} bytes of a last record are ignored",
+                self.torn_bytes
+            ));
+        }
+        print_line(&format!("  {} games agree with the rules", self.accepted));
+        print_rejected(&self.rejected);
+        for (flag, count) in &self.flagged {
+            print_line(&format!("  odd      {count} {flag:?}"));
+        }
+    }
+}
+
+/// Runs `data inspect`.
+pub fn run(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
+    let found = segments(given)?
+        .iter()
+        .map(|path| inspect(path))
+        .collect::<Vec<_>>();
+    if as_json {
+        json(&found)?;
+    } else {
+        found.iter().for_each(Inspection::print);
+    }
+    Ok(Exit::of(found.iter().all(Inspection::is_good)))
+}
+
+fn inspect(path: &Path) -> Inspection {
+    let mut found = Inspection {
+        file: path.to_owned(),
+        error: None,
+        header: None,
+        games: 0,
+        rows: 0,
+        decisions: 0,
+        moves: 0,
+        torn_bytes: 0,
+        accepted: 0,
+        wins: Vec::new(),
+        rejected: BTreeMap::new(),
+        flagged: BTreeMap::new(),
+    };
+    let segment = match Segment::read(path) {
+        Ok(segment) => segment,
+        Err(error) => {
+            found.error = Some(error.to_string());
+            return found;
+        }
+    };
+    found.games = segment.games.len();
+    found.rows = segment.rows();
+    found.torn_bytes = segment.torn_bytes;
+    for game in &segment.games {
+        found.decisions += game.decisions.len();
+        found.moves += game.moves.len();
+    }
+    match Configuration::try_from(&segment.header.configuration) {
+        Ok(configuration) => found.check(&segment, configuration),
+        Err(error) => found.error = Some(error.to_string()),
+    }
+    found.header = Some(segment.header);
+    found
+}
+
+pub fn print_rejected(rejected: &BTreeMap<Reject, u64>) {
+    for (reason, count) in rejected {
+        print_line(&format!("  refused  {count} as {reason}"));
+    }
+}

@@ -1,0 +1,55 @@
+//! `data`: inspects recorded games and exports them for Python.
+
+mod export;
+mod inspect;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use crate::cli::Exit;
+
+/// The `data` family.
+#[derive(Debug, Subcommand)]
+pub enum DataCommand {
+    /// Export recorded games as arrays for numpy and PyTorch
+    #[command(
+        after_help = "docs/python.md describes the arrays, with scripts that read them.\n\n\
+                            Example:\n  riftmesh data export runs/games-1 --out games.npz"
+    )]
+    Export {
+        /// Segments (files of recorded games) or folders of them, all of one configuration
+        #[arg(required = true, value_name = "SEGMENTS")]
+        segments: Vec<PathBuf>,
+        /// The archive to write, an .npz file
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Summarize recorded games and check them against the rules
+    Inspect {
+        /// Segments (files of recorded games) or folders of them
+        #[arg(required = true, value_name = "SEGMENTS")]
+        segments: Vec<PathBuf>,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+/// Runs a `data` command.
+pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
+    match command {
+        DataCommand::Export {
+            segments: given,
+            out,
+            json: as_json,
+        } => export::run(given, out, *as_json),
+        DataCommand::Inspect {
+            segments: given,
+            json: as_json,
+        } => inspect::run(given, *as_json),
+    }
+}

@@ -1,0 +1,132 @@
+//! `inspect log`: shows a stopped node's Raft log.
+
+use riftmesh_base::{LogIndex, NodeId};
+use riftmesh_raft::inspect::{self, EntryContent, EntryView, LogSummary};
+use riftmesh_storage::inspect::StoppedLog;
+use serde::Serialize;
+
+use super::stopped_node::{NodeArgs, open};
+use crate::cli::Exit;
+use crate::cli::common::units::megabytes;
+use crate::output::{json, print_line};
+
+/// The maximum number of bytes of entries to read at once.
+const READ_BYTES: usize = 8 << 20;
+
+#[derive(Debug, Serialize)]
+struct LogAnswer {
+    node: NodeId,
+    engine: &'static str,
+    disk_bytes: u64,
+    entry_count: u64,
+    entry_bytes: u64,
+    entry_bytes_max: u64,
+    log: LogSummary,
+    shown: Vec<EntryView>,
+}
+
+/// Runs `inspect log`.
+pub fn run(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exit> {
+    let node = open(&args.dir)?;
+    let Some(log) = node.log()? else {
+        anyhow::bail!("{} holds no log: the node never voted", args.dir.display());
+    };
+    let report = &log.report;
+    let answer = LogAnswer {
+        node: node.node(),
+        engine: report.kind.name(),
+        disk_bytes: report.disk_bytes,
+        entry_count: report.entries,
+        entry_bytes: report.entry_bytes,
+        entry_bytes_max: report.entry_bytes_max,
+        log: inspect::summary(&report.head)?,
+        shown: entries(&log, from, count)?,
+    };
+    if args.json {
+        json(&answer)?;
+    } else {
+        print_log(&answer);
+    }
+    Ok(Exit::Ok)
+}
+
+fn entries(log: &StoppedLog, from: Option<u64>, count: u64) -> anyhow::Result<Vec<EntryView>> {
+    let Some((first, last)) = log.report.head.entries else {
+        return Ok(Vec::new());
+    };
+    let tail = (last + 1).saturating_sub(count);
+    let mut next = from.unwrap_or(tail).max(first);
+    let end = next.saturating_add(count).min(last + 1);
+    let mut views = Vec::new();
+    while next < end {
+        let read = log.entries(next, end, READ_BYTES)?;
+        for (index, bytes) in &read {
+            views.push(inspect::entry(*index, bytes)?);
+        }
+        match read.last() {
+            Some((index, _)) => next = index + 1,
+            None => break,
+        }
+    }
+    Ok(views)
+}
+
+fn print_log(answer: &LogAnswer) {
+    let or_none = |index: Option<LogIndex>| {
+        index.map_or_else(|| "none".to_owned(), |index| index.to_string())
+    };
+    let log = &answer.log;
+    let vote = log.vote.map_or_else(
+        || "none".to_owned(),
+        |(term, node)| format!("term {term} for {node}"),
+    );
+    let bounds = log.entries.map_or_else(
+        || "no entries".to_owned(),
+        |(first, last)| format!("entries {first} to {last}"),
+    );
+    print_line(&format!(
+        "node {}: {bounds} on {}, {} on disk",
+        answer.node,
+        answer.engine,
+        megabytes(answer.disk_bytes)
+    ));
+    print_line(&format!(
+        "vote {vote}, committed {}, purged {}; {} entries of {} in all, the longest {} bytes",
+        or_none(log.committed),
+        or_none(log.purged),
+        answer.entry_count,
+        megabytes(answer.entry_bytes),
+        answer.entry_bytes_max
+    ));
+    for entry in &answer.shown {
+        print_line(&format!(
+            "{} term {} of {} ({} bytes): {}",
+            entry.index,
+            entry.term,
+            entry.leader,
+            entry.bytes,
+            describe_entry(&entry.content)
+        ));
+    }
+}
+
+fn describe_entry(content: &EntryContent) -> String {
+    match content {
+        EntryContent::Blank => "a leader begins".to_owned(),
+        EntryContent::Members { voters, learners } => {
+            let list = |nodes: &Vec<NodeId>| {
+                let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+                ids.join(", ")
+            };
+            let voters: Vec<_> = voters.iter().map(list).collect();
+            format!(
+                "voters {}; learners {}",
+                voters.join(" and "),
+                list(learners)
+            )
+        }
+        EntryContent::Commands { now, commands } => {
+            format!("at {now}: {}", commands.join("; "))
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! `inspect snapshot`: shows a stopped node's snapshot.
+
+use std::path::PathBuf;
+
+use riftmesh_base::BlobHash;
+use riftmesh_raft::inspect;
+use serde::Serialize;
+
+use super::state::{StateAnswer, print_state};
+use super::stopped_node::{NodeArgs, open};
+use crate::cli::Exit;
+use crate::cli::common::units::megabytes;
+use crate::output::{json, print_line};
+
+#[derive(Debug, Serialize)]
+struct SnapshotAnswer {
+    path: PathBuf,
+    file_bytes: u64,
+    image_bytes: u64,
+    image_hash: BlobHash,
+    state: StateAnswer,
+}
+
+/// Runs `inspect snapshot`.
+pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
+    let node = open(&args.dir)?;
+    let Some(found) = node.snapshot()? else {
+        anyhow::bail!(
+            "{} holds no snapshot: the node has not made one yet (`raft snapshot` makes one on a running node)",
+            args.dir.display()
+        );
+    };
+    let stopped = inspect::snapshot(&found.saved)?;
+    let answer = SnapshotAnswer {
+        path: found.report.path,
+        file_bytes: found.report.file_bytes,
+        image_bytes: found.report.image_bytes,
+        image_hash: found.report.image_hash,
+        state: StateAnswer::of(node.node(), &stopped),
+    };
+    if args.json {
+        json(&answer)?;
+    } else {
+        print_line(&format!(
+            "{}: {}, image {} with hash {}",
+            answer.path.display(),
+            megabytes(answer.file_bytes),
+            megabytes(answer.image_bytes),
+            answer.image_hash
+        ));
+        print_state(&answer.state);
+    }
+    Ok(answer.state.exit())
+}

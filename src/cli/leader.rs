@@ -1,0 +1,31 @@
+//! `leader`: shows the current leader.
+
+use riftmesh_api::answers::LeaderAnswer;
+
+use crate::cli::Exit;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::print_line;
+use crate::output::status::leader_line;
+
+/// The examples in `leader --help`.
+pub const LEADER_EXAMPLES: &str = "\
+Examples:
+  riftmesh leader
+  riftmesh leader --json
+Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no node answered";
+
+/// Runs `leader`.
+pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(
+        args,
+        "/v1/leader",
+        |leader: &LeaderAnswer| print_line(&leader_line(leader)),
+        |leader| {
+            if leader.confirmed {
+                Exit::Ok
+            } else {
+                Exit::NoQuorum
+            }
+        },
+    )
+}

@@ -1,0 +1,167 @@
+//! Plays the matches of `match` and `tournament`, and computes confidence intervals.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use riftmesh_api::payload::Payload;
+use riftmesh_base::{ConfigurationName, JobId};
+use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::{Backend, NetShape};
+use riftmesh_node::job::judge::seating;
+use riftmesh_node::job::wire::Made;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::job::Player;
+use serde::Serialize;
+
+use super::LocalArgs;
+use super::runner::LocalRunner;
+use crate::cli::common::journal::{Entry, Journal};
+use crate::cli::common::player::PlayerArg;
+
+/// Settings that a match and a tournament share.
+#[derive(Debug, Args)]
+pub struct GamesArgs {
+    /// Games per pairing, rounded up so that every opening is played from all seats
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    games: u32,
+    /// Shape of the untrained network
+    #[arg(long, default_value_t = NetShape::Tiny)]
+    shape: NetShape,
+    /// Folder in which to record the results for `riftmesh report`
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    pub local: LocalArgs,
+}
+
+/// The result of a match.
+#[derive(Debug, Serialize)]
+pub(super) struct MatchResult {
+    configuration: ConfigurationName,
+    /// The device used for networks.
+    device: Backend,
+    pub player: String,
+    pub opponent: String,
+    pub wins: u32,
+    pub losses: u32,
+    rate: f64,
+    /// The expected win rate if both players were equally strong.
+    chance: f64,
+    /// The 95 % Wilson interval of the win rate.
+    interval: (f64, f64),
+    elo: f64,
+    /// Half the width of the 95 % interval of `elo`.
+    elo_error: f64,
+    seconds: f64,
+    pub stopped: bool,
+}
+
+impl MatchResult {
+    pub fn line(&self) -> String {
+        format!(
+            "{}{} against {} on {}: {} won, {} lost, {:.1} % ({:.1} to {:.1}, chance {:.0}), {:+.0} \u{b1} {:.0} Elo, {:.1} s on {}",
+            if self.stopped { "stopped: " } else { "" },
+            self.player,
+            self.opponent,
+            self.configuration,
+            self.wins,
+            self.losses,
+            100.0 * self.rate,
+            100.0 * self.interval.0,
+            100.0 * self.interval.1,
+            100.0 * self.chance,
+            self.elo,
+            self.elo_error,
+            self.seconds,
+            self.device
+        )
+    }
+}
+
+/// The state shared by all matches of one command.
+pub(super) struct MatchContext<'a> {
+    pub runner: LocalRunner<'a>,
+    args: &'a GamesArgs,
+    journal: Option<Journal>,
+    scratch: tempfile::TempDir,
+}
+
+impl<'a> MatchContext<'a> {
+    pub fn new(args: &'a GamesArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
+        let journal = args.out.as_deref().map(Journal::open).transpose()?;
+        Ok(Self {
+            runner: LocalRunner::new(&args.local, configuration)?,
+            args,
+            journal,
+            scratch: tempfile::tempdir()?,
+        })
+    }
+
+    /// Plays match `number` and records it in the journal.
+    pub fn play(
+        &mut self,
+        player: &PlayerArg,
+        opponent: &PlayerArg,
+        number: u64,
+    ) -> anyhow::Result<MatchResult> {
+        let candidate = player.resolve(|path| self.runner.add_model(path))?;
+        let against = opponent.resolve(|path| self.runner.add_model(path))?;
+        let begin = Instant::now();
+        let players = Configuration::try_from(self.runner.configuration())?.players();
+        let chance = seating(&candidate, &against).chance(players);
+        let (job, score) = self.score(candidate, against, number)?;
+        let (elo, elo_error) = score.elo();
+        let played = MatchResult {
+            configuration: self.runner.configuration().clone(),
+            device: self.runner.device(),
+            player: player.to_string(),
+            opponent: opponent.to_string(),
+            wins: score.wins,
+            losses: score.losses,
+            rate: score.rate(),
+            chance,
+            interval: score.wilson(),
+            elo,
+            elo_error,
+            seconds: begin.elapsed().as_secs_f64(),
+            stopped: self.runner.stopped(),
+        };
+        if let Some(journal) = &mut self.journal {
+            journal.add(&Entry::Match {
+                configuration: played.configuration.to_string(),
+                job: Some(job),
+                player: played.player.clone(),
+                opponent: played.opponent.clone(),
+                wins: played.wins,
+                losses: played.losses,
+            })?;
+        }
+        Ok(played)
+    }
+
+    fn score(
+        &self,
+        candidate: Player,
+        opponent: Player,
+        number: u64,
+    ) -> anyhow::Result<(JobId, MatchScore)> {
+        let payload = Payload::Evaluate {
+            seed: self.runner.seed(),
+            shape: self.args.shape,
+            candidate,
+            opponent,
+            games: self.args.games,
+        };
+        let job = self.runner.job(&payload, number, None);
+        let out: &Path = self.scratch.path();
+        let jobs = [(job, payload, out.to_owned())];
+        let made = self
+            .runner
+            .run_all("games", self.args.games.into(), &jobs, None)?;
+        match made[..] {
+            [Made::Match { wins, losses }] => Ok((job, MatchScore { wins, losses })),
+            _ => anyhow::bail!("the match job returned no match result"),
+        }
+    }
+}

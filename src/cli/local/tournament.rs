@@ -1,0 +1,130 @@
+//! `tournament`: plays a round robin and rates the players.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use riftmesh_base::ConfigurationName;
+use riftmesh_learning::ratings::{Pairing, rate};
+use riftmesh_learning::stats::MatchScore;
+use serde::Serialize;
+
+use super::match_context::{GamesArgs, MatchContext, MatchResult};
+use crate::cli::Exit;
+use crate::cli::common::player::PlayerArg;
+use crate::cli::common::values::parse_configuration;
+use crate::output::{json, print_line, table};
+
+/// Options of `tournament`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh tournament hex8_2p random heuristic runs/net-1 runs/net-2 --games 60 --out runs/cup")]
+pub struct TournamentArgs {
+    /// Board and players, such as `hex8_2p`
+    #[arg(value_parser = parse_configuration)]
+    configuration: ConfigurationName,
+    /// Two or more players, written as for `match`
+    #[arg(required = true, num_args = 2..=64)]
+    players: Vec<PlayerArg>,
+    #[command(flatten)]
+    games: GamesArgs,
+}
+
+/// A player's place in a tournament.
+#[derive(Debug, Serialize)]
+struct Ranking {
+    player: String,
+    elo: f64,
+    standard_error: f64,
+    games: u32,
+}
+
+/// The result of a tournament.
+#[derive(Debug, Serialize)]
+struct Tournament {
+    configuration: ConfigurationName,
+    /// The player whose rating is 0.
+    anchor: String,
+    ratings: Vec<Ranking>,
+    matches: Vec<MatchResult>,
+    stopped: bool,
+}
+
+impl Tournament {
+    fn print(&self, as_json: bool) -> anyhow::Result<()> {
+        if as_json {
+            return json(self);
+        }
+        table(
+            &["PLAYER", "ELO", "ERROR", "GAMES"],
+            self.ratings.iter().map(|place| {
+                vec![
+                    place.player.clone(),
+                    format!("{:.0}", place.elo),
+                    format!("{:.0}", place.standard_error),
+                    place.games.to_string(),
+                ]
+            }),
+        );
+        for played in &self.matches {
+            print_line(&played.line());
+        }
+        Ok(())
+    }
+}
+
+/// Runs `tournament`: plays a round robin, then fits ratings to all games.
+pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
+    let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
+    names.sort();
+    names.dedup();
+    anyhow::ensure!(
+        names.len() == args.players.len(),
+        "a player is named twice: list each player once"
+    );
+    let mut context = MatchContext::new(&args.games, &args.configuration)?;
+    let mut matches = Vec::new();
+    'all: for (index, player) in args.players.iter().enumerate() {
+        for opponent in &args.players[..index] {
+            matches.push(context.play(player, opponent, matches.len() as u64)?);
+            if context.runner.stopped() {
+                break 'all;
+            }
+        }
+    }
+    let random = args.players.iter().find(|player| player.is_random());
+    let anchor = random.unwrap_or(&args.players[0]).to_string();
+    let tournament = Tournament {
+        configuration: args.configuration.clone(),
+        ratings: ratings(&anchor, &matches),
+        anchor,
+        stopped: context.runner.stopped(),
+        matches,
+    };
+    tournament.print(args.games.local.json)?;
+    Ok(Exit::of(!tournament.stopped))
+}
+
+fn ratings(anchor: &str, matches: &[MatchResult]) -> Vec<Ranking> {
+    let pairings: Vec<_> = matches
+        .iter()
+        .map(|played| Pairing {
+            player: played.player.clone(),
+            opponent: played.opponent.clone(),
+            score: MatchScore {
+                wins: played.wins,
+                losses: played.losses,
+            },
+        })
+        .collect();
+    let fitted = rate(&anchor.to_owned(), &pairings, &BTreeMap::new());
+    let place = |(player, rating): (String, riftmesh_learning::ratings::FittedRating)| Ranking {
+        player,
+        elo: rating.elo,
+        standard_error: rating.standard_error,
+        games: rating.games,
+    };
+    let mut places: Vec<Ranking> = fitted.into_iter().map(place).collect();
+    places.sort_by(|a, b| b.elo.total_cmp(&a.elo));
+    places
+}

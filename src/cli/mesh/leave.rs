@@ -1,0 +1,54 @@
+//! `mesh leave`: shuts a node down gracefully.
+
+use riftmesh_api::answers::{CertificateAnswer, Envelope, QuorumAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::{NodeId, Role};
+use serde::{Deserialize, Serialize};
+
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{json, print_line};
+
+/// The response to a leave request: the node's id.
+#[derive(Debug, Serialize, Deserialize)]
+struct Leaving(NodeId);
+
+/// Runs `mesh leave`.
+pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let asker = Asker::new(&ask.addr);
+    let left = may_leave(&asker, force).and_then(|()| asker.post("/v1/mesh/leave", &()));
+    let envelope: Envelope<Leaving> = match left {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    if ask.json {
+        json(&envelope)?;
+    } else {
+        print_line(&format!("{} leaves", envelope.name));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Refuses to let a voter leave unless the other voters form a quorum. A worker may always leave.
+fn may_leave(asker: &Asker, force: bool) -> Result<(), AskError> {
+    let own: Envelope<CertificateAnswer> = asker.get("/v1/certificate")?;
+    if force || own.answer.role != Role::Voter {
+        return Ok(());
+    }
+    let quorum: QuorumAnswer = asker.get("/v1/quorum")?.answer;
+    if !quorum.voters.iter().any(|voter| voter.node == own.node) {
+        return Ok(());
+    }
+    match quorum.failure_tolerance {
+        Some(1..) => Ok(()),
+        Some(0) => Err(AskError::Refused(format!(
+            "{} is a voter, and the others are no quorum without it; use --force to leave anyway",
+            own.name
+        ))),
+        None => Err(AskError::Refused(
+            "no quorum could be confirmed, so the cluster may need this voter; use --force to leave anyway"
+                .to_owned(),
+        )),
+    }
+}

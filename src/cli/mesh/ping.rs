@@ -1,0 +1,200 @@
+//! `mesh ping`: measures round-trip times between two nodes.
+
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::HumanBytes;
+use riftmesh_api::answers::{PingAnswer, PingRequest};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::NodeId;
+use riftmesh_base::duration::parse_duration;
+use riftmesh_transport::PeerTraffic;
+use serde::Serialize;
+
+use crate::cli::Exit;
+use crate::cli::common::nodes::find;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::units::micros;
+use crate::interrupt::exit_when_stdout_closes;
+use crate::output::{eprint_line, is_open, json, print_line};
+
+/// A ping counts as lost after this time.
+const PING_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+/// The maximum value of `--count`.
+const PINGS_MAX: u32 = 10_000;
+
+/// Options of `mesh ping`.
+#[derive(Debug, Args)]
+pub struct PingArgs {
+    /// Name or id of the node, as `riftmesh members` lists it
+    node: String,
+    /// Number of pings
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=i64::from(PINGS_MAX)))]
+    count: u32,
+    /// Time between pings
+    #[arg(long, value_parser = parse_duration, default_value = "1s")]
+    interval: Duration,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Runs `mesh ping`.
+pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
+    exit_when_stdout_closes()?;
+    ping(args).or_else(|error| Ok(report_failure(&error)))
+}
+
+/// The output of `mesh ping --json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct PingReport {
+    from: String,
+    to: String,
+    node: NodeId,
+    address: String,
+    sent: u32,
+    lost: u32,
+    /// The shortest round trip among the answered pings, in microseconds.
+    min_us: Option<u64>,
+    median_us: Option<u64>,
+    max_us: Option<u64>,
+    /// The traffic between the two nodes since the sender started, including these pings.
+    traffic: Option<PeerTraffic>,
+}
+
+impl PingReport {
+    fn new(from: &str, to: &str, pings: &[PingAnswer], first: &PingAnswer) -> Self {
+        let mut answered: Vec<_> = pings.iter().filter_map(|ping| ping.rtt_us).collect();
+        answered.sort_unstable();
+        let lost = pings.len() - answered.len();
+        Self {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            node: first.node,
+            address: first.address.clone(),
+            sent: u32::try_from(pings.len()).unwrap_or(u32::MAX),
+            lost: u32::try_from(lost).unwrap_or(u32::MAX),
+            min_us: answered.first().copied(),
+            median_us: answered.get(answered.len() / 2).copied(),
+            max_us: answered.last().copied(),
+            traffic: pings.last().and_then(|ping| ping.traffic),
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let percent = 100 * u64::from(self.lost) / u64::from(self.sent.max(1));
+        let counts = format!("{} sent, {} lost ({percent} %)", self.sent, self.lost);
+        let times = match (self.min_us, self.median_us, self.max_us) {
+            (Some(min), Some(median), Some(max)) => {
+                let (min, median, max) = (micros(min), micros(median), micros(max));
+                Some(format!("round trip min {min}, median {median}, max {max}"))
+            }
+            _ => None,
+        };
+        let traffic = self.traffic.as_ref().map(format_traffic);
+        [counts].into_iter().chain(times).chain(traffic).collect()
+    }
+}
+
+fn format_traffic(traffic: &PeerTraffic) -> String {
+    let (sent, received) = (
+        HumanBytes(traffic.bytes_sent),
+        HumanBytes(traffic.bytes_received),
+    );
+    format!(
+        "so far {sent} sent, {received} received; calls {} made, {} answered; datagrams {} sent, {} received",
+        traffic.calls_made,
+        traffic.calls_answered,
+        traffic.datagrams_sent,
+        traffic.datagrams_received
+    )
+}
+
+fn ping(args: &PingArgs) -> Result<Exit, AskError> {
+    let asker = Asker::new(&args.ask.addr);
+    let members = asker.get("/v1/members")?.answer;
+    let node = find(&args.node, members).map_err(AskError::Refused)?.node;
+    let request = PingRequest {
+        node,
+        timeout_ms: u64::try_from(PING_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
+    };
+    let once = || asker.post::<PingAnswer>("/v1/mesh/ping", &request);
+    let first = once()?;
+    let as_text = !args.ask.json;
+    if as_text {
+        let (from, address) = (&first.name, &first.answer.address);
+        print_line(&format!("from {from} to {} at {address}", args.node));
+    }
+    let mut pings = Vec::new();
+    for number in 1..=args.count {
+        if number > 1 {
+            std::thread::park_timeout(args.interval);
+        }
+        let ping = once()?.answer;
+        if as_text {
+            print_line(&format!("{number}: {}", outcome(&ping)));
+        }
+        pings.push(ping);
+        if !is_open() {
+            break;
+        }
+    }
+    let report = PingReport::new(&first.name, &args.node, &pings, &first.answer);
+    if as_text {
+        report.lines().iter().for_each(|line| print_line(line));
+    } else if let Err(error) = json(&report) {
+        eprint_line(&format!("error: {error}"));
+    }
+    Ok(Exit::of(report.lost == 0))
+}
+
+fn outcome(ping: &PingAnswer) -> String {
+    match (ping.rtt_us, &ping.lost) {
+        (Some(rtt), _) => micros(rtt),
+        (None, Some(why)) => format!("lost: {why}"),
+        (None, None) => "lost".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ping(rtt_us: Option<u64>) -> PingAnswer {
+        PingAnswer {
+            node: NodeId(7),
+            address: "10.0.0.7:7700".to_owned(),
+            rtt_us,
+            lost: rtt_us.is_none().then(|| "no answer within 1s".to_owned()),
+            traffic: None,
+        }
+    }
+
+    /// Lost pings are counted, and excluded from the round-trip times.
+    #[test]
+    fn pings_are_summarized() {
+        let mut pings = [Some(900), None, Some(12_345), Some(1_000)].map(ping);
+        pings[3].traffic = Some(PeerTraffic {
+            bytes_sent: 2_048,
+            bytes_received: 3 << 20,
+            calls_made: 4,
+            calls_answered: 3,
+            datagrams_sent: 2,
+            datagrams_received: 1,
+        });
+        let report = PingReport::new("v1", "w1", &pings, &pings[0]);
+        assert_eq!(
+            report.lines(),
+            [
+                "4 sent, 1 lost (25 %)",
+                "round trip min 0.90 ms, median 1.00 ms, max 12.34 ms",
+                "so far 2.00 KiB sent, 3.00 MiB received; calls 4 made, 3 answered; datagrams 2 sent, 1 received",
+            ]
+        );
+        assert_eq!(outcome(&pings[1]), "lost: no answer within 1s");
+        let silent = [ping(None)];
+        let report = PingReport::new("v1", "w1", &silent, &silent[0]);
+        assert_eq!(report.lines(), ["1 sent, 1 lost (100 %)"]);
+    }
+}

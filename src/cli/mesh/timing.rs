@@ -1,0 +1,45 @@
+//! `mesh timing`: shows the failure detection timeouts.
+
+use riftmesh_api::answers::TimingAnswer;
+use riftmesh_base::Millis;
+
+use crate::cli::Exit;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::print_line;
+
+/// Runs `mesh timing`.
+pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, "/v1/mesh/timing", print_timing, |_| Exit::Ok)
+}
+
+fn print_timing(timing: &TimingAnswer) {
+    timing_lines(timing)
+        .iter()
+        .for_each(|line| print_line(line));
+}
+
+fn timing_lines(timing: &TimingAnswer) -> [String; 5] {
+    let after = |ms| Millis(ms).to_string();
+    [
+        format!(
+            "a machine may be frozen for {}; nobody takes it for dead",
+            after(timing.pause_tolerance_ms)
+        ),
+        format!(
+            "a process dies and its machine lives: down {} after two others saw its port closed, jobs ready again soon after",
+            after(timing.closed_port_ms)
+        ),
+        format!(
+            "a machine falls silent: down everywhere within {}",
+            after(timing.silent_down_ms)
+        ),
+        format!(
+            "    and its jobs ready again within {}",
+            after(timing.silent_jobs_ms)
+        ),
+        format!(
+            "the leader alone does not hear a worker: jobs ready again after {}",
+            after(timing.unheard_jobs_ms)
+        ),
+    ]
+}

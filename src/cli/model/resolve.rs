@@ -1,0 +1,92 @@
+//! Resolves a model named on the command line.
+
+use std::collections::BTreeMap;
+
+use riftmesh_api::answers::ModelAnswer;
+use riftmesh_api::client::{AskError, Asker};
+
+use crate::cli::common::query::percent_encode;
+
+/// Returns the API path of the model `wanted`. Nodes accept numbers and hashes; the aliases `champion` and `latest` are
+/// resolved here.
+///
+/// # Errors
+/// Fails if the request fails, or an alias does not match exactly one model.
+pub fn model_path(asker: &Asker, wanted: &str) -> Result<String, AskError> {
+    let known = match wanted {
+        "champion" | "latest" => {
+            let models = asker.get::<Vec<ModelAnswer>>("/v1/models")?.answer;
+            resolve_alias(&models, wanted).map_err(AskError::Refused)?
+        }
+        _ => percent_encode(wanted),
+    };
+    Ok(format!("/v1/models/{known}"))
+}
+
+/// Resolves `champion` or `latest` to a hash. Each configuration has its own, so the alias may be ambiguous.
+fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<String, String> {
+    let mut found = BTreeMap::new();
+    // Each configuration's models are listed newest first.
+    for model in models {
+        if wanted == "latest" || model.champion {
+            let hash = model.entry.record.hash;
+            found.entry(&model.configuration).or_insert(hash);
+        }
+    }
+    let mut hashes = found.values();
+    match (hashes.next(), hashes.next()) {
+        (None, _) => Err(format!(
+            "no model is the {wanted} yet; `model list` has all"
+        )),
+        (Some(hash), None) => Ok(hash.to_string()),
+        (Some(_), Some(_)) => {
+            let each = found
+                .iter()
+                .map(|(of, hash)| format!("{} of {of}", hash.short()));
+            let each: Vec<_> = each.collect();
+            Err(format!(
+                "more than one model is the {wanted}, name it by its hash: {}",
+                each.join(", ")
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn model(configuration: &str, digit: &str, champion: bool) -> ModelAnswer {
+        let hash = digit.repeat(64);
+        let answer = json!({
+            "configuration": configuration, "champion": champion, "rating_milli_elo": null,
+            "entry": {
+                "record": {
+                    "hash": hash, "bytes": 1, "manifest": hash, "parent": null, "shape": "tiny", "rows": 1, "steps": 1,
+                    "holder": "0000000000000001",
+                },
+                "number": 1, "state": "candidate", "verdict": "", "holders": [], "registered": 0, "changed": 0,
+                "evidence": serde_json::to_value(riftmesh_statemachine::models::Evidence::default()).unwrap(),
+            },
+        });
+        serde_json::from_value(answer).unwrap()
+    }
+
+    /// With two configurations, `champion` is ambiguous and is refused.
+    #[test]
+    fn alias_must_match_exactly_one_model() {
+        let (newer, older) = (model("hex8_2p", "b", false), model("hex8_2p", "a", true));
+        let mut models = vec![newer, older];
+        assert_eq!(resolve_alias(&models, "latest"), Ok("b".repeat(64)));
+        assert_eq!(resolve_alias(&models, "champion"), Ok("a".repeat(64)));
+        models.push(model("square8_2p", "c", true));
+        let several = resolve_alias(&models, "champion").unwrap_err();
+        assert!(
+            several.ends_with("aaaaaaaa of hex8_2p, cccccccc of square8_2p"),
+            "{several}"
+        );
+        assert!(resolve_alias(&[], "latest").is_err());
+    }
+}

@@ -1,0 +1,67 @@
+//! `model show`: prints the details of one model.
+
+use riftmesh_api::answers::ModelAnswer;
+use riftmesh_api::client::Asker;
+
+use super::list::state;
+use super::resolve::model_path;
+use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::print_line;
+
+/// Runs `model show`.
+pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
+    match model_path(&Asker::new(&ask.addr), model) {
+        Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
+        Err(error) => Ok(report_failure(&error)),
+    }
+}
+
+fn print_model(model: &ModelAnswer) {
+    let entry = &model.entry;
+    let (word, reason) = state(&entry.state);
+    let opponent = entry.evidence.opponent.map_or_else(
+        || "the untrained network".to_owned(),
+        |hash| hash.to_string(),
+    );
+    let parent = entry
+        .record
+        .parent
+        .map_or_else(|| "none".to_owned(), |hash| hash.to_string());
+    print_line(
+        format!(
+            "#{} {} of {}: {word} {reason}",
+            entry.number, entry.record.hash, model.configuration
+        )
+        .trim_end(),
+    );
+    print_line(&format!(
+        "  shape     {}, {} bytes",
+        entry.record.shape, entry.record.bytes
+    ));
+    print_line(&format!("  parent    {parent}"));
+    let registered = format_date(model.registered_date.as_deref(), entry.registered);
+    print_line(&format!("  entered   {registered}"));
+    let changed = format_date(model.changed_date.as_deref(), entry.changed);
+    print_line(&format!("  changed   {changed}"));
+    print_line(&format!(
+        "  trained   {} steps, {} rows in the ledger",
+        entry.record.steps, entry.record.rows
+    ));
+    print_line(&format!(
+        "  evidence  {} won, {} lost against {opponent}",
+        entry.evidence.wins, entry.evidence.losses
+    ));
+    print_line(&format!("  manifest  {}", entry.record.manifest));
+    print_line(&format!(
+        "  holders   {}",
+        entry
+            .holders
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    ));
+}

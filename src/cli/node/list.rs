@@ -1,0 +1,76 @@
+//! `node list`: lists the nodes and their drain status.
+
+use clap::Args;
+use riftmesh_api::answers::MemberAnswer;
+use riftmesh_api::client::Asker;
+use riftmesh_base::Millis;
+
+use crate::cli::Exit;
+use crate::cli::common::members::{MemberFilter, fetch_filtered_members, format_state};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{json, print_freshness, table};
+
+/// Options of `node list`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh node list --active --role worker
+  riftmesh node list --draining --json
+Exit codes: 0 listed, 3 no node answered")]
+pub struct ListArgs {
+    #[command(flatten)]
+    filter: MemberFilter,
+    /// Omit nodes that are drained, down or have left
+    #[arg(long)]
+    active: bool,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Runs `node list`.
+pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
+    let mut envelope = match fetch_filtered_members(&Asker::new(&args.ask.addr), &args.filter) {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    let active = |member: &MemberAnswer| {
+        !member.draining && ["up", "suspect"].contains(&member.state.as_str())
+    };
+    envelope
+        .answer
+        .retain(|member| !args.active || active(member));
+    if args.ask.json {
+        json(&envelope)?;
+    } else {
+        table(
+            &[
+                "NAME",
+                "ID",
+                "ROLE",
+                "STATE",
+                "JOBS",
+                "SLOTS",
+                "TAKEN BACK IN",
+                "LABELS",
+            ],
+            envelope.answer.iter().map(row),
+        );
+        print_freshness(&envelope);
+    }
+    Ok(Exit::Ok)
+}
+
+fn row(member: &MemberAnswer) -> Vec<String> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    vec![
+        member.name.clone(),
+        member.node.to_string(),
+        or_dash(member.role.map(|role| role.to_string())),
+        format_state(member),
+        member.jobs.to_string(),
+        member.slots.to_string(),
+        or_dash(member.drained_in_ms.map(|ms| Millis(ms).to_string())),
+        or_dash(Some(member.labels.join(" ")).filter(|labels| !labels.is_empty())),
+    ]
+}

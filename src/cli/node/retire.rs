@@ -1,0 +1,96 @@
+//! `node retire`: removes a node from the cluster permanently.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use riftmesh_api::answers::{Envelope, MemberAnswer, RaftAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::orders::{Order, OrderAnswer};
+use riftmesh_base::duration::parse_duration;
+use riftmesh_base::{Millis, Role};
+
+use super::target::{NamedNode, wait_until_idle};
+use crate::cli::Exit;
+use crate::cli::common::nodes::{fetch_members, find, require_listed};
+use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::query::AskArgs;
+use crate::output::{eprint_line, json, print_line};
+
+/// Options of `node retire`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Example, on a voter's machine:
+  riftmesh node retire gpu-1 --reason \"rental ended\" --within 10m
+The node is drained, its certificate is revoked and it is unregistered; its data directory can never rejoin.
+If interrupted, run the command again. Remove a voter with `raft remove-voter` first. A voter holds the certificate
+authority's key, so only deleting the credential from its machine keeps it out.
+Exit codes: 0 retired, 1 refused or not in time (run it again to resume), 3 no node answered, 4 outcome unknown")]
+pub struct RetireArgs {
+    #[command(flatten)]
+    target: NamedNode,
+    /// Reason to record
+    #[arg(long)]
+    reason: String,
+    /// Time allowed for the node's running jobs to finish
+    #[arg(long, value_parser = parse_duration, default_value = "10m")]
+    within: Duration,
+    /// Extra time to wait for the node after --within
+    #[arg(long, value_parser = parse_duration, default_value = "1m")]
+    wait: Duration,
+}
+
+/// Runs `node retire`.
+pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
+    match retire_node(args) {
+        Ok(Some(envelope)) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
+        Ok(Some(_)) => {
+            print_line(&format!("{} is out", args.target.node));
+            Ok(Exit::Ok)
+        }
+        Ok(None) => {
+            eprint_line("it still holds jobs; run the same command again to resume");
+            Ok(Exit::Failed)
+        }
+        Err(error) => Ok(report_failure(&error)),
+    }
+}
+
+/// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node still holds jobs.
+fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
+    let ask = &args.target.ask;
+    let found = find(&args.target.node, fetch_members(ask)?.answer).map_err(AskError::Refused)?;
+    found.check_unambiguous().map_err(AskError::Refused)?;
+    let member = require_listed(&args.target.node, found)?;
+    let node = member.node;
+    if member.role == Some(Role::Voter) {
+        check_not_raft_member(ask, &member)?;
+    }
+    // Keep an existing drain deadline if it is earlier.
+    let within = Millis::from(args.within);
+    if !member.draining || member.drained_in_ms.is_none_or(|left| left > within.0) {
+        let within = Some(within);
+        send_order(ask, Order::DrainNode { node, within })?;
+    }
+    let end = Instant::now() + args.within + args.wait;
+    if wait_until_idle(ask, node, end)?.jobs > 0 {
+        return Ok(None);
+    }
+    if member.role != Some(Role::Voter) {
+        let reason = args.reason.clone();
+        send_order(ask, Order::RevokeCertificate { node, reason })?;
+    }
+    send_order(ask, Order::ForgetNode(node)).map(Some)
+}
+
+/// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
+fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
+    let raft: RaftAnswer = Asker::new(&ask.addr).get("/v1/raft")?.answer;
+    let members = &raft.status.members;
+    if members.iter().any(|known| known.node == member.node) {
+        let name = &member.name;
+        return Err(AskError::Refused(format!(
+            "{name} follows the log; `riftmesh raft remove-voter {name}` comes first"
+        )));
+    }
+    Ok(())
+}

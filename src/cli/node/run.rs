@@ -1,0 +1,404 @@
+//! `node run`: runs one node in the foreground.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::{Args, value_parser};
+use riftmesh_base::{ConfigurationName, HostAddress, Millis, Role, Seed};
+use riftmesh_learning::{Backend, DeviceChoice};
+use riftmesh_node::leader::settings::{LoopSettings, Preset};
+use riftmesh_node::leader::tuning::Tuning;
+use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
+use riftmesh_storage::LogKind;
+
+use super::run_values::{
+    LogEngineArg, RedactedToken, parse_cuda, parse_http, parse_label, parse_name, parse_silence,
+    parse_tolerance, parse_zone,
+};
+use crate::cli::Exit;
+use crate::cli::common::normalize::unless_empty;
+use crate::cli::common::values::{RoleArg, parse_configuration};
+
+pub const RUN_EXAMPLES: &str = "\
+Three machines, by hand:
+  riftmesh cluster create --out cluster.credential     once; copy the file to each machine
+  riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 \\
+      --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700 --bootstrap-expect 3 --slots 4
+and the same on the other two with their own --name and --listen.
+A worker, which never sees the credential:
+  riftmesh token create                                on a voter; prints a token
+  riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
+Once it has joined, start it with the same command without --join. Behind NAT, add --dial-out.
+Seeds may be host names, which are resolved again until a node responds: --seeds node-a,node-b,node-c, or one name for all.
+With options from a file, and one overridden:
+  riftmesh node run --config /etc/riftmesh/node.toml --slots 2
+Environment variables control logging (to stderr):
+  RIFTMESH_LOG=debug                     error, warn, info, debug or trace. Default: info
+  RIFTMESH_LOG=info,riftmesh_raft=debug  more detail for one component
+  RIFTMESH_LOG_FORMAT=json               one JSON object per line";
+
+/// Options of `node run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// TOML file of further options, with the option names as keys: `listen = "10.0.0.1:7700"`, `seeds =
+    /// ["10.0.0.1:7700"]`, `dial-out = true`
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Data directory, created if missing. It holds the node's identity
+    #[arg(long, default_value = "riftmesh-node")]
+    dir: PathBuf,
+    /// Display name of the node. Default: the host name
+    #[arg(long, value_parser = parse_name)]
+    name: Option<String>,
+    /// Address to listen on for other nodes (QUIC, UDP), also advertised to them; `0.0.0.0:7700` listens on all
+    /// addresses. Default: port 7700 of the address from which this machine reaches the first seed
+    #[arg(long)]
+    listen: Option<HostAddress>,
+    /// Up to three more addresses at which other nodes can reach this node, such as a public `203.0.113.7:7700`; they
+    /// keep using the address that responds. Required if they cannot reach --listen
+    #[arg(long, value_delimiter = ',')]
+    advertise: Vec<HostAddress>,
+    /// Make outgoing connections only, for a machine behind NAT or a firewall; other nodes reach it through a relay.
+    /// Workers only
+    #[arg(long, conflicts_with = "advertise")]
+    dial_out: bool,
+    /// Time a machine may be unresponsive before its node is declared down and its jobs are requeued, 6s to 30s. Use
+    /// the same value on every node, because the shortest applies to all. See `riftmesh mesh timing`
+    #[arg(long, value_parser = parse_tolerance, default_value = "16s")]
+    pause_tolerance: Millis,
+    /// Address of the HTTP API, which this command line and other programs use
+    #[arg(long, value_parser = parse_http, default_value = "127.0.0.1:7700")]
+    http: SocketAddr,
+    /// Allow --http on an address that other machines can reach. The API has no authentication or encryption: anyone
+    /// who reaches it can read everything, change the cluster and, on a voter, create join tokens. Use only behind a
+    /// firewall or an authenticating proxy
+    #[arg(long)]
+    http_open: bool,
+    /// Role of the node. Default: voter with --credential, worker without
+    #[arg(long, value_enum)]
+    role: Option<RoleArg>,
+    /// Nodes to contact at startup, by host name or address, the same list on every node: `node-a:7700,10.0.0.2`. The
+    /// default port is 7700, and a name may resolve to several nodes
+    #[arg(long, value_delimiter = ',', required_unless_present = "config")]
+    seeds: Vec<HostAddress>,
+    /// Form a new cluster once exactly this many new voters have found each other; use the same number on each voter
+    #[arg(long)]
+    bootstrap_expect: Option<u16>,
+    /// Credential file from `riftmesh cluster create`; only for trusted machines, mainly voters
+    #[arg(long, conflicts_with = "join")]
+    credential: Option<PathBuf>,
+    /// Join token from `riftmesh token create`, or @FILE to read it from a file; needed until the node has joined
+    #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
+    join: Option<RedactedToken>,
+    /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: the cores of a worker, 0 on a voter
+    #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
+    slots: Option<u16>,
+    /// CUDA devices to spread jobs over, such as `cuda:0` or `cuda:0,cuda:1`; `cuda:0:bf16` uses mixed precision.
+    /// Default: jobs run on the CPU
+    #[arg(long, value_delimiter = ',', value_parser = parse_cuda)]
+    cuda: Vec<String>,
+    /// MiB of memory per CUDA device that jobs may reserve; with several devices, use the smallest
+    #[arg(long, default_value_t = 0)]
+    gpu_memory_mib: u32,
+    /// Labels that jobs can ask for, such as `big-memory`
+    #[arg(long = "label", value_delimiter = ',', value_parser = parse_label)]
+    labels: Vec<String>,
+    /// Give a job to another node after it has made no progress for this long, and for ten times its usual step
+    #[arg(long, value_parser = parse_silence, default_value = "15m")]
+    job_silence: Millis,
+    /// Storage engine of a voter's Raft log; an existing log is migrated. Default: the current engine, or sled for a
+    /// new log
+    #[arg(long, value_enum)]
+    log_engine: Option<LogEngineArg>,
+    /// Where the machine is located, such as `rack-3` or `eu-west`; `members` shows it and filters by it
+    #[arg(long, value_parser = parse_zone)]
+    zone: Option<String>,
+    /// Boards and player counts to train; use the same on each voter
+    #[arg(long, value_delimiter = ',', default_value = "hex8_2p", value_parser = parse_configuration)]
+    configuration: Vec<ConfigurationName>,
+    /// Preset for the training settings
+    #[arg(long, value_enum, default_value_t = Preset::Tiny)]
+    preset: Preset,
+    #[command(flatten)]
+    tuning: Tuning,
+    /// Random seed of the training run
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Exit when stdin closes (used by `up`)
+    #[arg(long, hide = true)]
+    lifeline: bool,
+}
+
+impl RunArgs {
+    fn no_seeds(&self) -> String {
+        let file = self.config.as_ref().map(|file| file.display().to_string());
+        let file = file.unwrap_or_else(|| "a file that --config names".to_owned());
+        format!("no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
+    }
+
+    pub(super) fn check(self) -> anyhow::Result<NodeConfig> {
+        let no_seeds = self.no_seeds();
+        let role = match (self.role, &self.credential) {
+            (Some(RoleArg::Voter), _) | (None, Some(_)) => Role::Voter,
+            (Some(RoleArg::Worker), _) | (None, None) => Role::Worker,
+        };
+        let name = match self.name {
+            Some(name) => name,
+            None => {
+                let name = sysinfo::System::host_name().ok();
+                let name = name.context("this machine has no name: give --name")?;
+                let named = parse_name(&name).map_err(anyhow::Error::msg);
+                named.context("the name of this machine cannot be the node's: give --name")?
+            }
+        };
+        anyhow::ensure!(!self.seeds.is_empty(), no_seeds);
+        anyhow::ensure!(
+            self.http_open || self.http.ip().to_canonical().is_loopback(),
+            "--http {} can be reached by other machines, and has no authentication: keep it on 127.0.0.1, or add \
+             --http-open if a firewall or a proxy guards it",
+            self.http
+        );
+        let join = self.join.map(|join| join.token()).transpose()?;
+        anyhow::ensure!(
+            role == Role::Voter || self.bootstrap_expect.is_none(),
+            "--bootstrap-expect is for voters: give --credential too; a worker joins the cluster that its seeds form"
+        );
+        anyhow::ensure!(
+            role == Role::Voter || self.log_engine.is_none(),
+            "--log-engine is for voters: a worker keeps no log"
+        );
+        anyhow::ensure!(
+            role == Role::Worker || !self.dial_out,
+            "--dial-out is for workers: the other voters must be able to dial a voter"
+        );
+        let cores = std::thread::available_parallelism();
+        let cores = cores.map_or(1, |n| u16::try_from(n.get()).unwrap_or(SLOTS_MAX));
+        let usual = if role == Role::Worker { cores } else { 0 };
+        let slots = self.slots.unwrap_or(usual.min(SLOTS_MAX));
+        let labels: BTreeSet<_> = self.labels.into_iter().collect();
+        anyhow::ensure!(
+            labels.len() <= LABELS_MAX,
+            "--label: {} labels, and a node has at most {LABELS_MAX}",
+            labels.len()
+        );
+        let loops = self
+            .configuration
+            .into_iter()
+            .map(|configuration| LoopSettings::preset(self.preset, configuration, Seed(self.seed)))
+            .map(|preset| self.tuning.apply(&preset))
+            .collect();
+        Ok(NodeConfig {
+            dir: self.dir,
+            name,
+            listen: self.listen,
+            advertise: self.advertise,
+            dial_out: self.dial_out,
+            pause_tolerance: self.pause_tolerance,
+            http: self.http,
+            http_open: self.http_open,
+            role,
+            seeds: self.seeds.into_iter().collect(),
+            bootstrap_expect: self.bootstrap_expect,
+            credential: self.credential,
+            join,
+            slots,
+            cuda: self.cuda,
+            gpu_memory_mib: self.gpu_memory_mib,
+            labels,
+            job_silence: self.job_silence,
+            log_engine: self.log_engine.map(LogKind::from),
+            zone: self.zone,
+            loops,
+        })
+    }
+}
+
+/// Runs `node run`.
+pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
+    let lifeline = args.lifeline;
+    let config = args.check()?;
+    find_devices(&config.cuda)?;
+    riftmesh_node::run(config, lifeline)?;
+    Ok(Exit::Ok)
+}
+
+/// Checks that this build and machine can use the devices. Otherwise the node would return every job it claims.
+fn find_devices(cuda: &[String]) -> anyhow::Result<()> {
+    let mut known = BTreeSet::new();
+    for name in cuda {
+        let choice = name.parse()?;
+        if let DeviceChoice::Cuda(device) = choice {
+            let again = !known.insert(device.number);
+            anyhow::ensure!(!again, "--cuda: cuda:{} is named twice", device.number);
+        }
+        Backend::resolve(choice).context("--cuda")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use riftmesh_node::reach::Reach;
+
+    use super::*;
+    use crate::cli::node::NodeCommand;
+    use crate::cli::{Cli, Command};
+
+    fn run(options: &str) -> anyhow::Result<NodeConfig> {
+        let line = format!("riftmesh node run --name n --seeds 127.0.0.1:7700 {options}");
+        match Cli::try_parse_from(line.split_whitespace())?.command {
+            Command::Node(NodeCommand::Run(args)) => args.check(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The HTTP API has no authentication, so exposing it requires `--http-open`.
+    #[test]
+    fn non_loopback_http_requires_http_open() {
+        for own in [
+            "127.0.0.1:80",
+            "127.9.9.9:80",
+            "[::1]:80",
+            "[::ffff:127.0.0.1]:80",
+        ] {
+            run(&format!("--http {own}")).unwrap();
+        }
+        for open in [
+            "0.0.0.0:80",
+            "10.0.0.1:80",
+            "[::]:80",
+            "[::ffff:10.0.0.1]:80",
+        ] {
+            let error = run(&format!("--http {open}")).unwrap_err().to_string();
+            assert!(error.contains("--http-open"), "{error}");
+            run(&format!("--http {open} --http-open")).unwrap();
+        }
+    }
+
+    /// The tolerance is bounded so that the timeouts derived from it stay valid.
+    #[test]
+    fn pause_tolerance_is_bounded() {
+        let default = run("").unwrap().pause_tolerance;
+        assert_eq!(default, Millis::from_secs(16));
+        let longer = run("--pause-tolerance 30s").unwrap().pause_tolerance;
+        assert_eq!(longer, Millis::from_secs(30));
+        for wrong in ["5s", "31s", "1h", "long"] {
+            assert!(run(&format!("--pause-tolerance {wrong}")).is_err());
+        }
+    }
+
+    /// Otherwise the node would claim jobs that it cannot run.
+    #[cfg(not(feature = "cuda"))]
+    #[test]
+    fn a_node_without_its_device_does_not_start() {
+        let refused = |options: &str| {
+            let config = run(options);
+            let found = config.and_then(|config| find_devices(&config.cuda));
+            format!("{:#}", found.unwrap_err())
+        };
+        let missing = refused("--cuda cuda:0,cuda:1");
+        assert!(
+            missing.starts_with("--cuda: cuda:0 was asked for, but"),
+            "{missing}"
+        );
+        assert!(missing.contains("--features cuda"), "{missing}");
+        for wrong in ["gpu", "cpu", "auto", "cuda:x"] {
+            let said = refused(&format!("--cuda {wrong}"));
+            assert!(said.contains("expected cuda:<number>"), "{said}");
+        }
+        assert!(find_devices(&[]).is_ok());
+    }
+
+    fn reach(options: &str) -> anyhow::Result<Reach> {
+        let config = run(options)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        runtime.block_on(Reach::find(&config))
+    }
+
+    /// A node advertises its `--listen` and `--advertise` addresses, but never a wildcard address.
+    #[test]
+    fn advertised_addresses_follow_the_options() {
+        let cases = [
+            ("--listen 10.0.0.1:7700", "10.0.0.1:7700", &[][..]),
+            (
+                "--listen 10.0.0.1:7700 --advertise 203.0.113.7:7,[fd00::1]:7 --advertise 10.0.0.1:7700",
+                "10.0.0.1:7700",
+                &["203.0.113.7:7", "[fd00::1]:7"],
+            ),
+            (
+                "--listen 0.0.0.0:7700 --advertise 10.0.0.1:1,203.0.113.7:2",
+                "10.0.0.1:1",
+                &["203.0.113.7:2"],
+            ),
+            ("--listen 0.0.0.0:7701", "127.0.0.1:7701", &[]),
+            ("--listen localhost:7702", "127.0.0.1:7702", &[]),
+            (
+                "--listen 0.0.0.0 --advertise 10.0.0.1",
+                "10.0.0.1:7700",
+                &[],
+            ),
+            ("", "127.0.0.1:7700", &[]),
+        ];
+        for (options, address, advertised) in cases {
+            let reach = reach(options).unwrap();
+            assert_eq!(reach.address.to_string(), address, "{options}");
+            let further = reach.advertised.iter().map(ToString::to_string);
+            assert_eq!(Vec::from_iter(further), advertised, "{options}");
+        }
+        let refused = [
+            ("--listen 10.0.0.1:0", "10.0.0.1:0 cannot be advertised"),
+            (
+                "--advertise 0.0.0.0:7700",
+                "0.0.0.0:7700 cannot be advertised",
+            ),
+            (
+                "--listen 10.0.0.1:7 --advertise 10.0.0.2:7,10.0.0.3:7,10.0.0.4:7,10.0.0.5:7",
+                "--advertise takes 3 addresses at most",
+            ),
+            ("--dial-out --advertise 10.0.0.1:7", "cannot be used with"),
+        ];
+        for (options, reason) in refused {
+            let error = format!("{:#}", reach(options).unwrap_err());
+            assert!(error.contains(reason), "{options}: {error}");
+        }
+    }
+
+    /// With these values a node would appear up while its sessions are refused, or its name would break tables.
+    #[test]
+    fn invalid_labels_names_and_slots_are_refused() {
+        let refused = |option: &str, value: &str| {
+            let line = ["riftmesh", "node", "run", "--seeds", "a", option, value];
+            match Cli::try_parse_from(line).map(|cli| cli.command) {
+                Err(error) => error.to_string(),
+                Ok(Command::Node(NodeCommand::Run(args))) => args.check().unwrap_err().to_string(),
+                Ok(other) => panic!("{other:?}"),
+            }
+        };
+        let many: Vec<_> = (0..=LABELS_MAX).map(|n| format!("l{n}")).collect();
+        let cases = [
+            (
+                "--label",
+                "big memory",
+                "ASCII without spaces, such as `big-memory`",
+            ),
+            ("--label", "grün", "such as `big-memory`"),
+            ("--label", &"x".repeat(65), "at most 64"),
+            ("--label", &many.join(","), "17 labels"),
+            ("--name", "two\nlines", "such as `gpu-1`"),
+            ("--name", "\x1b[31mred", "such as `gpu-1`"),
+            ("--name", "  ", "such as `gpu-1`"),
+            ("--slots", "1025", "1025 is not in 0..=1024"),
+        ];
+        for (option, value, reason) in cases {
+            let said = refused(option, value);
+            assert!(said.contains(reason), "{option} {value:?}: {said}");
+        }
+        assert_eq!(parse_name(" 計算機 一号"), Ok("計算機 一号".to_owned()));
+    }
+}

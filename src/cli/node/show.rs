@@ -1,0 +1,190 @@
+//! `node show`: prints the details of one node.
+
+use riftmesh_api::answers::{DeviceReport, MemberAnswer, ProtocolRange, WorkAnswer};
+use riftmesh_base::Millis;
+
+use super::target::NamedNode;
+use crate::cli::Exit;
+use crate::cli::common::members::{format_address, format_state};
+use crate::cli::common::nodes::{fetch_members, find_member};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::units::micros;
+use crate::output::{json, print_freshness, print_line};
+
+/// Runs `node show`.
+pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
+    let shown = fetch_members(&args.ask).and_then(|envelope| {
+        let member = find_member(&args.node, envelope.answer.clone())?;
+        Ok(envelope.with(member))
+    });
+    let envelope = match shown {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    if args.ask.json {
+        json(&envelope)?;
+    } else {
+        for (name, value) in details(&envelope.answer) {
+            print_line(&format!("{name:<12}{value}"));
+        }
+        print_freshness(&envelope);
+    }
+    Ok(Exit::Ok)
+}
+
+fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
+    let unknown = || "unknown".to_owned();
+    let since = member.since_ms.map(|ms| format!(" for {}", Millis(ms)));
+    let taken_back = member
+        .drained_in_ms
+        .map(|ms| format!(", its jobs are taken back in {}", Millis(ms)));
+    let labels = if member.labels.is_empty() {
+        "none".to_owned()
+    } else {
+        member.labels.join(" ")
+    };
+    let work = match member.session {
+        Some(session) => format!(
+            "{} jobs, {} slots, session {session}",
+            member.jobs, member.slots
+        ),
+        None => "no session: it runs no jobs".to_owned(),
+    };
+    let mut lines = vec![
+        ("name", member.name.clone()),
+        ("id", member.node.to_string()),
+        (
+            "role",
+            member.role.map_or_else(unknown, |role| role.to_string()),
+        ),
+        (
+            "state",
+            [format_state(member)]
+                .into_iter()
+                .chain(since)
+                .chain(taken_back)
+                .collect::<String>(),
+        ),
+        (
+            "address",
+            [format_address(member)]
+                .into_iter()
+                .chain(member.advertised.clone())
+                .collect::<Vec<_>>()
+                .join(", "),
+        ),
+        ("http", member.http.clone().unwrap_or_else(unknown)),
+        (
+            "incarnation",
+            member
+                .generation
+                .map_or_else(unknown, |generation| generation.to_string()),
+        ),
+        ("version", member.version.clone().unwrap_or_else(unknown)),
+        ("protocol", member.protocols.map_or_else(unknown, protocols)),
+        ("round trip", member.rtt_us.map_or_else(unknown, micros)),
+        ("work", work),
+        (
+            "outcomes",
+            member.work.as_ref().map_or_else(unknown, outcomes),
+        ),
+        (
+            "zone",
+            member.zone.clone().unwrap_or_else(|| "none".to_owned()),
+        ),
+        ("labels", labels),
+    ];
+    let record = member.work.as_ref();
+    if let Some(trouble) = record.and_then(|work| work.trouble.clone()) {
+        lines.push(("trouble", trouble));
+    }
+    if let Some(left) = record.and_then(|work| work.rests_for_ms) {
+        lines.push(("rests", format_cooldown(Millis(left))));
+    }
+    if let Some(reported) = &member.report {
+        lines.push((
+            "load",
+            format!(
+                "{} of {} cores, {} of {} MiB of memory, {} ago",
+                percent(reported.report.load.cpu_percent),
+                reported.report.load.cores,
+                reported.report.load.memory_used_mib,
+                reported.report.load.memory_mib,
+                Millis(reported.age_ms),
+            ),
+        ));
+        lines.extend(
+            reported
+                .report
+                .devices
+                .iter()
+                .map(|device| ("gpu", gpu(device))),
+        );
+    }
+    lines
+}
+
+/// Formats the outcome counts of a node's jobs.
+fn outcomes(work: &WorkAnswer) -> String {
+    format!(
+        "{} jobs done, {} failed, {} lost, {} given back",
+        work.done, work.failed, work.lost, work.returned
+    )
+}
+
+fn format_cooldown(left: Millis) -> String {
+    match left {
+        Millis(0) => "it gets one job at a time until one is done".to_owned(),
+        left => format!("it gets no work for {left} because of that, then one job to try"),
+    }
+}
+
+fn protocols(range: ProtocolRange) -> String {
+    match (range.oldest, range.newest) {
+        (oldest, newest) if oldest == newest => oldest.to_string(),
+        (oldest, newest) => format!("{oldest} to {newest}"),
+    }
+}
+
+fn percent(value: u8) -> String {
+    format!("{value} %")
+}
+
+fn gpu(device: &DeviceReport) -> String {
+    let busy = device.busy_percent.map(percent);
+    let memory = match device.memory_mib {
+        0 => "memory unknown".to_owned(),
+        whole => format!("{} of {whole} MiB", device.memory_used_mib),
+    };
+    format!(
+        "{} {}, driver {}, {memory}, busy {}",
+        device.index,
+        device.model,
+        device.driver,
+        busy.unwrap_or_else(|| "unknown".to_owned()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A GPU split into instances reports neither memory nor utilization, but is still listed.
+    #[test]
+    fn gpu_without_statistics_is_shown() {
+        let mut device = DeviceReport {
+            index: 1,
+            model: "NVIDIA H200".to_owned(),
+            driver: "580.95".to_owned(),
+            memory_mib: 143_771,
+            memory_used_mib: 1_000,
+            busy_percent: Some(97),
+        };
+        let full = "1 NVIDIA H200, driver 580.95, 1000 of 143771 MiB, busy 97 %";
+        assert_eq!(gpu(&device), full);
+        (device.memory_mib, device.memory_used_mib) = (0, 0);
+        device.busy_percent = None;
+        let little = "1 NVIDIA H200, driver 580.95, memory unknown, busy unknown";
+        assert_eq!(gpu(&device), little);
+    }
+}

@@ -1,0 +1,109 @@
+//! Sends a Raft membership change and waits for it to complete.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use riftmesh_api::answers::{
+    Envelope, MemberAnswer, MemberChangeAnswer, MemberRequest, RaftAnswer,
+};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_base::LogIndex;
+use riftmesh_base::duration::parse_duration;
+use riftmesh_raft::MemberOrder;
+
+use crate::cli::Exit;
+use crate::cli::common::nodes::{ResolvedNode, find};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{eprint_line, json, print_line};
+
+/// The interval at which an unfinished membership change is resent.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Options of the commands that change the Raft membership.
+#[derive(Debug, Clone, Args)]
+pub struct ChangeArgs {
+    /// Name or id of the node, as `riftmesh members` lists it
+    node: String,
+    /// Time to wait for completion, such as 30s or 5m; run the command again to resume
+    #[arg(long, value_parser = parse_duration, default_value = "2m")]
+    wait: Duration,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Repeats a membership change until it completes or times out. Each step requires that no other change has intervened.
+pub fn change(
+    args: &ChangeArgs,
+    order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
+) -> anyhow::Result<Exit> {
+    let asker = Asker::new(&args.ask.addr);
+    let (order, seen) = match prepare(&asker, &args.node, order) {
+        Ok(prepared) => prepared,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    let outcome = send_until_done(
+        &asker,
+        order,
+        seen,
+        Instant::now() + args.wait,
+        args.ask.json,
+    );
+    outcome.or_else(|error| Ok(report_failure(&error)))
+}
+
+pub fn prepare(
+    asker: &Asker,
+    wanted: &str,
+    order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
+) -> Result<(MemberOrder, Option<LogIndex>), AskError> {
+    // Read the membership index first, so that the leader detects any change made after the name is resolved.
+    let seen = asker
+        .get::<RaftAnswer>("/v1/raft")?
+        .answer
+        .status
+        .members_index;
+    let members = asker.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
+    let found = find(wanted, members).map_err(AskError::Refused)?;
+    Ok((order(&found).map_err(AskError::Refused)?, seen))
+}
+
+pub fn send_until_done(
+    asker: &Asker,
+    order: MemberOrder,
+    seen: Option<LogIndex>,
+    until: Instant,
+    as_json: bool,
+) -> Result<Exit, AskError> {
+    let mut request = MemberRequest {
+        order,
+        expected: seen,
+    };
+    let mut said = String::new();
+    loop {
+        let envelope: Envelope<MemberChangeAnswer> = asker.post("/v1/raft/members", &request)?;
+        let answer = &envelope.answer;
+        let over = Instant::now() >= until;
+        if answer.done || over {
+            let printed = if as_json {
+                json(&envelope)
+            } else {
+                print_line(&answer.said);
+                Ok(())
+            };
+            printed.map_err(|error| AskError::Refused(error.to_string()))?;
+            if !answer.done {
+                eprint_line("not done yet; run the same command again to resume");
+            }
+            return Ok(if answer.done { Exit::Ok } else { Exit::Failed });
+        }
+        if said != answer.said {
+            said.clone_from(&answer.said);
+            eprint_line(&said);
+        }
+        request.expected = answer.members_index;
+        std::thread::park_timeout(
+            POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())),
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! `raft status`: shows the Raft members and their replication progress.
+
+use riftmesh_api::answers::RaftAnswer;
+use riftmesh_base::LogIndex;
+use riftmesh_raft::{AutopilotReport, MemberStatus, RaftRole, RaftStatus};
+
+use crate::cli::Exit;
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::{Colour, age, paint, print_line, table};
+
+/// A voter that has not answered the leader for this long is missing.
+const SILENCE_MS: u64 = 10_000;
+
+/// Runs `raft status`.
+pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
+    ask_and_print(ask, "/v1/raft", print_status, health)
+}
+
+fn health(answer: &RaftAnswer) -> Exit {
+    let status = &answer.status;
+    let missing = |member: &MemberStatus| {
+        let silent = member.contact_age.is_none_or(|age| age.0 >= SILENCE_MS);
+        member.voter && status.role == RaftRole::Leader && silent
+    };
+    if !status.has_quorum {
+        Exit::NoQuorum
+    } else if status.joint || status.members.iter().any(missing) {
+        Exit::Failed
+    } else {
+        Exit::Ok
+    }
+}
+
+fn print_status(answer: &RaftAnswer) {
+    let status = &answer.status;
+    print_line(&headline(status));
+    if status.joint {
+        let words = "a change of the members is half done: old and new voters both have to agree";
+        print_line(&paint(Colour::Yellow, words));
+    }
+    let or_dash =
+        |index: Option<LogIndex>| index.map_or_else(|| "-".to_owned(), |index| index.to_string());
+    table(
+        &[
+            "NAME", "ID", "ADDRESS", "PART", "MATCHED", "LAG", "ANSWERED",
+        ],
+        status.members.iter().map(|member| {
+            let id = member.node.to_string();
+            let part = match (status.leader == Some(member.node), member.voter) {
+                (true, _) => "leader",
+                (false, true) => "voter",
+                (false, false) => "learner",
+            };
+            vec![
+                answer
+                    .names
+                    .get(&id)
+                    .cloned()
+                    .unwrap_or_else(|| "-".to_owned()),
+                id,
+                member.address.clone(),
+                part.to_owned(),
+                or_dash(member.matched),
+                member
+                    .lag
+                    .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
+                age(member.contact_age.map(|age| age.0)),
+            ]
+        }),
+    );
+    print_line(&format!(
+        "log to {}, committed {}, applied {}, snapshot {}, purged {}; sync p50 {:.2} ms, p99 {:.2} ms",
+        or_dash(status.last_log),
+        or_dash(status.committed),
+        or_dash(status.applied),
+        or_dash(status.snapshot),
+        or_dash(status.purged),
+        status.sync_p50_micros as f64 / 1e3,
+        status.sync_p99_micros as f64 / 1e3,
+    ));
+    print_autopilot(&answer.autopilot, status.role);
+    if let Some(reason) = &status.dead {
+        print_line(&paint(
+            Colour::Red,
+            &format!("consensus has died there: {reason}"),
+        ));
+    }
+}
+
+fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
+    match (&report.problem, &report.last) {
+        _ if !report.enabled => print_line("autopilot off (setting autopilot.enabled)"),
+        _ if role != RaftRole::Leader => print_line("autopilot on; ask the leader for details"),
+        (Some(problem), _) => {
+            print_line(&paint(Colour::Yellow, &format!("autopilot on; {problem}")))
+        }
+        (None, Some(last)) => print_line(&format!("autopilot on; last: {last}")),
+        (None, None) => print_line("autopilot on; nothing to do"),
+    }
+}
+
+/// Formats a line such as `leader of term 12 with 3 voters (1 may fail), members of entry 40`.
+fn headline(status: &RaftStatus) -> String {
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    let members = status
+        .members_index
+        .map_or_else(|| "none yet".to_owned(), |index| format!("entry {index}"));
+    format!(
+        "{} of term {} with {voters} voters ({} may fail), members of {members}",
+        status.role,
+        status.term,
+        status.failure_tolerance()
+    )
+}

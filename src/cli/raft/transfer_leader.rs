@@ -1,0 +1,30 @@
+//! `raft transfer-leader`: hands leadership to another voter.
+
+use std::time::Instant;
+
+use riftmesh_api::client::Asker;
+use riftmesh_raft::MemberOrder;
+
+use super::change::{prepare, send_until_done};
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+
+/// Runs `raft transfer-leader`.
+pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let asker = Asker::new(&ask.addr);
+    let to = node.map(|wanted| {
+        prepare(&asker, wanted, |found| {
+            Ok(MemberOrder::MoveLeader {
+                to: Some(found.node),
+            })
+        })
+    });
+    let order = match to.transpose() {
+        Ok(Some((order, _))) => order,
+        Ok(None) => MemberOrder::MoveLeader { to: None },
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    let moved = send_until_done(&asker, order, None, Instant::now(), ask.json);
+    moved.or_else(|error| Ok(report_failure(&error)))
+}

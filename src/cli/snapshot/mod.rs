@@ -1,0 +1,78 @@
+//! `snapshot`: saves, inspects and restores backups of the replicated state.
+
+mod file;
+mod inspect;
+mod restore;
+mod save;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use riftmesh_base::HostAddress;
+
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
+
+/// The `snapshot` family.
+#[derive(Debug, Subcommand)]
+pub enum SnapshotCommand {
+    /// Save the state of a running voter in a file
+    #[command(after_help = "\
+Example:
+  riftmesh snapshot save backup.snapshot
+A new snapshot is taken first, so it includes every acknowledged change if the responding voter is up to date.
+Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node answered")]
+    Save {
+        /// File to write; an existing file is not overwritten
+        file: PathBuf,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Check a saved snapshot and summarize its contents
+    #[command(after_help = "\
+Example:
+  riftmesh snapshot inspect backup.snapshot
+Exit codes: 0 the file is intact, 1 it is not")]
+    Inspect {
+        /// A saved snapshot
+        file: PathBuf,
+        /// Print as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Restore a saved snapshot into an empty data directory, whose node becomes the only voter
+    #[command(after_help = "\
+Example, with every voter lost and a backup at hand:
+  riftmesh snapshot restore backup.snapshot --dir data --listen 10.0.0.1:7700
+  riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 --seeds 10.0.0.1:7700
+  riftmesh raft add-voter b        once other nodes run on empty directories
+The cluster keeps its credential. It starts a new epoch, and nodes from the old epoch are refused.
+Exit codes: 0 restored, 1 refused, and nothing was changed")]
+    Restore {
+        /// A saved snapshot
+        file: PathBuf,
+        /// Data directory of the new node: empty, or missing
+        #[arg(long)]
+        dir: PathBuf,
+        /// Address at which other nodes will reach the new node (its `--listen`)
+        #[arg(long)]
+        listen: HostAddress,
+        /// Print as JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+/// Runs a `snapshot` command.
+pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
+    match command {
+        SnapshotCommand::Save { file, ask } => save::run(file, ask),
+        SnapshotCommand::Inspect { file, json } => inspect::run(file, *json),
+        SnapshotCommand::Restore {
+            file,
+            dir,
+            listen,
+            json,
+        } => restore::run(file, dir, listen, *json),
+    }
+}

@@ -1,0 +1,31 @@
+//! `snapshot save`: downloads a voter's state to a file.
+
+use std::path::Path;
+
+use riftmesh_api::client::Asker;
+use riftmesh_raft::saved::FILE_BYTES_MAX;
+use riftmesh_storage::disk::HostDisk;
+use riftmesh_storage::durable;
+
+use super::file::FileAnswer;
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+
+/// Runs `snapshot save`.
+pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
+    anyhow::ensure!(
+        !file.exists(),
+        "{} exists; a backup is not overwritten",
+        file.display()
+    );
+    let bytes = match Asker::new(&ask.addr).download("/v1/raft/snapshot", FILE_BYTES_MAX as u64) {
+        Ok(bytes) => bytes,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    // Validate the download as a restore would, before saving it as a backup.
+    let answer = FileAnswer::of(file, &bytes)?;
+    durable::replace_file(&HostDisk, file, &[&bytes])?;
+    answer.print(ask.json)?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,13 @@
+//! `token revoke`: revokes a join token.
+
+use riftmesh_api::orders::Order;
+use riftmesh_base::JoinTokenId;
+
+use crate::cli::Exit;
+use crate::cli::common::order::{OrderArgs, order};
+
+/// Runs `token revoke`.
+pub fn run(id: JoinTokenId, ask: &OrderArgs) -> anyhow::Result<Exit> {
+    let done = format!("nobody joins with token {id} any more");
+    order(ask, Order::RevokeToken(id), |_| done)
+}
