@@ -161,8 +161,8 @@ impl<'a> LocalRunner<'a> {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Runs a job with its files in `out` and reports progress to `listener`. An interrupted run of the same job is resumed.
-    /// A trained network replaces an existing network; see [`TrainingOutputDir::check`].
+    /// Runs a job with its files in `out` and reports progress to `listener`. An interrupted run of the same job is
+    /// resumed. A trained network replaces an existing network; see [`TrainingOutputDir::check`].
     ///
     /// # Errors
     /// Returns the job's error.
