@@ -1,10 +1,10 @@
-//! How large a log's directory gets under a million small commands with purging, for each engine; and how long writes
-//! take. The log lies below the current directory, so that its disk is measured.
+//! Measures, for each engine, the size of the log directory and the write latency over a million small commands with
+//! purging. The log is created under the current directory, so that is the disk being measured.
 //!
 //! `cargo run --release -p riftmesh-storage --example log_growth [COMMANDS]`
 //!
-//! One command per entry, 64 entries per write as the disk thread gathers them under load; a purge every 5,000 entries
-//! that keeps the last 10,000, as after a snapshot.
+//! Each entry holds one command and each write 64 entries, as the disk thread batches them under load. Every 5,000
+//! entries a purge keeps the last 10,000, as after a snapshot.
 
 use std::error::Error;
 use std::io::Write;
@@ -100,7 +100,7 @@ fn size_on_disk(path: &Path) -> Result<u64, std::io::Error> {
     use std::os::unix::fs::MetadataExt as _;
     let mut sum = 0;
     for entry in std::fs::read_dir(path)? {
-        // The engine removes files meanwhile.
+        // The engine may remove files concurrently.
         let Ok(data) = entry?.metadata() else {
             continue;
         };

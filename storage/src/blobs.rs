@@ -15,21 +15,21 @@ use crate::error::StorageError;
 
 const COPY_BYTES: usize = 256 << 10;
 
-/// A content-addressed store in a directory: `ab/ab12...` for the blob whose hash begins with `ab`.
+/// A content-addressed store in a directory. A blob whose hash starts with `ab` is stored at `ab/ab12...`.
 ///
-/// A file under its final name is whole: it was written aside, synced and renamed. The store may be used from many
-/// threads. After an error of a sync it takes nothing more, because nothing it would say about what is durable could be
-/// believed; it can still be read.
+/// A file with its final name is always complete, because it is written to a temporary file, synced and then renamed.
+/// The store is thread-safe. After a failed fsync it rejects writes, because it can no longer guarantee durability;
+/// reads still work.
 #[derive(Debug)]
 pub struct BlobStore {
     disk: Arc<dyn FileSystem>,
     root: PathBuf,
     next: AtomicU64,
-    /// A sync failed.
+    /// Set after a failed fsync.
     stopped: AtomicBool,
 }
 
-/// Where a store at `root` has a blob.
+/// Returns the path of a blob in the store at `root`.
 pub(crate) fn place(root: &Path, hash: &BlobHash) -> PathBuf {
     let name = hash.to_string();
     root.join(&name[..2]).join(name)
@@ -72,18 +72,18 @@ impl BlobStore {
         Ok(store)
     }
 
-    /// Where the blob is, or would be. Its directory exists, so that a download may be written beside it and
-    /// renamed; files there whose names are no hashes are removed at the next open.
+    /// Returns the path of the blob, even if it does not exist. The parent directory always exists, so a download can
+    /// be written there and renamed. Files in it that are not named by a hash are removed at the next open.
     pub fn path(&self, hash: &BlobHash) -> PathBuf {
         place(&self.root, hash)
     }
 
-    /// Whether the blob is here.
+    /// Returns true if the store has the blob.
     pub fn contains(&self, hash: &BlobHash) -> bool {
         self.disk.is_file(&self.path(hash))
     }
 
-    /// Stores bytes; durable on return. Of what is here already only the name is made durable.
+    /// Stores `bytes` durably and returns their hash. An existing blob is only touched and its directory synced.
     ///
     /// # Errors
     /// [`StorageError::TooLarge`] over `BLOB_BYTES_MAX`, [`StorageError::Stopped`] after a failed sync, else
@@ -95,13 +95,13 @@ impl BlobStore {
         }
         self.check_running()?;
         self.touch(&hash)?;
-        // Whoever put it may have been stopped between giving it its name and syncing that.
+        // An earlier writer may have crashed between the rename and the directory sync.
         let shard = self.root.join(&hash.to_string()[..2]);
         self.synced(durable::sync_directory(&*self.disk, &shard))?;
         Ok(hash)
     }
 
-    /// Stores a copy of a file; durable on return. Gives its name and length.
+    /// Stores a copy of a file durably. Returns its hash and length.
     ///
     /// # Errors
     /// As [`Self::put`].
@@ -110,7 +110,7 @@ impl BlobStore {
         self.put_reader(file)
     }
 
-    /// Stores what `reader` gives until its end; durable on return. Gives its name and length.
+    /// Reads `reader` to the end and stores the bytes durably. Returns their hash and length.
     ///
     /// # Errors
     /// As [`Self::put`].
@@ -128,10 +128,10 @@ impl BlobStore {
         written
     }
 
-    /// The bytes of a blob, checked against its name.
+    /// Returns the content of a blob after verifying its hash.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when they do not hash to it, else [`StorageError::Io`].
+    /// [`StorageError::Damaged`] on a hash mismatch, else [`StorageError::Io`].
     pub fn read(&self, hash: &BlobHash) -> Result<Vec<u8>, StorageError> {
         let path = self.path(hash);
         let missing = || StorageError::io("read", &path, &std::io::ErrorKind::NotFound.into());
@@ -140,7 +140,7 @@ impl BlobStore {
         Ok(bytes)
     }
 
-    /// Reads the blob and checks it against its name.
+    /// Verifies the blob's hash without keeping its content in memory.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -158,7 +158,7 @@ impl BlobStore {
         check(&path, hash, BlobHash(*hasher.finalize().as_bytes()))
     }
 
-    /// All blobs with their lengths, in the order of their names.
+    /// Returns the hash and length of every blob, sorted by hash.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -179,10 +179,10 @@ impl BlobStore {
         Ok(blobs)
     }
 
-    /// Whether the blob begins with these bytes.
+    /// Returns true if the blob starts with `expected`.
     ///
     /// # Errors
-    /// [`StorageError::Io`]; a blob that is not here is one too.
+    /// [`StorageError::Io`], also if the blob is missing.
     pub fn begins_with(&self, hash: &BlobHash, expected: &[u8]) -> Result<bool, StorageError> {
         let path = self.path(hash);
         let mut found = vec![0; expected.len()];
@@ -192,32 +192,32 @@ impl BlobStore {
         Ok(&found[..read] == expected)
     }
 
-    /// When the blob was last put or touched, on the wall clock.
+    /// Returns the wall-clock time at which the blob was last stored or touched.
     ///
     /// # Errors
-    /// [`StorageError::Io`]; a blob that is not here is one too.
+    /// [`StorageError::Io`], also if the blob is missing.
     pub fn last_use(&self, hash: &BlobHash) -> Result<Millis, StorageError> {
         let path = self.path(hash);
         let modified = self.disk.modified(&path);
         modified.map_err(|e| StorageError::io("inspect", &path, &e))
     }
 
-    /// Whether a sync has failed: nothing more is kept here until the process starts anew.
+    /// Returns true if an fsync has failed. The store then rejects writes until the process restarts.
     pub fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    /// Notes that the blob is of use now.
+    /// Sets the blob's time of last use to now.
     ///
     /// # Errors
-    /// [`StorageError::Io`]; a blob that is not here is one too.
+    /// [`StorageError::Io`], also if the blob is missing.
     pub fn touch(&self, hash: &BlobHash) -> Result<(), StorageError> {
         let path = self.path(hash);
         let touched = self.disk.touch(&path);
         touched.map_err(|e| StorageError::io("touch", &path, &e))
     }
 
-    /// Removes a blob; one that is not here is no error.
+    /// Removes a blob. A missing blob is not an error.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -248,12 +248,12 @@ impl BlobStore {
         Ok(())
     }
 
-    /// Passes on the outcome of something that ends with a sync.
+    /// Passes through the result of an operation that ends in an fsync, and stops the store if it failed.
     fn synced(&self, outcome: Result<(), StorageError>) -> Result<(), StorageError> {
         outcome.inspect_err(|_| self.stopped.store(true, Ordering::Relaxed))
     }
 
-    /// Writes and syncs a file, hashing on the way.
+    /// Writes and syncs a file. Returns its hash and length.
     fn write_aside(&self, reader: impl Read, path: &Path) -> Result<(BlobHash, u64), StorageError> {
         let file = self
             .disk
@@ -273,7 +273,7 @@ impl BlobStore {
     }
 }
 
-/// Reads a file from here on.
+/// Reads a file sequentially, starting at the given offset.
 struct InOrder<'a>(&'a dyn DiskFile, u64);
 
 impl Read for InOrder<'_> {
@@ -284,7 +284,7 @@ impl Read for InOrder<'_> {
     }
 }
 
-/// Feeds all of `reader` to `sink`; gives the number of bytes.
+/// Feeds all of `reader` to `sink` and returns the number of bytes.
 fn copy(
     mut reader: impl Read,
     path: &Path,
@@ -327,7 +327,7 @@ mod tests {
 
     use super::*;
 
-    /// A blob comes back under the hash of its bytes, however it was put, and putting it twice is harmless.
+    /// A blob is found by its hash however it was stored, and storing it twice is harmless.
     #[test]
     fn blobs_come_back() {
         let dir = tempfile::tempdir().unwrap();
@@ -370,7 +370,7 @@ mod tests {
         assert!(store.names(&store.aside()).unwrap().is_empty());
     }
 
-    /// Remains of a crash disappear at the next open; whole blobs stay.
+    /// Opening removes partial files left by a crash and keeps complete blobs.
     #[test]
     fn remains_are_cleaned_at_open() {
         let dir = tempfile::tempdir().unwrap();

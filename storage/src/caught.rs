@@ -1,5 +1,5 @@
-//! Panics that become errors. sled panics on some damage in its files, where a node has to say which file is damaged, and nothing else
-//! is wrong with the process.
+//! Converts panics into errors. sled panics on some kinds of file corruption. The process is otherwise healthy, so the
+//! node should report the damaged file instead of crashing.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -12,12 +12,13 @@ thread_local! {
     static CAUGHT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether a panic of this thread becomes an error now. A hook that prints panics, or ends the process, leaves these alone.
+/// Returns true if a panic on this thread would now be caught and converted into an error. A panic hook that prints or
+/// exits should ignore such panics.
 pub fn is_caught() -> bool {
     CAUGHT.get()
 }
 
-/// Opens what is at `path`; if that panics, it is damaged. Nothing that `open` was working on is used again.
+/// Runs `open` and reports a panic as damage to `path`. No state that `open` touched is used after a panic.
 pub(crate) fn caught<T>(
     path: &Path,
     open: impl FnOnce() -> Result<T, StorageError>,
@@ -28,7 +29,7 @@ pub(crate) fn caught<T>(
     outcome.unwrap_or_else(|panic| Err(StorageError::damaged(path, words(&*panic))))
 }
 
-/// What a panic said.
+/// Builds the error text from a panic payload.
 fn words(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
@@ -43,7 +44,7 @@ fn words(panic: &(dyn Any + Send)) -> String {
 mod tests {
     use super::*;
 
-    /// A panic tells which directory is damaged, and only those inside count.
+    /// The error names the damaged directory, and `is_caught` is true only inside the guard.
     #[test]
     fn panics_become_errors() {
         let number = 7;

@@ -1,6 +1,5 @@
-//! Crashes: after every write, and of a process killed while it writes. Whatever was acknowledged is there
-//! afterwards. (The page cache survives a killed process; power cuts are in `power_tests`, for the engine whose disk can
-//! be replaced.)
+//! Checks that acknowledged writes survive a stop after any write and a process killed while writing. The page cache
+//! survives a killed process; `power_tests` covers power cuts for the engine that can run on a simulated disk.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -40,8 +39,7 @@ pub fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-/// The files as they are after each write, opened by a fresh engine, hold exactly what was acknowledged: appends,
-/// votes, truncations, and purges with the entries behind them.
+/// A copy of the files taken after each write holds exactly the acknowledged appends, votes, truncations and purges.
 #[test]
 fn stopping_after_any_write_loses_nothing() {
     for (_, open) in ENGINES {
@@ -127,8 +125,7 @@ fn child_that_writes_until_it_is_killed() {
     }
 }
 
-/// Kills a writing process at arbitrary moments, over and over on one directory: every entry it acknowledged is
-/// there, or lies behind the purge point.
+/// Repeatedly kills a process that is writing to one directory. Every acknowledged entry must be present or purged.
 #[test]
 fn a_killed_writer_loses_nothing_it_acknowledged() {
     for (name, open) in ENGINES {

@@ -1,5 +1,5 @@
-//! Damage on a real disk, for each engine: bits flipped and tails cut or overwritten in a stopped log. It is refused
-//! with an error that names the place, or holds everything that was acknowledged; never less in silence.
+//! Corrupts a closed log of each engine on a real disk. The engine must either fail with an error that locates the
+//! damage or return everything that was acknowledged. It must never lose data silently.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,7 +24,7 @@ fn segments(path: &Path) -> Opened {
     Ok(Arc::new(SegmentLog::open(path)?))
 }
 
-/// A stopped log with some history, and what it held.
+/// Creates a log with some history, closes it and returns its content.
 fn stopped_log(path: &Path, open: fn(&Path) -> Opened) -> Model {
     let log = open(path).unwrap();
     for batch in 0..60_u64 {
@@ -48,7 +48,7 @@ fn stopped_log(path: &Path, open: fn(&Path) -> Opened) -> Model {
     Model::of(&*log)
 }
 
-/// What opening a damaged copy came to.
+/// The result of opening a damaged copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Refused,
@@ -56,7 +56,8 @@ enum Outcome {
     Less,
 }
 
-/// Opens `path`, which tells of damage in words. An engine that panics when it reads has stopped too, as the process would.
+/// Opens and reads the log at `path`. Opening must not panic. A panic while reading counts as a refusal, because it
+/// would stop the process.
 fn outcome(path: &Path, open: fn(&Path) -> Opened, expected: &Model) -> Outcome {
     let Ok(log) = open(path) else {
         return Outcome::Refused;
@@ -83,7 +84,7 @@ fn main_file(path: &Path) -> PathBuf {
         .unwrap()
 }
 
-/// Damages copies of a stopped log with `damage` and counts what opening them comes to: refused, whole, less.
+/// Applies `damage` to `count` copies of a closed log and returns the number of each [`Outcome`].
 fn tries(
     open: fn(&Path) -> Opened,
     count: u64,
@@ -129,7 +130,8 @@ fn a_flipped_bit_never_loses_anything_in_silence() {
     assert!(refused > 0, "no flip did any harm");
 }
 
-/// A disk that rots under a log of several of sled's segments. sled panics on some of that; whoever opens the log is told in words.
+/// Flips many bits in a log that spans several sled segments. sled panics on some of these logs, and the caller must
+/// get an error instead.
 #[test]
 fn decay_is_told_in_words() {
     let dir = tempfile::tempdir().unwrap();
@@ -164,8 +166,8 @@ fn decay_is_told_in_words() {
     assert!(panics > 0, "nothing was caught: the catching can go");
 }
 
-/// What sled alone does about it, and why writes are counted beside it. Should this ever fail because sled notices by
-/// itself, the counting can go.
+/// Shows why the watermark file is needed. If this test fails because sled detects the damage itself, the watermark can
+/// be removed.
 #[test]
 fn sled_alone_loses_in_silence() {
     let without = |path: &Path| fs::remove_file(path.join("watermark")).unwrap();
@@ -176,7 +178,7 @@ fn sled_alone_loses_in_silence() {
     assert!(less > 0, "{refused} refused, {whole} whole");
 }
 
-/// A tail that is overwritten, as by a stray write.
+/// Simulates a stray write over the end of the log.
 #[test]
 fn an_overwritten_tail_is_refused() {
     let overwrite = |bytes: &mut [u8], draw: &mut Draw| {
@@ -193,7 +195,7 @@ fn an_overwritten_tail_is_refused() {
     assert_eq!(less, 0, "sled lost something in silence");
 }
 
-/// The directory of one engine is no log for the other, and stays as it was.
+/// Each engine rejects the other engine's directory and leaves it unchanged.
 #[test]
 fn engines_do_not_share_a_directory() {
     let dir = tempfile::tempdir().unwrap();

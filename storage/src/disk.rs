@@ -1,4 +1,4 @@
-//! The few things that the stores ask of a file system, so that tests can put a failing one in its place.
+//! The file system operations that the stores need, as traits, so that tests can inject faults.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
@@ -14,42 +14,42 @@ use riftmesh_base::time::wall_clock;
 /// A file system. Nothing is durable before it is synced: content by [`DiskFile::sync`], names by
 /// [`FileSystem::sync_directory`].
 pub trait FileSystem: Debug + Send + Sync + 'static {
-    /// Opens a file that is there; for writing too unless `read_only`.
+    /// Opens an existing file for reading, and also for writing unless `read_only` is set.
     fn open(&self, path: &Path, read_only: bool) -> io::Result<Arc<dyn DiskFile>>;
-    /// Makes an empty file, in place of one that is there.
+    /// Creates an empty file, truncating any existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// Makes a directory whose parent is there.
+    /// Creates a directory. Its parent must exist.
     fn create_directory(&self, path: &Path) -> io::Result<()>;
-    /// Gives a file or directory another name, in place of a file that has it.
+    /// Renames a file or directory, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// The names in a directory, in no particular order.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
-    /// Whether there is a directory of that name.
+    /// Returns true if `path` is a directory.
     fn is_directory(&self, path: &Path) -> bool;
-    /// Whether there is a file of that name.
+    /// Returns true if `path` is a file.
     fn is_file(&self, path: &Path) -> bool;
     /// Makes the names in a directory durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
-    /// When the file was last written or touched, on the wall clock.
+    /// Returns the wall-clock time at which the file was last written or touched.
     fn modified(&self, path: &Path) -> io::Result<Millis>;
-    /// Dates the file as if it had been written now. A crash may undo that.
+    /// Sets the file's modification time to now. The change may be lost in a crash.
     fn touch(&self, path: &Path) -> io::Result<()>;
 }
 
 /// An open file, usable from many threads. It stays readable when its name is removed.
 pub trait DiskFile: Debug + Send + Sync {
-    /// Its length.
+    /// Returns the file's length in bytes.
     fn length(&self) -> io::Result<u64>;
-    /// Reads from `offset`; gives how many bytes, zero at the end.
+    /// Reads at `offset` and returns the number of bytes read, or zero at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Writes at `offset`; gives how many bytes, perhaps fewer than asked.
+    /// Writes at `offset` and returns the number of bytes written, which may be fewer than given.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
-    /// Cuts the file to `len` bytes.
+    /// Truncates the file to `len` bytes.
     fn cut(&self, len: u64) -> io::Result<()>;
-    /// Makes content and length durable. After an error nothing is known about the content, and it never will be:
-    /// do not call it again.
+    /// Makes the content and length durable. Do not retry after an error: the content on disk is then unknown, even if
+    /// a later call succeeds.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -57,7 +57,7 @@ impl dyn DiskFile {
     /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
-    /// The first of [`DiskFile::write_at`]; some bytes may have been written.
+    /// The first error of [`DiskFile::write_at`]. Some bytes may have been written.
     pub fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
         while !bytes.is_empty() {
             match self.write_at(bytes, offset) {
@@ -73,10 +73,10 @@ impl dyn DiskFile {
         Ok(())
     }
 
-    /// Reads from `offset` until `buffer` is full or the file ends; gives how many bytes.
+    /// Reads at `offset` until `buffer` is full or the file ends. Returns the number of bytes read.
     ///
     /// # Errors
-    /// The first of [`DiskFile::read_at`].
+    /// The first error of [`DiskFile::read_at`].
     pub fn fill_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -91,15 +91,15 @@ impl dyn DiskFile {
     }
 }
 
-/// Opening a file waits this long while the process has too many open: others are closed soon, and the disk is not at
-/// fault.
+/// The longest wait for a free file descriptor. Running out of descriptors is usually brief and is not a disk failure.
 const FREE_FILE_WITHIN: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const TRY_EVERY: Duration = Duration::from_millis(20);
 /// `EMFILE`: too many open files in this process; and `ENFILE`: on this machine.
 const TOO_MANY_OPEN_FILES: [i32; 2] = [24, 23];
 
-/// Calls `open` again until a file descriptor is free. An `open` that failed for want of one has changed nothing.
+/// Retries `open` until a file descriptor is free. This is safe because an `open` that fails for lack of one has no
+/// effect.
 fn with_free_file<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let begin = Instant::now();
     loop {
@@ -162,7 +162,7 @@ impl FileSystem for HostDisk {
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
         let modified = fs::metadata(path)?.modified()?;
-        // Before 1970 is as long ago as can be.
+        // Times before 1970 are clamped to zero.
         Ok(modified
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
@@ -202,7 +202,7 @@ mod tests {
 
     use super::*;
 
-    /// A voter took this for a broken disk, and ended.
+    /// Running out of file descriptors must not look like a disk failure, which would stop a voter.
     #[test]
     fn too_many_open_files_are_waited_out() {
         for code in TOO_MANY_OPEN_FILES {

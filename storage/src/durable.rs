@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 use crate::disk::FileSystem;
 use crate::error::StorageError;
 
-/// Where [`replace_file`] writes what is to be at `path`: beside it, with `.tmp` behind the whole name.
+/// Returns the temporary path that [`replace_file`] uses for `path`: the full name with `.tmp` appended.
 pub fn aside(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");
     name.into()
 }
 
-/// Replaces the file at `path` by `content`: written [`aside`], synced, renamed over `path`, and the directory synced.
-/// Durable on return.
+/// Atomically and durably replaces the file at `path` with `content`. Writes and syncs a temporary file (see
+/// [`aside`]), renames it to `path` and syncs the directory.
 ///
 /// # Errors
-/// [`StorageError::Io`]; `path` then holds the old content or the new, and nothing is left beside it as far as the
-/// disk allows.
+/// [`StorageError::Io`]. `path` then holds either the old or the new content. A partly written temporary file is
+/// removed if possible.
 pub fn replace_file(
     disk: &dyn FileSystem,
     path: &Path,
@@ -27,7 +27,7 @@ pub fn replace_file(
     let aside = aside(path);
     let written = write_file(disk, &aside, content);
     if written.is_err() {
-        // Half a file on a full disk keeps everything else from being written. The first error is the one to be told.
+        // A partial file would keep a full disk full. If removing it fails too, report the first error.
         disk.remove_file(&aside).ok();
     }
     written?;
@@ -48,7 +48,7 @@ fn write_file(disk: &dyn FileSystem, path: &Path, content: &[&[u8]]) -> Result<(
     file.sync().map_err(|e| StorageError::io("sync", path, &e))
 }
 
-/// All bytes of a file; none when there is no such file.
+/// Reads a whole file. Returns `None` if it does not exist.
 ///
 /// # Errors
 /// [`StorageError::Io`].
@@ -68,7 +68,7 @@ pub fn read_file(disk: &dyn FileSystem, path: &Path) -> Result<Option<Vec<u8>>, 
     Ok(Some(bytes))
 }
 
-/// Renames `from` to `to` in the same directory or below the same file system, and syncs the target's directory.
+/// Renames `from` to `to` within one file system and syncs the target's directory.
 ///
 /// # Errors
 /// [`StorageError::Io`].
@@ -87,14 +87,14 @@ pub fn sync_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageE
         .map_err(|e| StorageError::io("sync", path, &e))
 }
 
-/// Creates a directory with its parents and makes its name durable; also that of one which is there already, because a
-/// crash may have come between its creation and its sync.
+/// Durably creates a directory and its parents. Existing directories are synced too, because an earlier process may
+/// have crashed between creating and syncing them.
 ///
 /// # Errors
 /// [`StorageError::Io`].
 pub fn create_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
     let above = parent(path);
-    // Also above what is there: a start that failed may have left any of these names unsynced.
+    // Visit existing parents too, because a failed start may have left any of them unsynced.
     if above != path {
         create_directory(disk, above)?;
     }
@@ -110,8 +110,8 @@ pub fn create_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), Storag
     }
 }
 
-/// Whether a directory that was not synced is one that this process may sync at all. Homes that are mounted on
-/// demand, system images and other people's directories are not; whoever made the names in them keeps them.
+/// Returns false if `error` means that this process cannot sync the directory at all. That applies to automounted
+/// homes, read-only system images and other users' directories, whose durability is their owner's concern.
 fn can_be_synced(error: &std::io::Error) -> bool {
     !matches!(
         error.kind(),
@@ -133,7 +133,7 @@ pub fn remove_if_present(disk: &dyn FileSystem, path: &Path) -> Result<(), Stora
     }
 }
 
-/// The directory that holds the name; the working directory for a bare name, and the root for itself.
+/// Returns the parent directory. The parent of a bare name is `.`, and the root is its own parent.
 fn parent(path: &Path) -> &Path {
     match path.parent() {
         None => path,
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
     use crate::disk::HostDisk;
 
-    /// The kernel's own directories refuse to be synced, as those of an automounter do.
+    /// Directories in `/proc` reject fsync, as an automounter's directories do.
     #[cfg(target_os = "linux")]
     #[test]
     fn directories_above_that_cannot_be_synced_are_forgiven() {

@@ -1,56 +1,57 @@
-//! What can go wrong on a disk.
+//! The error type of this crate.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why the disk did not do what was asked. After any of these from a write, what is on disk is either the old or
-/// the new state, and the process must stop using the store: an error of a sync is never retried, because the
-/// kernel may have dropped the pages that it failed to write.
+/// A failed storage operation. After a failed write the disk holds either the old or the new state, and the process
+/// must stop using the store. A failed fsync is never retried, because the kernel may have dropped the pages that it
+/// could not write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// The operating system refused. The disk, its permissions or its free space are at fault.
+    /// An operating system error, such as a failing disk, a missing permission or no free space.
     #[error("could not {doing} {}: {reason}", path.display())]
     Io {
-        /// Such as `write`.
+        /// The operation that failed, such as `write`.
         doing: &'static str,
-        /// Which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: String,
     },
-    /// What was read is not what was written. The disk is at fault, or someone edited the file.
+    /// Stored data is corrupt, because the disk failed or the file was edited.
     #[error("{} is damaged: {reason}", path.display())]
     Damaged {
-        /// Which file or directory.
+        /// The corrupt file or directory.
         path: PathBuf,
-        /// What does not fit.
+        /// A description of the corruption.
         reason: String,
     },
-    /// The directory belongs to something else, to another node or to a newer riftmesh. Nothing was touched.
+    /// The directory belongs to another program, another node or an incompatible riftmesh version. Its data is
+    /// unchanged.
     #[error("{} cannot be used: {reason}", path.display())]
     Foreign {
-        /// The directory.
+        /// The rejected directory.
         path: PathBuf,
-        /// What was found and what to do.
+        /// The problem and how to fix it.
         reason: String,
     },
     /// Another process uses the directory. Nothing was touched.
     #[error("{} is in use by another riftmesh process; stop it, or use another data directory", path.display())]
     InUse {
-        /// The directory.
+        /// The locked directory.
         path: PathBuf,
     },
-    /// The caller broke the log's order, such as an entry that leaves a gap. Nothing was written.
+    /// The caller made an invalid change, such as appending an entry that leaves a gap. Nothing was written.
     #[error("the log cannot take this: {0}")]
     Misuse(String),
-    /// Something is over its bound. Nothing was written.
+    /// A value exceeds its size limit. Nothing was written.
     #[error("{what} of {bytes} bytes is over the bound of {max}")]
     TooLarge {
-        /// Such as `blob`.
+        /// The kind of value, such as `blob`.
         what: &'static str,
         /// Its size, or the size at which reading stopped.
         bytes: u64,
-        /// The bound.
+        /// The limit in bytes.
         max: u64,
     },
     /// An earlier write failed, or the store was closed. Nothing was written.
@@ -68,11 +69,11 @@ impl StorageError {
         }
     }
 
-    /// What to do about a voter's log of which something is lost.
+    /// The advice for an operator whose voter has lost part of its log.
     pub(crate) const REPLACE: &str =
         "Remove this node from the cluster and let it join again with an empty directory";
 
-    /// Something read from `path` that does not fit.
+    /// Creates an error for corrupt data at `path`.
     pub fn damaged(path: &Path, reason: impl ToString) -> Self {
         Self::Damaged {
             path: path.to_owned(),

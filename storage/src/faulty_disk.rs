@@ -1,9 +1,9 @@
-//! A file system in memory that remembers everything that was done to it, so that a test can ask what a crash at any
-//! moment would have left, and that fails when told to.
+//! An in-memory file system with fault injection. It records every operation, so a test can compute what a crash at any
+//! step would leave on disk.
 //!
-//! Pessimistic where systems differ: a name is durable only when its directory was synced, unsynced writes may survive
-//! in any combination of sectors, and content that a failed sync did not write is never written by a later one (names
-//! are: a journal that cannot be written takes the whole file system down).
+//! Where real systems differ, it assumes the worst. A name is durable only after its directory is synced. Any subset of
+//! the unsynced sectors may survive. File content that a failed fsync dropped is never written by a later fsync. Names
+//! are, because a real file system shuts down if it cannot write its journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -14,24 +14,24 @@ use riftmesh_base::Millis;
 
 use crate::disk::{DiskFile, FileSystem};
 
-/// What a disk writes at once.
+/// The disk's write unit in bytes.
 const SECTOR: usize = 512;
 
-/// Files and directories as they lie on the disk.
+/// A disk image: all files and directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
     pub files: BTreeMap<PathBuf, Vec<u8>>,
     pub directories: BTreeSet<PathBuf>,
 }
 
-/// What a crash takes away.
+/// The data that a crash loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PowerLoss {
     /// Nothing: the process was killed.
     Nothing,
-    /// Everything that was not synced: the power went.
+    /// Everything that was not synced, as in a power cut.
     Unsynced,
-    /// Some of what was not synced, drawn from this seed, sector by sector.
+    /// A random subset of the unsynced sectors, chosen with this seed.
     Some(u64),
     /// The last write from this byte on; the file ends there.
     Torn(usize),
@@ -39,10 +39,10 @@ pub enum PowerLoss {
     Zeroed(usize),
 }
 
-/// What goes wrong at a step that changes something.
+/// A fault to inject into a modifying operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskFault {
-    /// A write takes only half of what it is given; the next one takes the rest.
+    /// One write accepts only half of its bytes.
     Short,
     /// The disk is full from here on.
     NoSpace,
@@ -102,11 +102,11 @@ struct World {
     full: bool,
 }
 
-/// The disk; clones are the same disk.
+/// A simulated disk. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct FaultyDisk(Arc<Mutex<World>>);
 
-/// Numbers that look random and are the same for the same seed.
+/// A small seeded random number generator (SplitMix64).
 #[derive(Debug, Clone)]
 pub struct Draw(pub u64);
 
@@ -119,7 +119,7 @@ impl Draw {
         z ^ (z >> 31)
     }
 
-    /// One of `0..end`.
+    /// Returns a random number in `0..end`.
     pub fn below(&mut self, end: usize) -> usize {
         (self.next() % end as u64) as usize
     }
@@ -139,7 +139,7 @@ impl Content {
     }
 
     fn image(&self) -> Image {
-        // A directory whose own name was lost takes everything below it with it.
+        // If a directory's own entry is lost, so is everything under it.
         let reachable = |path: &Path| {
             path.ancestors()
                 .skip(1)
@@ -192,7 +192,7 @@ impl Content {
         }
     }
 
-    /// Applies some sectors of a write, and of some of these only the beginning.
+    /// Applies a random subset of a write's sectors, some of them only partly.
     fn apply_some(&mut self, effect: &Effect, draw: &mut Draw) {
         let Effect::Write {
             inode,
@@ -222,7 +222,7 @@ fn above(path: &Path) -> PathBuf {
     path.parent().unwrap_or(Path::new("/")).to_owned()
 }
 
-/// Which of the effects survive any crash behind them.
+/// Returns, for each effect, true if it survives any crash at the end of `trace`.
 fn durable(trace: &[Effect]) -> Vec<bool> {
     let (mut inodes, mut directories) = (BTreeSet::new(), BTreeSet::new());
     let mut out: Vec<bool> = trace
@@ -262,12 +262,12 @@ impl FaultyDisk {
         self.0.lock().unwrap()
     }
 
-    /// How many effects there were.
+    /// Returns the number of effects recorded so far.
     pub fn steps(&self) -> usize {
         self.world().trace.len()
     }
 
-    /// Length of the write that is effect number `step - 1`, if it is one.
+    /// Returns the length of effect `step - 1` if it is a write.
     pub fn written_before(&self, step: usize) -> Option<usize> {
         match self.world().trace.get(step.checked_sub(1)?)? {
             Effect::Write { bytes, .. } => Some(bytes.len()),
@@ -275,7 +275,7 @@ impl FaultyDisk {
         }
     }
 
-    /// What is on the disk when everything stops after so many effects.
+    /// Returns the disk's content after a crash that follows the first `steps` effects.
     pub fn crash(&self, steps: usize, loss: PowerLoss) -> Image {
         let world = self.world();
         let trace = &world.trace[..steps];
@@ -324,17 +324,17 @@ impl FaultyDisk {
         content.image()
     }
 
-    /// What is there now, synced or not.
+    /// Returns the current content, including unsynced changes.
     pub fn image(&self) -> Image {
         self.world().now.image()
     }
 
-    /// Lets `fault` happen once so many effects have happened.
+    /// Schedules `fault` to fire once `steps` effects have been recorded.
     pub fn fail_after(&self, steps: usize, fault: DiskFault) {
         self.world().fault = Some((steps, fault));
     }
 
-    /// Whether the fault that was asked for has happened; from then on all is well again.
+    /// Clears all faults. Returns true if the scheduled fault has fired.
     pub fn repair(&self) -> bool {
         let mut world = self.world();
         world.full = false;
@@ -351,7 +351,7 @@ impl FaultyDisk {
 }
 
 impl World {
-    /// Takes the fault if it is of this kind and its time has come.
+    /// Consumes the scheduled fault and returns true if it is of this kind and due.
     fn due(&mut self, kind: DiskFault) -> bool {
         let due = self
             .fault
@@ -471,7 +471,7 @@ impl FileSystem for FaultyDisk {
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
         self.world().inode(path)?;
-        // Times are no part of what a crash is tried on.
+        // The crash tests do not model modification times.
         Ok(Millis(0))
     }
 
@@ -503,7 +503,7 @@ impl DiskFile for OpenFile {
             len = len.div_ceil(2);
         }
         if space_ends {
-            // The last half fits; the next write finds no space.
+            // Half of this write still fits, and the next write finds the disk full.
             world.fault = None;
         }
         drop(world);

@@ -1,4 +1,4 @@
-//! The data directory: whose it is, which format it has, and that one process uses it at a time.
+//! The data directory: its owner, its format version and the lock that limits it to one process.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -16,19 +16,19 @@ const MAGIC: [u8; 4] = *b"RMdd";
 /// Format of everything below the data directory. Raised by any change that an older build would misread.
 const VERSION: u16 = 1;
 const MARKER: &str = "riftmesh.node";
-/// There while a directory is being filled with what was saved elsewhere.
+/// The marker file that exists while a restore is in progress.
 const UNFINISHED: &str = "riftmesh.unfinished";
 pub(crate) const LOCK: &str = "lock";
-/// Below the data directory: where the Raft log and the snapshot live.
+/// The subdirectory for the Raft log and the snapshot.
 pub(crate) const RAFT: &str = "raft";
-/// Below the data directory: where the blobs live.
+/// The subdirectory for blobs.
 pub(crate) const BLOBS: &str = "blobs";
-/// Below [`DataDir::raft`]: the log's directory.
+/// The name of the log directory under [`DataDir::raft`].
 pub const LOG: &str = "log";
-/// Below [`DataDir::raft`]: the snapshot's directory.
+/// The name of the snapshot directory under [`DataDir::raft`].
 pub const SNAPSHOTS: &str = "snapshots";
 
-/// Who a data directory belongs to.
+/// The node and cluster that own a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
     pub node: NodeId,
@@ -40,17 +40,17 @@ pub(crate) struct Marker {
 pub struct DataDir {
     path: PathBuf,
     marker: Marker,
-    /// Carries the lock.
+    /// Holds the file lock.
     _lock: File,
 }
 
 impl DataDir {
-    /// Opens the data directory at `path`. A missing or empty directory becomes the home of `newborn()`, which is
-    /// not called otherwise.
+    /// Opens the data directory at `path`. If it is missing or empty, it is initialized with the node id from
+    /// `new_id()`, which is not called otherwise.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] when another process holds it, [`StorageError::Foreign`] when it holds other
-    /// files or was written by another format version, [`StorageError::Damaged`] for a damaged marker.
+    /// [`StorageError::InUse`] when another process holds it, [`StorageError::Foreign`] when it holds other files or
+    /// was written by another format version, [`StorageError::Damaged`] for a damaged marker.
     pub fn open(path: &Path, newborn: impl FnOnce() -> NodeId) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
         refuse_foreign_files(path)?;
@@ -79,8 +79,8 @@ impl DataDir {
         })
     }
 
-    /// Makes an empty directory the home of `node`, whose content is to be restored. Nobody may open it before
-    /// [`DataDir::finish`]; what an attempt that was interrupted has left is cleared away, and nothing else.
+    /// Starts restoring `node` into an empty directory. The directory cannot be opened until [`DataDir::finish`] is
+    /// called. Files left by an interrupted restore are removed; no other files are.
     ///
     /// # Errors
     /// As for [`DataDir::open`].
@@ -89,7 +89,7 @@ impl DataDir {
         let ours = [MARKER, RAFT, BLOBS];
         refuse_others(path, &ours)?;
         let lock = lock(path)?;
-        // Only who has the lock knows that nobody is about to finish it.
+        // Check under the lock, because another process might otherwise be about to finish its restore.
         let left = &ours[..if Self::is_unfinished(path) { 3 } else { 0 }];
         refuse_others(path, left)?;
         left.iter().try_for_each(|name| remove(&path.join(name)))?;
@@ -108,7 +108,7 @@ impl DataDir {
         })
     }
 
-    /// Everything is there that was to be restored.
+    /// Marks the restore as complete.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -117,32 +117,32 @@ impl DataDir {
         durable::sync_directory(&HostDisk, &self.path)
     }
 
-    /// Whether something was to be restored to `path` and is not all there.
+    /// Returns true if a restore into `path` has started but not finished.
     pub fn is_unfinished(path: &Path) -> bool {
         path.join(UNFINISHED).is_file()
     }
 
-    /// The node that lives here.
+    /// Returns the id of the node that owns the directory.
     pub fn node(&self) -> NodeId {
         self.marker.node
     }
 
-    /// The cluster it belongs to, once it belongs to one.
+    /// Returns the node's cluster, or `None` if it has not joined one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.marker.cluster
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where the Raft log and the snapshot live.
+    /// Returns the directory of the Raft log and the snapshot.
     pub fn raft(&self) -> PathBuf {
         self.path.join(RAFT)
     }
 
-    /// Where the blobs live.
+    /// Returns the directory of the blob store.
     pub fn blobs(&self) -> PathBuf {
         self.path.join(BLOBS)
     }
@@ -182,7 +182,7 @@ fn remove(path: &Path) -> Result<(), StorageError> {
     removed.map_err(|e| StorageError::io("remove", path, &e))
 }
 
-/// Names that systems and file servers put into directories by themselves: a new disk has `lost+found`.
+/// Files that operating systems and file servers create automatically, such as `lost+found` on a new disk.
 const MADE_BY_SYSTEMS: [&str; 13] = [
     "lost+found",
     ".DS_Store",
@@ -198,11 +198,11 @@ const MADE_BY_SYSTEMS: [&str; 13] = [
     "Thumbs.db",
     "desktop.ini",
 ];
-/// How other such names begin.
+/// Name prefixes of other automatically created files.
 const MADE_BY_SYSTEMS_BEGIN: [&str; 4] = [".Trash", ".nfs", ".fuse_hidden", "._"];
 
-/// Whether something of this name was put into a directory by somebody, and not by the operating system. A directory
-/// that holds nothing else is as good as empty.
+/// Returns false for names that the operating system creates automatically. A directory that holds only such names
+/// counts as empty.
 pub fn is_content(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let mut beginnings = MADE_BY_SYSTEMS_BEGIN.iter();
@@ -217,7 +217,7 @@ fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
     refuse_others(path, &[])
 }
 
-/// Refuses a directory that holds anything but these, and what a start that was interrupted leaves.
+/// Fails if the directory holds anything except the `known` names and the leftovers of an interrupted start.
 fn refuse_others(path: &Path, known: &[&str]) -> Result<(), StorageError> {
     let list = fs::read_dir(path).map_err(|e| StorageError::io("list", path, &e))?;
     for entry in list {
@@ -289,7 +289,7 @@ fn write_marker(path: &Path, marker: &Marker) -> Result<(), StorageError> {
 mod tests {
     use super::*;
 
-    /// A node's identity is made once and found again; a second user is turned away while the first is there.
+    /// The node id is created once and persists. A second open fails while the first holds the lock.
     #[test]
     fn one_node_one_process() {
         let dir = tempfile::tempdir().unwrap();
@@ -304,7 +304,7 @@ mod tests {
         );
     }
 
-    /// The root of a disk of its own is never quite empty.
+    /// The root of a dedicated disk always contains some system files.
     #[test]
     fn a_new_disk_can_be_a_data_directory() {
         let dir = tempfile::tempdir().unwrap();
@@ -319,7 +319,6 @@ mod tests {
         DataDir::begin(restored.path(), NodeId(7)).unwrap();
     }
 
-    /// The cluster is recorded for good.
     #[test]
     fn a_directory_never_changes_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
@@ -333,7 +332,7 @@ mod tests {
         assert!(error.to_string().contains("fresh directory"), "{error}");
     }
 
-    /// Other people's files, damage and newer formats are told apart, in words, and nothing is touched.
+    /// Foreign files, damage and newer formats each get their own error, and the directory is left unchanged.
     #[test]
     fn strange_directories_are_refused_with_a_reason() {
         let dir = tempfile::tempdir().unwrap();
@@ -354,7 +353,7 @@ mod tests {
         assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
     }
 
-    /// A restore that was interrupted is no node, and is done again from the beginning.
+    /// An interrupted restore cannot be opened and has to start over.
     #[test]
     fn a_restore_is_whole_or_repeated() {
         let dir = tempfile::tempdir().unwrap();

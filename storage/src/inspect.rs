@@ -1,7 +1,7 @@
-//! Looking at a stopped node's directory without changing it.
+//! Read-only inspection of a stopped node's data directory.
 //!
 //! ```text
-//! StoppedNode::open(data directory)      whose it is; no node can start on it while the value lives
+//! StoppedNode::open(data directory)      no node can start on the directory until the value is dropped
 //!   .node() .cluster()
 //!   .log()      -> Option<StoppedLog>    .report: LogReport   engine, size on disk, vote, commit mark, purge point,
 //!                                                             range, count and bytes of the entries
@@ -11,8 +11,8 @@
 //!   .blob(hash, bytes_max) -> Option<Vec<u8>>
 //! ```
 //!
-//! Votes, marks, entries, meta and image are bytes here as everywhere in this crate; who wrote them can read them.
-//! What is damaged is an error that names the file and what does not fit, not a report with holes.
+//! As everywhere in this crate, votes, marks, entries and snapshot sections are opaque bytes for the caller to decode.
+//! Damage results in an error that names the file and the problem, never in a partial report.
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -32,21 +32,21 @@ use crate::segments::{self, SegmentLog};
 use crate::sled_log::{self, SledLog};
 use crate::snapshots::{DiskSnapshots, SavedSnapshot};
 
-/// The directory of a node that does not run. Other inspections may look at the same time; a node may not start.
+/// The data directory of a stopped node. It holds a shared lock: other inspections may run, but a node cannot start.
 #[derive(Debug)]
 pub struct StoppedNode {
     path: PathBuf,
     marker: Marker,
-    /// Carries the lock, if the node ever started.
+    /// Holds the shared lock, if the lock file exists.
     _lock: Option<File>,
 }
 
-/// What a log holds, in numbers. Every entry was read and its checksum fits.
+/// Statistics of a log. Producing them reads every entry and verifies its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogReport {
     /// The log's directory.
     pub path: PathBuf,
-    /// Who wrote it.
+    /// The engine that wrote the log.
     pub kind: LogKind,
     /// Bytes of its files as allocated on disk.
     pub disk_bytes: u64,
@@ -60,48 +60,47 @@ pub struct LogReport {
     pub entry_bytes_max: u64,
 }
 
-/// A log opened for looking.
+/// A log opened for inspection.
 pub struct StoppedLog {
-    /// What it holds.
+    /// The log's statistics.
     pub report: LogReport,
     engine: Box<dyn LogEngine>,
-    /// Where the copy lives that a writing engine was opened on.
+    /// The temporary copy of the log, for an engine that writes when it opens.
     _copy: Option<TempDir>,
 }
 
-/// What a snapshot's file holds, in numbers.
+/// The sizes and hashes of a snapshot file's sections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotReport {
-    /// The file.
+    /// The path of the snapshot file.
     pub path: PathBuf,
-    /// Its length.
+    /// The file's length in bytes.
     pub file_bytes: u64,
     /// Bytes of the meta section.
     pub meta_bytes: u64,
     /// BLAKE3 of the meta section.
     pub meta_hash: BlobHash,
-    /// Bytes of the state's image.
+    /// The size of the encoded state in bytes.
     pub image_bytes: u64,
-    /// BLAKE3 of the image: two nodes at the same index have the same.
+    /// BLAKE3 of the encoded state. It is equal on all nodes at the same index.
     pub image_hash: BlobHash,
 }
 
 /// A snapshot with its report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoppedSnapshot {
-    /// Its numbers.
+    /// The sizes and hashes of the sections.
     pub report: SnapshotReport,
-    /// Its sections.
+    /// The content of the sections.
     pub saved: SavedSnapshot,
 }
 
 impl StoppedNode {
-    /// Takes a look at the data directory `path`.
+    /// Opens the data directory at `path` for inspection.
     ///
     /// # Errors
-    /// [`StorageError::Foreign`] when it is no data directory or of another format version,
-    /// [`StorageError::InUse`] when a node runs on it, [`StorageError::Damaged`] for a damaged marker, else
-    /// [`StorageError::Io`].
+    /// [`StorageError::Foreign`] if it is not a data directory or has another format version, [`StorageError::InUse`]
+    /// if a node is running on it, [`StorageError::Damaged`] for a damaged marker, else [`StorageError::Io`].
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         let marker = format::read_marker(path)?.ok_or_else(|| StorageError::Foreign {
             path: path.to_owned(),
@@ -114,26 +113,26 @@ impl StoppedNode {
         })
     }
 
-    /// The node that lives here.
+    /// Returns the id of the node that owns the directory.
     pub fn node(&self) -> NodeId {
         self.marker.node
     }
 
-    /// The cluster it belongs to, if it ever belonged to one.
+    /// Returns the node's cluster, or `None` if it never joined one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.marker.cluster
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The log; none when the node never had one. A log on sled is copied to the temporary directory and opened
-    /// there, since sled writes when it opens.
+    /// Opens the log, or returns `None` if the node has none. A sled log is copied to the temporary directory and
+    /// opened there, because sled writes when it opens.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`], with what does not fit, or [`StorageError::Io`].
+    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn log(&self) -> Result<Option<StoppedLog>, StorageError> {
         let path = self.path.join(format::RAFT).join(format::LOG);
         let Some(place) = replacement::resting_place(&path) else {
@@ -152,10 +151,10 @@ impl StoppedNode {
         look_at_sled(&place, disk_bytes).map(Some)
     }
 
-    /// The snapshot; none when the node never made or received one.
+    /// Reads the snapshot, or returns `None` if the node has none.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`], with the section that does not fit, or [`StorageError::Io`].
+    /// [`StorageError::Damaged`], which names the corrupt section, or [`StorageError::Io`].
     pub fn snapshot(&self) -> Result<Option<StoppedSnapshot>, StorageError> {
         let directory = self.path.join(format::RAFT).join(format::SNAPSHOTS);
         let path = DiskSnapshots::file(&directory);
@@ -174,15 +173,15 @@ impl StoppedNode {
         Ok(Some(StoppedSnapshot { report, saved }))
     }
 
-    /// Where a blob is, or would be.
+    /// Returns the path of a blob, even if it does not exist.
     pub fn blob_path(&self, hash: &BlobHash) -> PathBuf {
         blobs::place(&self.path.join(format::BLOBS), hash)
     }
 
-    /// The bytes under the name of a blob, not checked against it; none when there is no such file.
+    /// Reads a blob without verifying its hash. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when it is longer than `bytes_max`, which no blob of the kind looked for is, or
+    /// [`StorageError::Damaged`] if the file is longer than `bytes_max`, the limit for this kind of blob, or
     /// [`StorageError::Io`].
     pub fn blob(&self, hash: &BlobHash, bytes_max: u64) -> Result<Option<Vec<u8>>, StorageError> {
         let path = self.blob_path(hash);
@@ -196,7 +195,7 @@ impl StoppedNode {
 }
 
 impl StoppedLog {
-    /// Entries `from..to`, as [`LogEngine::read`] gives them.
+    /// Reads entries `from..to` like [`LogEngine::read`].
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
@@ -210,7 +209,7 @@ impl StoppedLog {
     }
 }
 
-/// Fails while a node runs here; keeps one from starting as long as the file is open.
+/// Takes a shared lock, which fails while a node is running and stops one from starting until the file is closed.
 fn lock_shared(path: &Path) -> Result<Option<File>, StorageError> {
     let name = path.join(format::LOCK);
     let file = match File::open(&name) {
@@ -283,7 +282,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// An error about the copy, told about the original, which is what the reader can do something about.
+/// Rewrites an error about the temporary copy to name the original path, which the operator can act on.
 fn at_original(error: StorageError, copy: &Path, original: &Path) -> StorageError {
     match error {
         StorageError::Damaged { path, reason } => StorageError::Damaged {
@@ -350,7 +349,7 @@ mod tests {
         log.head().unwrap()
     }
 
-    /// A stopped node's log and snapshot are found as they were left, and no file is changed by looking.
+    /// Inspection returns the log and snapshot as they were written and modifies no file.
     #[test]
     fn looking_tells_everything_and_changes_nothing() {
         tells_everything(sled, LogKind::Sled);
@@ -394,7 +393,7 @@ mod tests {
         assert_eq!(files(dir.path()), before);
     }
 
-    /// A node that runs is not looked at, and none starts while someone looks; two may look.
+    /// A running node and an inspection exclude each other, but two inspections can run together.
     #[test]
     fn a_running_node_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
@@ -413,7 +412,7 @@ mod tests {
         assert!(one.log().unwrap().is_none() && two.snapshot().unwrap().is_none());
     }
 
-    /// Directories that are none of ours are refused in words, and stay as they were.
+    /// A directory that is not a data directory is rejected and left unchanged.
     #[test]
     fn other_directories_are_refused() {
         let dir = tempfile::tempdir().unwrap();
@@ -422,7 +421,6 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
-    /// Damage is told of the file it is in, not of a copy.
     #[test]
     fn damage_is_told_of_the_original() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Which engine keeps a log, and moving a log from one to the other.
+//! Selects the log engine and migrates a log between engines.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use crate::replacement;
 use crate::segments::{self, SegmentLog};
 use crate::sled_log::{self, SledLog};
 
-/// Which engine keeps a log.
+/// The engine that stores a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogKind {
-    /// [`SledLog`].
+    /// A sled database; see [`SledLog`].
     Sled,
-    /// [`SegmentLog`].
+    /// Append-only files; see [`SegmentLog`].
     Segments,
 }
 
 impl LogKind {
-    /// The one of that name.
+    /// Returns the engine called `name`, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         let mut all = [Self::Sled, Self::Segments].into_iter();
         all.find(|kind| kind.name() == name)
     }
 
-    /// Its name for people.
+    /// Returns the engine's user-facing name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sled => "sled",
@@ -33,7 +33,7 @@ impl LogKind {
         }
     }
 
-    /// The one whose log lies in `path`.
+    /// Detects the engine of the log in `path`.
     fn found(path: &Path) -> Option<Self> {
         let mut kinds = [
             (segments::is_here(path), Self::Segments),
@@ -50,7 +50,7 @@ impl LogKind {
         })
     }
 
-    /// Waits until the threads of an engine that was dropped have let go of `path`.
+    /// Waits until the background threads of a dropped engine have released `path`.
     fn let_go(self, path: &Path) -> Result<(), StorageError> {
         match self {
             Self::Sled => sled_log::let_go(path),
@@ -59,11 +59,11 @@ impl LogKind {
     }
 }
 
-/// Opens the log in `path`, creating it if needed: with the engine `wanted`, to which a log of the other one is moved first, or else
-/// with the one that wrote it. A new log is on sled unless told otherwise.
+/// Opens the log in `path`, creating it if needed. If `wanted` differs from the engine that wrote the log, the log is
+/// migrated first. Without `wanted`, an existing log keeps its engine and a new log uses sled.
 ///
 /// # Errors
-/// As [`SledLog::open`] and [`SegmentLog::open`]. A log that could not be moved is where it was.
+/// As [`SledLog::open`] and [`SegmentLog::open`]. A failed migration leaves the original log in place.
 pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngine>, StorageError> {
     replacement::finish(path)?;
     let found = LogKind::found(path);
@@ -83,7 +83,7 @@ fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<(), StorageError>
     replacement::put(&fresh, path)
 }
 
-/// Writes everything that `from`, the log at `path`, holds to `to`, which is empty.
+/// Copies the log `from`, which is stored at `path`, into the empty log `to`.
 fn copy(from: &dyn LogEngine, path: &Path, to: &dyn LogEngine) -> Result<(), StorageError> {
     let head = from.head()?;
     let rest = [
@@ -127,7 +127,7 @@ mod tests {
         Model::of(&*log)
     }
 
-    /// Each engine's log can be moved to the other and back, all of it, and stays where it is if nobody says where it belongs.
+    /// A log migrates in both directions without loss and keeps its engine if none is requested.
     #[test]
     fn a_log_moves_to_another_engine() {
         for (from, to) in [KINDS, [KINDS[1], KINDS[0]]].map(Into::into) {
@@ -142,7 +142,7 @@ mod tests {
         }
     }
 
-    /// A crash while a log was moved leaves the old one, which is found and moved again.
+    /// A crash during migration leaves the old log, and the next open migrates it again.
     #[test]
     fn an_interrupted_move_is_begun_anew() {
         for (from, to) in [KINDS, [KINDS[1], KINDS[0]]].map(Into::into) {
@@ -158,7 +158,6 @@ mod tests {
         }
     }
 
-    /// A new log is on sled, which a node has by default.
     #[test]
     fn a_new_log_is_on_sled() {
         let dir = tempfile::tempdir().unwrap();

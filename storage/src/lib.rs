@@ -1,7 +1,7 @@
-//! What a node keeps on disk: the Raft log, on sled or in plain files, snapshots and the data directory's marker as files,
-//! and a content-addressed blob store. Everything acknowledged here survives a power cut.
+//! A node's durable storage: the Raft log (on sled or in plain files), the snapshot, the data directory's marker and a
+//! content-addressed blob store. Every acknowledged write survives a power cut.
 //!
-//! This crate sees bytes: it does not know what a log entry, a vote or a snapshot means.
+//! This crate treats log entries, votes and snapshots as opaque bytes.
 
 pub mod blobs;
 pub mod caught;

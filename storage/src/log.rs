@@ -1,4 +1,4 @@
-//! The Raft log as bytes by index, with its vote, commit mark and purge point, behind one trait.
+//! The [`LogEngine`] trait: a Raft log of opaque entries, with its vote, commit mark and purge point.
 
 use std::path::Path;
 
@@ -6,41 +6,41 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::StorageError;
 
-/// Longest log entry. Larger than the largest command and small enough that a follower's message holds it.
+/// The maximum size of a log entry. It exceeds the largest command and still fits in a message to a follower.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 
 /// One change to the log. The changes of one [`LogEngine::write`] are applied in order and become durable together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogOp {
-    /// Adds the entry at `index`, which continues the log: one behind the last entry, or, in a log without
-    /// entries, anywhere behind the purge point.
+    /// Appends an entry. `index` must directly follow the last entry. In an empty log it can be any index after the
+    /// purge point.
     Append {
-        /// Its position.
+        /// The entry's log index.
         index: u64,
         /// Its content, at most [`ENTRY_BYTES_MAX`].
         bytes: Vec<u8>,
     },
-    /// Removes this entry and all behind it.
+    /// Removes the entry at this index and all later entries.
     TruncateFrom(u64),
-    /// Removes all entries up to and including the purge point's index, which may lie behind the last entry.
-    /// A point that is not higher than the present one changes nothing.
+    /// Removes all entries up to and including the purge point, which may be past the last entry. Has no effect unless
+    /// the point is higher than the current one.
     Purge(PurgePoint),
     /// Replaces the vote.
     Vote(Vec<u8>),
-    /// Replaces the commit mark.
+    /// Replaces the commit mark, the caller's record of the last committed entry.
     Committed(Vec<u8>),
 }
 
-/// Where a log begins: entries up to `index` are gone because a snapshot covers them.
+/// The start of a log. Entries up to `index` have been removed because a snapshot covers them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PurgePoint {
     /// The last index that was purged.
     pub index: u64,
-    /// What the owner wants to know about that entry.
+    /// Caller-defined metadata about the last purged entry.
     pub mark: Vec<u8>,
 }
 
-/// What a log holds besides the entries' content.
+/// A log's metadata: everything except the content of its entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHead {
     /// The vote, if one was written.
@@ -54,10 +54,10 @@ pub struct LogHead {
 }
 
 impl LogHead {
-    /// Applies `op` to the head; the entries' content is the engine's affair.
+    /// Applies `op` to the metadata. Storing the entries is left to the engine.
     ///
     /// # Errors
-    /// [`StorageError::Misuse`] or [`StorageError::TooLarge`]; the head is unchanged then.
+    /// [`StorageError::Misuse`] or [`StorageError::TooLarge`], which leave the head unchanged.
     pub fn apply(&mut self, op: &LogOp) -> Result<(), StorageError> {
         match op {
             LogOp::Append { index, bytes } => self.append(*index, bytes.len())?,
@@ -81,7 +81,7 @@ impl LogHead {
         Ok(())
     }
 
-    /// Adds an entry of so many bytes.
+    /// Records an appended entry of length `bytes`.
     pub(crate) fn append(&mut self, index: u64, bytes: usize) -> Result<(), StorageError> {
         if bytes > ENTRY_BYTES_MAX {
             return Err(StorageError::TooLarge {
@@ -111,21 +111,21 @@ impl LogHead {
 
 /// A durable log. Writes come from one thread; reads from any.
 pub trait LogEngine: Send + Sync + 'static {
-    /// Everything but the entries.
+    /// Returns the log's metadata.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
     fn head(&self) -> Result<LogHead, StorageError>;
 
-    /// Applies `ops` in order, all or none, durable on return.
+    /// Applies `ops` in order, atomically and durably.
     ///
     /// # Errors
-    /// [`StorageError::Misuse`] and [`StorageError::TooLarge`] leave the log as it was. After any other error the
-    /// engine refuses further writes with [`StorageError::Stopped`], and the process has to end.
+    /// [`StorageError::Misuse`] and [`StorageError::TooLarge`] leave the log unchanged. After any other error the
+    /// engine rejects further writes with [`StorageError::Stopped`], and the process must exit.
     fn write(&self, ops: &[LogOp]) -> Result<(), StorageError>;
 
-    /// Entries `from..to` that are held, in order, without a gap, beginning with the lowest held; stops early
-    /// once `bytes_max` is passed, but gives at least one entry if there is one.
+    /// Returns the stored entries in `from..to`, consecutively from the lowest. Stops once their size exceeds
+    /// `bytes_max`, but returns at least one entry if the range has any.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
@@ -137,13 +137,13 @@ pub trait LogEngine: Send + Sync + 'static {
     ) -> Result<Vec<(u64, Vec<u8>)>, StorageError>;
 }
 
-/// Entries read at a time by [`each_batch`], in bytes.
+/// The batch size of [`each_batch`] in bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Gives all entries of `engine`, whose log is at `path`, to `take`, in order and some at a time.
+/// Passes all entries of `engine` to `take`, in order and in batches. `path` is used in errors.
 ///
 /// # Errors
-/// Those of the engine and of `take`, and [`StorageError::Damaged`] when an entry is missing.
+/// Any error of the engine or of `take`, and [`StorageError::Damaged`] if an entry is missing.
 pub(crate) fn each_batch(
     engine: &dyn LogEngine,
     path: &Path,

@@ -1,5 +1,5 @@
-//! One conformance suite, run on every log engine: the same random changes must leave the same head and the same
-//! entries as a model that is nothing but a map.
+//! The conformance suite for all log engines. Random changes must leave an engine with the same head and entries as a
+//! simple map-based model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::memory_log::MemoryLog;
 use crate::segments::SegmentLog;
 use crate::sled_log::SledLog;
 
-/// Opens the engine again on the same data; engines without disk give the same value.
+/// Reopens the engine on the same data. An in-memory engine is returned as is.
 type Reopen = Box<dyn FnMut(Option<Arc<dyn LogEngine>>) -> Arc<dyn LogEngine>>;
 
 fn memory() -> Reopen {
@@ -33,13 +33,13 @@ fn segments() -> Reopen {
     let dir = tempfile::tempdir().unwrap();
     Box::new(move |old| {
         drop(old);
-        // Small files, so that the cases go through many of them.
+        // Use small files, so that each case spans many of them.
         let log = SegmentLog::open_on(Arc::new(HostDisk), &dir.path().join("log"), 20_000);
         Arc::new(log.unwrap())
     })
 }
 
-/// What the changes should leave, kept the slow and obvious way.
+/// A simple reference model of a log's content.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Model {
     entries: BTreeMap<u64, Vec<u8>>,
@@ -49,7 +49,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// What `engine` holds.
+    /// Reads the whole content of `engine`.
     pub fn of(engine: &dyn LogEngine) -> Self {
         let head = engine.head().unwrap();
         let read = engine.read(0, u64::MAX, usize::MAX).unwrap();
@@ -66,7 +66,7 @@ impl Model {
         }
     }
 
-    /// The index that an append has to have.
+    /// Returns the index of the next entry to append.
     pub fn next(&self) -> u64 {
         let purged = self.purged.as_ref().map_or(0, |point| point.index);
         self.entries
@@ -98,7 +98,7 @@ impl Model {
     }
 }
 
-/// A step of a test, made into a valid change for whatever the log holds then.
+/// An abstract test step. `change` turns it into an operation that is valid for the current log.
 #[derive(Debug, Clone)]
 enum Step {
     Append(u8, usize),
@@ -227,8 +227,8 @@ fn reads_are_bounded(make: fn() -> Reopen) {
     assert!(indexes(20, 10, 300).is_empty() && indexes(51, 60, 300).is_empty());
 }
 
-/// A purge of a long log happens in small steps: the point moves at once, the rest follows with later writes, and a
-/// restart in between changes nothing.
+/// A large purge moves the purge point at once and deletes the entries during later writes. A restart in between makes
+/// no difference.
 fn purges_in_steps(make: fn() -> Reopen) {
     let mut reopen = make();
     let engine = reopen(None);

@@ -12,7 +12,7 @@ struct Content {
     entries: BTreeMap<u64, Vec<u8>>,
 }
 
-/// A log that lives as long as the value. "Durable" means here: visible.
+/// An in-memory log. Its content is lost when it is dropped.
 #[derive(Debug, Default)]
 pub struct MemoryLog(Mutex<Content>);
 
@@ -23,7 +23,7 @@ impl MemoryLog {
 }
 
 impl Clone for MemoryLog {
-    /// A log of its own with the same content.
+    /// Returns an independent copy.
     fn clone(&self) -> Self {
         Self(Mutex::new(self.content().clone()))
     }

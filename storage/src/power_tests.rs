@@ -1,5 +1,5 @@
-//! Power cuts, torn writes, full and broken disks, flipped bits: the segmented log, the snapshot and the blobs on the
-//! disk that remembers. Every case is drawn from a seed that its failure names.
+//! Tests the segmented log, the snapshot and the blob store on a simulated disk with power cuts, torn writes, full
+//! disks, failed fsyncs and flipped bits. A failure message includes the seed of its case.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::snapshots::{DiskSnapshots, SnapshotSlot};
 
 const LOG: &str = "/node/log";
 const SNAPSHOTS: &str = "/node/snapshots";
-/// Small files, so that a short run goes through several.
+/// A small file size, so that a short run spans several files.
 const SEGMENT_BYTES: u64 = 6_000;
 
 fn open(disk: &FaultyDisk) -> Result<SegmentLog, StorageError> {
     SegmentLog::open_on(Arc::new(disk.clone()), Path::new(LOG), SEGMENT_BYTES)
 }
 
-/// The changes of one write: mostly appends, of a few bytes or of several sectors, with zeros in them.
+/// Generates one random write. It consists mostly of appends, from a few bytes to several sectors long, some all zeros.
 fn draw_write(draw: &mut Draw, model: &mut Model) -> Vec<LogOp> {
     let mut ops = Vec::new();
     for _ in 0..=draw.below(4) {
@@ -58,10 +58,10 @@ fn draw_write(draw: &mut Draw, model: &mut Model) -> Vec<LogOp> {
     ops
 }
 
-/// A log that took some writes, and what it held after each.
+/// A sequence of writes to a log, with the expected content after each.
 struct Run {
     disk: FaultyDisk,
-    /// After opening and after each write: how many steps the disk had taken, and what had to be there from then on.
+    /// The disk's step count and the acknowledged content, initially and after each write.
     acked: Vec<(usize, Model)>,
 }
 
@@ -80,14 +80,15 @@ fn run(seed: u64, writes: usize) -> Run {
 }
 
 impl Run {
-    /// What may be found after a crash at `step`: what was acknowledged, with or without the write under way.
+    /// Returns the valid states after a crash at `step`: the acknowledged content with or without the write in
+    /// progress.
     fn allowed(&self, step: usize) -> &[(usize, Model)] {
         let done = self.acked.iter().take_while(|(at, _)| *at <= step).count();
         &self.acked[done - 1..self.acked.len().min(done + 1)]
     }
 }
 
-/// Losses worth trying at `step`; tears at the edges of bytes, checksums and sectors.
+/// Returns the data losses to try at `step`, including writes torn at payload, checksum and sector boundaries.
 fn losses(disk: &FaultyDisk, step: usize, draw: &mut Draw) -> Vec<PowerLoss> {
     let mut losses = vec![PowerLoss::Nothing, PowerLoss::Unsynced];
     losses.extend((0..3).map(|_| PowerLoss::Some(draw.next())));
@@ -113,7 +114,7 @@ fn losses(disk: &FaultyDisk, step: usize, draw: &mut Draw) -> Vec<PowerLoss> {
     losses
 }
 
-/// Opens what a crash left, checks it, crashes again somewhere in what opening did, and writes on.
+/// Recovers from a crash and checks the log. Also checks a second crash during recovery, and a further write.
 fn survives(run: &Run, step: usize, loss: PowerLoss, draw: &mut Draw, told: &str) {
     let allowed = run.allowed(step);
     let fits = |log: &SegmentLog| {
@@ -140,8 +141,8 @@ fn survives(run: &Run, step: usize, loss: PowerLoss, draw: &mut Draw, told: &str
     assert_eq!(Model::of(&log), model, "{told}, written on");
 }
 
-/// A crash after every single step of random runs, in every way of losing what was not synced: the log opens, and holds
-/// everything acknowledged and of the write under way all or nothing.
+/// Crashes after every step of random runs, with every kind of data loss. The log must open, hold all acknowledged
+/// writes, and hold the write in progress either completely or not at all.
 #[test]
 fn the_log_survives_a_crash_at_every_step() {
     let mut crashes = 0;
@@ -160,7 +161,7 @@ fn the_log_survives_a_crash_at_every_step() {
     assert!(crashes > 5_000, "only {crashes} crashes were tried");
 }
 
-/// The number of the sector that an error names, if it names one.
+/// Extracts the file offset from an error message.
 fn offset_named(error: &StorageError) -> Option<u64> {
     let text = error.to_string();
     let rest = text.split("offset ").nth(1)?;
@@ -170,8 +171,7 @@ fn offset_named(error: &StorageError) -> Option<u64> {
         .ok()
 }
 
-/// One flipped bit anywhere in any file of an acknowledged log: it is not opened, and the error names the file and the
-/// sector. In a log that is open already, the entry is refused.
+/// A single flipped bit in any file makes opening fail with an error that names the file and the sector.
 #[test]
 fn the_log_refuses_a_flipped_bit() {
     for seed in 0..6 {
@@ -201,7 +201,7 @@ fn the_log_refuses_a_flipped_bit() {
     }
 }
 
-/// A file that is gone, or one that was cut, anywhere but where a crash could have done it, is refused by name.
+/// A missing or truncated file is reported as damage unless a crash could have caused it.
 #[test]
 fn the_log_refuses_missing_and_cut_files() {
     let run = (0..50)
@@ -225,13 +225,13 @@ fn the_log_refuses_missing_and_cut_files() {
             let mut damaged = image.clone();
             damaged.files.get_mut(*path).unwrap().truncate(cut);
             let error = open(&FaultyDisk::of(&damaged)).map(drop).unwrap_err();
-            // A cut between two batches shows in the file behind it.
+            // A truncation between two batches is detected in the next file.
             assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
         }
     }
 }
 
-/// Files that are none of ours are refused by name and left alone.
+/// The error names the foreign file.
 #[test]
 fn the_log_refuses_other_files() {
     let mut image = run(1, 3).disk.image();
@@ -245,9 +245,9 @@ fn the_log_refuses_other_files() {
     );
 }
 
-/// A write that fails, whatever the reason, is the engine's last, also when the disk would work again. A new process
-/// finds everything acknowledged, and what it then acknowledges survives a power cut: it does not build on what a
-/// failed sync left in the page cache.
+/// After any failed write the engine rejects further writes, even if the disk recovers. A new process finds all
+/// acknowledged writes. Its own writes survive a power cut, because it does not rely on data that a failed fsync left
+/// in the page cache.
 #[test]
 fn an_error_is_the_end_of_the_engine() {
     for seed in 0..4 {
@@ -294,7 +294,6 @@ fn an_error_is_the_end_of_the_engine() {
     }
 }
 
-/// A disk that takes only a part of each write is none of the log's concern.
 #[test]
 fn short_writes_are_continued() {
     for step in 0..run(2, 8).disk.steps() {
@@ -318,7 +317,7 @@ fn image_of(number: usize) -> Vec<u8> {
     vec![number as u8; number * 700]
 }
 
-/// A crash after every step of saving snapshots leaves the last one acknowledged, or the next, whole.
+/// A crash at any step of saving leaves a complete snapshot: the last acknowledged one or the next.
 #[test]
 fn a_snapshot_survives_a_crash_at_every_step() {
     let disk = FaultyDisk::default();
@@ -347,7 +346,7 @@ fn a_snapshot_survives_a_crash_at_every_step() {
     }
 }
 
-/// A save that failed is the slot's last; a new process finds the old snapshot or the new one.
+/// After a failed save the slot rejects further saves. A new process finds the old or the new snapshot.
 #[test]
 fn an_error_is_the_end_of_the_slot() {
     for fault in [DiskFault::NoSpace, DiskFault::SyncFails] {
@@ -365,7 +364,7 @@ fn an_error_is_the_end_of_the_slot() {
                 continue;
             };
             assert!(matches!(error, StorageError::Io { .. }), "{error}");
-            // What is left of it would keep a full disk full.
+            // A leftover temporary file would keep a full disk full.
             let mut left = disk.list(Path::new(SNAPSHOTS)).unwrap();
             left.retain(|name| name.ends_with(".tmp"));
             assert_eq!(left, [""; 0]);
@@ -382,7 +381,7 @@ fn blobs(disk: &FaultyDisk) -> BlobStore {
     BlobStore::open_on(Arc::new(disk.clone()), Path::new("/node/blobs")).unwrap()
 }
 
-/// A crash after every step of putting blobs: each one acknowledged is there, and each one that is there is whole.
+/// After a crash at any step, every acknowledged blob exists and every existing blob is complete.
 #[test]
 fn blobs_survive_a_crash_at_every_step() {
     let disk = FaultyDisk::default();
@@ -409,14 +408,14 @@ fn blobs_survive_a_crash_at_every_step() {
     }
 }
 
-/// Putting a blob that has its name already, but perhaps not durably, makes the name durable before it says so.
+/// Storing an existing blob syncs its directory entry, which may not be durable yet.
 #[test]
 fn a_blob_put_again_is_durable() {
     let disk = FaultyDisk::default();
     let store = blobs(&disk);
     let begin = disk.steps();
     store.put(b"weights").unwrap();
-    // The process is killed at each step of that, and a new one puts the blob again.
+    // Interrupt the put at each step, then repeat it as a new process would.
     for step in begin..=disk.steps() {
         let disk = stop_at(begin, step);
         let store = blobs(&disk);
@@ -428,7 +427,7 @@ fn a_blob_put_again_is_durable() {
     }
 }
 
-/// A disk on which a blob was put until a sync failed, at the first one after `step`; nothing was durable by it.
+/// Returns a disk on which a put was interrupted by failing the first fsync after `step`.
 fn stop_at(begin: usize, step: usize) -> FaultyDisk {
     let disk = FaultyDisk::default();
     let store = blobs(&disk);
@@ -443,7 +442,7 @@ fn stop_at(begin: usize, step: usize) -> FaultyDisk {
     disk
 }
 
-/// The disk itself, or nothing above is worth anything: what is synced stays, what is not may go, in the ways asked for.
+/// Tests the simulated disk that the other tests rely on: synced data survives and unsynced data is lost as requested.
 #[test]
 fn the_disk_forgets_what_is_not_synced() {
     use crate::disk::FileSystem as _;

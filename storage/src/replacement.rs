@@ -1,4 +1,4 @@
-//! A log's directory replaced by a fresh one, so that a crash at any moment leaves one of the two, whole.
+//! Replaces a log directory with a new one, so that a crash at any moment leaves one of the two intact.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,22 +7,23 @@ use crate::disk::HostDisk;
 use crate::durable;
 use crate::error::StorageError;
 
-/// Where the log that belongs at `path` rests, if there is one: beside it, after a crash between the two renames.
+/// Returns the current location of the log for `path`, if it exists. After a crash between the two renames of a swap,
+/// the log is in the `.old` directory.
 pub fn resting_place(path: &Path) -> Option<PathBuf> {
     [path.to_owned(), aside(path)]
         .into_iter()
         .find(|place| place.exists())
 }
 
-/// Where the fresh one is to be made; nothing is there.
+/// Clears and returns the path at which to build the new directory.
 pub fn begin(path: &Path) -> Result<PathBuf, StorageError> {
     let fresh = path.with_extension("fresh");
     remove(&fresh)?;
     Ok(fresh)
 }
 
-/// Puts the directory `fresh`, which is durable, in the place of `path`. A crash in between leaves `path` beside its name, where
-/// [`finish`] finds it.
+/// Replaces `path` with the directory `fresh`, which must be durable. A crash between the two renames leaves the
+/// original in the `.old` directory, from which [`finish`] restores it.
 pub fn put(fresh: &Path, path: &Path) -> Result<(), StorageError> {
     durable::rename(&HostDisk, path, &aside(path))?;
     durable::rename(&HostDisk, fresh, path)?;

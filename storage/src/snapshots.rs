@@ -1,4 +1,4 @@
-//! The place of the one current snapshot: a meta part and an image, each sealed with a checksum.
+//! Stores the current snapshot as two checksummed sections: the metadata and the encoded state.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,23 +17,23 @@ const VERSION: u16 = 1;
 /// A snapshot as it was saved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedSnapshot {
-    /// What the owner wants to know about it.
+    /// Caller-defined metadata about the snapshot.
     pub meta: Vec<u8>,
-    /// The state's image.
+    /// The encoded state.
     pub image: Vec<u8>,
 }
 
 /// Holds at most one snapshot.
 pub trait SnapshotSlot: Send + Sync + 'static {
-    /// Replaces the snapshot, durable on return: a crash leaves the old one or the new one.
+    /// Replaces the snapshot atomically and durably.
     ///
     /// # Errors
-    /// [`StorageError::TooLarge`] for an image over `SNAPSHOT_BYTES_MAX`: nothing happened. After
-    /// [`StorageError::Io`] the old or the new snapshot is there, and nothing more is saved: every further call is
-    /// answered with [`StorageError::Stopped`], and the process has to end.
+    /// [`StorageError::TooLarge`] if `image` exceeds `SNAPSHOT_BYTES_MAX`; nothing is changed. After
+    /// [`StorageError::Io`] either the old or the new snapshot is stored, all further calls fail with
+    /// [`StorageError::Stopped`], and the process must exit.
     fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError>;
 
-    /// Whether an image is small enough to be saved.
+    /// Checks that an encoded state is small enough to be saved.
     ///
     /// # Errors
     /// [`StorageError::TooLarge`].
@@ -48,10 +48,10 @@ pub trait SnapshotSlot: Send + Sync + 'static {
         })
     }
 
-    /// The snapshot, if one was saved.
+    /// Returns the snapshot, if one was saved.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when a checksum does not fit, else [`StorageError::Io`].
+    /// [`StorageError::Damaged`] on a checksum mismatch, else [`StorageError::Io`].
     fn load(&self) -> Result<Option<SavedSnapshot>, StorageError>;
 }
 
@@ -60,13 +60,13 @@ pub trait SnapshotSlot: Send + Sync + 'static {
 pub struct DiskSnapshots {
     disk: Arc<dyn FileSystem>,
     file: PathBuf,
-    /// Why nothing more is saved. Held while the file is replaced.
+    /// The error that stopped the slot, if any. The lock is held while the file is replaced.
     stopped: Mutex<Option<String>>,
 }
 
 impl DiskSnapshots {
-    /// Uses the file `snapshot` in `directory`, creating the directory if needed. What an interrupted save left
-    /// behind is removed.
+    /// Uses the file `snapshot` in `directory`, creating the directory if needed. Removes the temporary file of an
+    /// interrupted save.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -170,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// Both slots: empty at first, then the last one saved.
+    /// Checks that the slot starts empty and then returns the last snapshot saved.
     fn keeps_the_last(slot: &dyn SnapshotSlot) {
         assert_eq!(slot.load().unwrap(), None);
         for image in [&b"one"[..], b"", b"three"] {
@@ -187,7 +187,7 @@ mod tests {
         keeps_the_last(&DiskSnapshots::open(dir.path()).unwrap());
     }
 
-    /// A save that a crash cut short leaves the old snapshot, and its remains are removed.
+    /// An interrupted save leaves the old snapshot, and opening removes the temporary file.
     #[test]
     fn an_interrupted_save_leaves_the_old_one() {
         let dir = tempfile::tempdir().unwrap();
@@ -199,7 +199,7 @@ mod tests {
         assert!(!dir.path().join("snapshot.tmp").exists());
     }
 
-    /// Every flipped byte and every cut is noticed.
+    /// Every flipped byte and every truncation is detected.
     #[test]
     fn damage_is_noticed() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! The disk thread: takes changes from a bounded queue, writes all that is waiting in one go, syncs once, then
-//! acknowledges each (group commit).
+//! The disk thread, which implements group commit. It takes all waiting requests from a bounded queue, writes them with
+//! one fsync and then acknowledges each.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -15,7 +15,7 @@ pub type Ack = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
 
 /// Bytes of entries after which a batch is closed.
 const BATCH_BYTES: usize = 8 << 20;
-/// How many sync times are remembered.
+/// The number of recent write latencies kept for percentiles.
 const TIMES_KEPT: usize = 512;
 
 struct Request {
@@ -23,12 +23,12 @@ struct Request {
     ack: Ack,
 }
 
-/// How long the last writes took, syncs included.
+/// The latency of recent writes, including fsync.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncTimes {
-    /// The median.
+    /// The median latency.
     pub p50: Duration,
-    /// The slowest hundredth begins here.
+    /// The 99th percentile latency.
     pub p99: Duration,
     /// Writes since the thread started.
     pub writes: u64,
@@ -43,7 +43,7 @@ struct Times {
     requests: u64,
 }
 
-/// The disk thread's front. Dropping it writes what is queued, then ends the thread.
+/// The handle to the disk thread. Dropping it writes all queued requests and joins the thread.
 #[derive(Debug)]
 pub struct LogWriter {
     queue: Option<SyncSender<Request>>,
@@ -53,10 +53,10 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Starts the thread. At most `queue_max` requests wait.
+    /// Starts the thread with a queue for `queue_max` requests.
     ///
     /// # Errors
-    /// [`StorageError::Stopped`] when the operating system gives no thread.
+    /// [`StorageError::Stopped`] if the thread cannot be spawned.
     pub fn start(engine: Arc<dyn LogEngine>, queue_max: usize) -> Result<Self, StorageError> {
         let (queue, requests) = sync_channel(queue_max);
         let times = Arc::new(Mutex::new(Times::default()));
@@ -73,13 +73,13 @@ impl LogWriter {
         })
     }
 
-    /// How many requests may wait.
+    /// Returns the capacity of the request queue.
     pub fn queue_max(&self) -> usize {
         self.queue_max
     }
 
-    /// Queues changes; never blocks. `ack` is called once they are durable, or have failed, or at once with
-    /// [`StorageError::Stopped`] when the queue is full: callers keep count of what they have outstanding.
+    /// Queues changes without blocking. `ack` is called once they are durable or have failed. If the queue is full,
+    /// `ack` is called immediately with [`StorageError::Stopped`], so callers must limit their outstanding requests.
     pub fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
         let request = Request { ops, ack };
         let sent = match &self.queue {
@@ -98,7 +98,7 @@ impl LogWriter {
         }
     }
 
-    /// How long the last writes took.
+    /// Returns the latency of recent writes.
     pub fn times(&self) -> SyncTimes {
         let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sorted: Vec<Duration> = times.last.iter().copied().collect();
@@ -142,7 +142,7 @@ fn run(engine: &dyn LogEngine, requests: &Receiver<Request>, times: &Mutex<Times
     }
 }
 
-/// Everything that is waiting, up to a bound.
+/// Merges `first` with the waiting requests until the batch reaches [`BATCH_BYTES`].
 fn gather(first: Request, requests: &Receiver<Request>) -> (Vec<LogOp>, Vec<Ack>) {
     let (mut ops, mut acks) = (first.ops, vec![first.ack]);
     let mut bytes = size(&ops);
@@ -181,7 +181,7 @@ mod tests {
     use crate::log::LogHead;
     use std::sync::mpsc::channel;
 
-    /// An engine that waits for leave before each write, and fails when told so.
+    /// An engine whose writes block until the test lets them succeed or fail.
     struct Gate {
         leave: Mutex<Receiver<bool>>,
         writes: Mutex<Vec<usize>>,
@@ -215,7 +215,7 @@ mod tests {
         (gate, leave, writer)
     }
 
-    /// What waits while the disk is busy shares the next write, and every request is acknowledged once, in order.
+    /// Requests queued while the disk is busy share the next write. Each is acknowledged once, in order.
     #[test]
     fn waiting_requests_share_one_write() {
         let (gate, leave, writer) = gated(16);
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(writes.iter().sum::<usize>(), 10);
     }
 
-    /// A failed write fails everyone who shared it; a full queue answers at once instead of blocking.
+    /// A failed write fails every request in its batch. A full queue fails a request immediately instead of blocking.
     #[test]
     fn failures_and_fullness_are_answers() {
         let (_gate, leave, writer) = gated(1);

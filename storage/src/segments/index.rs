@@ -1,4 +1,4 @@
-//! What the files hold: the log's head, and where each entry lies.
+//! The in-memory index of a segmented log: the head and the location of each entry.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,15 +13,14 @@ use super::sector::{self, PAYLOAD_BYTES, SECTOR_BYTES, Sector};
 /// A file of the log.
 #[derive(Debug, Clone)]
 pub struct SegmentFile {
-    /// Its name.
     pub path: PathBuf,
-    /// Open for reading, and for writing too unless one only looks.
+    /// Writable unless the log was opened read-only.
     pub file: Arc<dyn DiskFile>,
     /// The highest index that was ever appended to it.
     pub highest: Option<u64>,
 }
 
-/// Where a batch begins.
+/// The location of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchPlace {
     /// Number of the file.
@@ -32,18 +31,17 @@ pub struct BatchPlace {
     pub batch: u64,
 }
 
-/// Where an entry's bytes lie: in the payload of a batch.
+/// The location of an entry within the payload of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryPlace {
-    /// The batch.
     pub batch: BatchPlace,
-    /// Where the bytes begin in its payload.
+    /// The entry's offset in the payload.
     pub skip: usize,
-    /// How many they are.
+    /// The entry's length in bytes.
     pub len: usize,
 }
 
-/// Head, entries' places, and files, in step with each other.
+/// The head, the entry locations and the files, kept consistent with each other.
 #[derive(Debug, Clone, Default)]
 pub struct Index {
     /// Vote, commit mark, purge point and range.
@@ -55,7 +53,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// Takes note of an appended entry.
+    /// Records an appended entry.
     ///
     /// # Errors
     /// As [`LogHead::apply`].
@@ -68,7 +66,7 @@ impl Index {
         Ok(())
     }
 
-    /// Takes note of a change that is no append.
+    /// Records a change other than an append.
     ///
     /// # Errors
     /// As [`LogHead::apply`].
@@ -82,7 +80,7 @@ impl Index {
         Ok(())
     }
 
-    /// The oldest file, if all it ever held was purged and it is not `current`, which is written to.
+    /// Returns the oldest file if all its entries are purged and it is not `current`, the file being written.
     pub fn purged_segment(&self, current: u64) -> Option<(u64, PathBuf)> {
         let purged = self.head.purged.as_ref().map(|point| point.index);
         let (number, segment) = self.segments.first_key_value()?;
@@ -91,7 +89,7 @@ impl Index {
     }
 }
 
-/// The bytes of an entry, each of its sectors checked.
+/// Reads an entry and verifies each of its sectors.
 ///
 /// # Errors
 /// [`StorageError::Damaged`] with file and offset, or [`StorageError::Io`].
@@ -127,7 +125,7 @@ pub fn read_entry(segment: &SegmentFile, place: &EntryPlace) -> Result<Vec<u8>, 
         })
 }
 
-/// A sector that is not what belongs at `offset`.
+/// Builds the error for an unexpected sector at `offset`.
 pub fn misfit(
     segment: &SegmentFile,
     offset: u64,

@@ -1,18 +1,18 @@
-//! The log in plain files that are only ever appended to: the engine that shares nothing with sled but its duties.
+//! A log engine on plain append-only files, independent of sled.
 //!
 //! ```text
 //! directory:  0000000000000001.segment, 0000000000000002.segment, ...     numbered without a gap
 //! segment:    opening batch, batch, batch, ...      one batch per write, one sync per batch
 //! ```
 //!
-//! - A write is one batch, all or nothing: `sector` says which parts of it are whole, `replay` what a crash left.
-//! - The first batch of a file repeats vote, commit mark, purge point and range, so files are removed one by one from
-//!   the oldest, each when everything that it ever held is purged. Every removal is synced before the next.
-//! - At opening, the last batch is written and synced again: a process that ended because its sync failed may have left
-//!   it in the page cache only, where it looks durable and is not.
-//! - After an error nothing more is written; the process has to end.
+//! - Each write is one atomic batch. `sector` detects incomplete sectors, and `replay` recovers after a crash.
+//! - The first batch of a file repeats the vote, commit mark, purge point and entry range, so the oldest file can be
+//!   removed once all its entries are purged. Each removal is synced before the next.
+//! - Opening rewrites and syncs the last batch. After a failed fsync, the batch may exist only in the page cache, where
+//!   it wrongly looks durable.
+//! - After an error the log rejects all writes, and the process must exit.
 //!
-//! Whoever opens it for writing holds the data directory's lock.
+//! The caller must hold the data directory's lock to open the log for writing.
 
 mod index;
 mod record;
@@ -31,7 +31,7 @@ use crate::log::{LogEngine, LogHead, LogOp};
 use index::{BatchPlace, EntryPlace, Index, SegmentFile, read_entry};
 use replay::{Found, LastBatch, replay};
 
-/// A file longer than this is followed by a new one. Purging frees whole files.
+/// The file size at which a new file is started. Purging frees whole files.
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SUFFIX: &str = ".segment";
 
@@ -45,13 +45,13 @@ pub struct SegmentLog {
     writer: Mutex<Writer>,
 }
 
-/// Where the next batch goes.
+/// The position of the next batch.
 #[derive(Debug)]
 struct Writer {
     segment: u64,
     end: u64,
     batch: u64,
-    /// Why nothing more is written.
+    /// The reason why writes are rejected, if they are.
     stopped: Option<String>,
 }
 
@@ -60,11 +60,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SegmentLog {
-    /// Opens the log in `directory`, creating it if needed. What a crash left of an unacknowledged write is removed.
+    /// Opens the log in `directory`, creating it if needed. Removes a partial, unacknowledged write left by a crash.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] with file and offset when anything that was acknowledged is missing or changed,
-    /// [`StorageError::Foreign`] when other files are there, else [`StorageError::Io`].
+    /// [`StorageError::Damaged`] with file and offset if acknowledged data is missing or corrupt,
+    /// [`StorageError::Foreign`] if the directory holds other files, else [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         Self::open_on(Arc::new(HostDisk), directory, SEGMENT_BYTES)
     }
@@ -83,7 +83,7 @@ impl SegmentLog {
             tracing::warn!(file = %path.display(), "removing a log file that a crash left unfinished");
             durable::remove_if_present(&*disk, &path)?;
         }
-        // Also for the sake of a file whose creation was not synced any more.
+        // Always sync, because the previous process may have created a file without syncing the directory.
         durable::sync_directory(&*disk, directory)?;
         let last = found.last;
         let log = Self::over(disk, directory, segment_bytes, found);
@@ -94,7 +94,7 @@ impl SegmentLog {
         Ok(log)
     }
 
-    /// The log in `directory` for looking only: nothing is changed, and writes are refused.
+    /// Opens the log in `directory` read-only.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -123,7 +123,7 @@ impl SegmentLog {
         }
     }
 
-    /// Cuts off what a crash left behind the last batch, and makes sure of that batch.
+    /// Truncates a torn write after the last complete batch, then rewrites and syncs that batch.
     fn mend(&self, last: &LastBatch) -> Result<(), StorageError> {
         let segment = self.segment(last.place.segment)?;
         let path = &segment.path;
@@ -135,7 +135,7 @@ impl SegmentLog {
             );
             segment.file.cut(last.end).map_err(failed("cut"))?;
         }
-        // Bounded by the longest write of this process's predecessor, which held it in memory too.
+        // The size is bounded, because the process that wrote the batch also held it in memory.
         let mut batch = vec![0; (last.end - last.place.start) as usize];
         let read = segment
             .file
@@ -232,7 +232,8 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// Removes the oldest file if it is done with: one at a time, so that no write waits long and no gap can arise.
+    /// Removes the oldest file if it is fully purged. Removing one file per write keeps latency low and cannot leave a
+    /// gap.
     fn remove_purged(&self, current: u64) -> Result<(), StorageError> {
         let Some((number, path)) = lock(&self.index).purged_segment(current) else {
             return Ok(());
@@ -281,7 +282,7 @@ impl LogEngine for SegmentLog {
                     break;
                 }
                 bytes += place.len;
-                // Kept open by this handle should it be purged meanwhile.
+                // The cloned handle keeps the file readable if it is purged concurrently.
                 let segment = index.segments.get(&place.batch.segment).cloned();
                 wanted.push((*at, *place, segment));
             }
@@ -299,7 +300,7 @@ fn segment_path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:016}{SUFFIX}"))
 }
 
-/// The numbers of the files in `directory`, rising.
+/// Returns the numbers of the files in `directory` in ascending order.
 fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>, StorageError> {
     let names = disk
         .list(directory)
@@ -323,7 +324,7 @@ fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>, 
     Ok(numbers)
 }
 
-/// Whether `directory` holds a log of this engine.
+/// Returns true if `directory` holds a segmented log.
 pub(crate) fn is_here(directory: &Path) -> bool {
     HostDisk
         .list(directory)

@@ -1,4 +1,5 @@
-//! What a batch's payload says: a run of changes to the log. The first batch of a file begins with [`opening`].
+//! The encoding of a batch's payload, which is a sequence of log changes. The first batch of a file holds an
+//! [`opening`] instead.
 //!
 //! ```text
 //! opening:  MAGIC (4) | version (2) | number of the file (8) | head of the log (length (4), encoded)
@@ -19,26 +20,26 @@ const PURGE: u8 = 3;
 const VOTE: u8 = 4;
 const COMMITTED: u8 = 5;
 
-/// A change as it is read back.
+/// A decoded change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An entry whose bytes are these of the payload.
+    /// An appended entry, as a range of the payload.
     Entry {
         /// Its position in the log.
         index: u64,
-        /// Where its bytes begin in the payload.
+        /// The entry's offset in the payload.
         skip: usize,
-        /// How many they are.
+        /// The entry's length in bytes.
         len: usize,
     },
     /// Any other change.
     Other(LogOp),
 }
 
-/// What does not fit; the caller knows the file.
+/// A description of a decoding failure. The caller adds the file name.
 pub type Misfit = String;
 
-/// The changes as a payload, and where in it each append's bytes begin.
+/// Encodes `ops`. Returns the payload and the offset of each appended entry in it.
 pub fn payload(ops: &[LogOp]) -> (Vec<u8>, Vec<usize>) {
     let (mut out, mut skips) = (Vec::new(), Vec::new());
     for op in ops {
@@ -72,7 +73,7 @@ pub fn payload(ops: &[LogOp]) -> (Vec<u8>, Vec<usize>) {
     (out, skips)
 }
 
-/// The payload of a file's first batch: which file it is, and the log's head at this point.
+/// Encodes the payload of a file's first batch: the file number and the current head of the log.
 pub fn opening(number: u64, head: &LogHead) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.extend_from_slice(&VERSION.to_le_bytes());
@@ -81,7 +82,7 @@ pub fn opening(number: u64, head: &LogHead) -> Vec<u8> {
     out
 }
 
-/// Reads [`opening`] back; gives number and head.
+/// Decodes an [`opening`] into the file number and the head.
 pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), Misfit> {
     let mut rest = Reader { payload, at: 0 };
     if rest.take(4)? != MAGIC {
@@ -101,7 +102,7 @@ pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), Misfit> {
     Ok((number, head))
 }
 
-/// Reads [`payload`] back.
+/// Decodes a [`payload`].
 pub fn read(payload: &[u8]) -> Result<Vec<Record>, Misfit> {
     let mut rest = Reader { payload, at: 0 };
     let mut records = Vec::new();
@@ -127,7 +128,8 @@ pub fn read(payload: &[u8]) -> Result<Vec<Record>, Misfit> {
     Ok(records)
 }
 
-/// Length and bytes. Every caller's bytes are bounded far below 4 GiB: entries by `ENTRY_BYTES_MAX`, the rest is short.
+/// Appends `bytes` with a 32-bit length prefix. The length fits, because entries are limited to `ENTRY_BYTES_MAX` and
+/// all other values are short.
 fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
@@ -156,7 +158,7 @@ impl<'a> Reader<'a> {
             .map_err(|_| "a change is cut off".to_owned())
     }
 
-    /// Where the next piece lies: its start and length.
+    /// Skips a length-prefixed value and returns its offset and length.
     fn piece(&mut self) -> Result<(usize, usize), Misfit> {
         let len = u32::from_le_bytes(self.array()?) as usize;
         let skip = self.at;
@@ -197,7 +199,7 @@ mod tests {
         ]
     }
 
-    /// The bytes on disk are part of the format: a change of these needs a new version.
+    /// These bytes are the on-disk format. Changing them requires a new version.
     #[test]
     fn golden_bytes() {
         let (bytes, skips) = payload(&all_kinds());
@@ -218,7 +220,6 @@ mod tests {
         );
     }
 
-    /// What was written is read back.
     #[test]
     fn changes_come_back() {
         let ops = all_kinds();
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!(read_opening(&opening(4, &head)).unwrap(), (4, head));
     }
 
-    /// No beginning of a payload and no flipped byte makes the readers panic; cuts within a change are errors.
+    /// Decoding never panics on truncated or corrupt input, and a truncated change is an error.
     #[test]
     fn strange_payloads_are_errors() {
         let (bytes, _) = payload(&all_kinds()[..1]);

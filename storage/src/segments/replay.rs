@@ -1,8 +1,7 @@
-//! Reading the files back, without changing them: what they hold, and where a crash cut the last write short.
+//! Reads the log files without modifying them, to rebuild the index and find a torn last write.
 //!
-//! A batch is written only after the batch before it was synced. So an incomplete batch was never acknowledged, and may
-//! be dropped, exactly if nothing later than it is found behind it. In any other place it is damage, and the log is
-//! not opened.
+//! A batch is written only after the previous batch is synced. An incomplete batch with no later batch after it was
+//! therefore never acknowledged and can be dropped. An incomplete batch anywhere else is damage, and opening fails.
 
 use std::path::Path;
 
@@ -14,32 +13,31 @@ use super::record::{self, Record};
 use super::sector::{self, SECTOR_BYTES, Sector};
 use super::segment_path;
 
-/// Bytes read at a time.
+/// The number of sectors read at a time.
 const READ_SECTORS: usize = 512;
 
-/// What was found.
+/// The result of replaying the files.
 #[derive(Debug)]
 pub struct Found {
-    /// Everything complete.
+    /// The index of all complete batches.
     pub index: Index,
     /// The last batch; none in a log without files.
     pub last: Option<LastBatch>,
-    /// A file in which not even the first batch is complete: a crash came while it was made.
+    /// The number of a file whose first batch is incomplete because a crash interrupted its creation.
     pub stillborn: Option<u64>,
 }
 
-/// The end of the log.
+/// The last complete batch of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastBatch {
-    /// Where it begins.
     pub place: BatchPlace,
-    /// Offset behind it.
+    /// The file offset just past the batch.
     pub end: u64,
-    /// Length of its file; what lies behind `end` is an incomplete batch.
+    /// The length of the file. Any bytes after `end` belong to an incomplete batch.
     pub file_len: u64,
 }
 
-/// Reads the files with these numbers, in rising order.
+/// Replays the files with the given numbers, which must be ascending.
 ///
 /// # Errors
 /// [`StorageError::Damaged`] with file and offset, or [`StorageError::Io`].
@@ -126,7 +124,7 @@ impl Found {
         Ok(())
     }
 
-    /// Takes note of a complete batch.
+    /// Adds a complete batch to the index.
     fn batch(
         &mut self,
         segment: &SegmentFile,
@@ -170,7 +168,7 @@ impl Found {
         Ok(())
     }
 
-    /// Files are removed only when all of their entries are purged.
+    /// Checks that no entry in the head's range is missing. Only fully purged files may have been removed.
     fn check_entries(&self, directory: &Path) -> Result<(), StorageError> {
         let Some((first, last)) = self.index.head.entries else {
             return Ok(());
@@ -190,15 +188,15 @@ impl Found {
     }
 }
 
-/// Puts the sectors of one file together to batches.
+/// Assembles the sectors of one file into batches.
 struct Scan<'a> {
     segment: &'a SegmentFile,
     number: u64,
-    /// Number of the batch that has to come next; unknown at the start of a log whose first files are gone.
+    /// The number of the next expected batch. Unknown at the start of a log whose first files were purged.
     next: Option<u64>,
-    /// The batch under way: where it begins, and its payload so far.
+    /// The start offset and the payload so far of the batch being assembled.
     open: Option<(u64, Vec<u8>)>,
-    /// Where the incomplete batch begins, once a sector of it is missing.
+    /// The start offset of the incomplete batch, once a missing sector has been seen.
     hole: Option<u64>,
 }
 
@@ -214,7 +212,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Looks at the sector at `offset`; gives the batch that it completes.
+    /// Processes the sector at `offset` and returns the batch that it completes, if any.
     fn sector(
         &mut self,
         offset: u64,
@@ -263,7 +261,7 @@ impl<'a> Scan<'a> {
         Ok(self.open.take().map(|(_, payload)| (place, payload)))
     }
 
-    /// Where an incomplete batch begins in the file of `len` bytes.
+    /// Returns the offset of the incomplete batch, if any, in a file of `len` bytes.
     fn torn(&self, len: u64) -> Option<u64> {
         let open = self.open.as_ref().map(|(start, _)| *start);
         self.hole.or(open).or((len == 0).then_some(0))

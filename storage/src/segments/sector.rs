@@ -1,13 +1,13 @@
-//! How a batch of changes lies in a file: in sectors that each say whose they are and whether they are whole.
+//! Frames a batch as sectors, each with its batch number and a checksum.
 //!
 //! ```text
-//! sector, 512 bytes:  payload (496, zeros behind its end) | batch number (8) | payload bytes and flags (2) | 0 (1)
-//!                     | CRC-32 of all before (4) | MARK (1)                              all numbers little-endian
+//! sector, 512 bytes:  payload (496, zero-padded) | batch number (8) | payload bytes and flags (2) | 0 (1)
+//!                     | CRC-32 of all before (4) | MARK (1)                        all numbers little-endian
 //! ```
 //!
-//! The last byte is what tells a crash from damage. A write that a crash cut short leaves, for each sector, the new
-//! bytes, nothing, or a beginning of the new bytes; in the latter two cases the last byte is zero or missing. A sector
-//! that ends in anything else and does not fit its checksum was whole once, and someone may have been told so.
+//! The last byte distinguishes a torn write from corruption. A crash leaves each sector complete, unwritten or with a
+//! prefix of its bytes. In the last two cases the last byte is zero or missing. A sector with a nonzero last byte and a
+//! wrong checksum was therefore once complete and may have been acknowledged.
 
 /// Bytes of a sector.
 pub const SECTOR_BYTES: usize = 512;
@@ -15,32 +15,32 @@ pub const SECTOR_BYTES: usize = 512;
 pub const PAYLOAD_BYTES: usize = 496;
 /// The last byte of a whole sector; no single flipped bit makes it zero.
 const MARK: u8 = 0xA5;
-/// The batch begins here.
+/// The flag of a batch's first sector.
 const FIRST: u16 = 1 << 15;
-/// The batch ends here.
+/// The flag of a batch's last sector.
 const LAST: u16 = 1 << 14;
 
-/// What a sector turned out to be.
+/// A parsed sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sector<'a> {
-    /// As it was written.
+    /// Complete, with a valid checksum.
     Whole {
         /// Number of its batch.
         batch: u64,
-        /// Whether the batch begins here.
+        /// True for the first sector of the batch.
         first: bool,
-        /// Whether the batch ends here.
+        /// True for the last sector of the batch.
         last: bool,
         /// Its part of the batch's payload.
         payload: &'a [u8],
     },
     /// Never completely written.
     Missing,
-    /// Written, and changed since.
+    /// Completely written, but corrupted later.
     Damaged,
 }
 
-/// Looks at a sector, which is shorter than [`SECTOR_BYTES`] only at the end of a file.
+/// Parses a sector. `bytes` is shorter than [`SECTOR_BYTES`] only at the end of a file.
 pub fn read(bytes: &[u8]) -> Sector<'_> {
     let Ok(sector) = <&[u8; SECTOR_BYTES]>::try_from(bytes) else {
         return Sector::Missing;
@@ -82,7 +82,7 @@ pub fn read(bytes: &[u8]) -> Sector<'_> {
     }
 }
 
-/// The sectors of a batch; at least one.
+/// Encodes a batch as one or more sectors.
 pub fn frame(batch: u64, payload: &[u8]) -> Vec<u8> {
     let count = payload.len().div_ceil(PAYLOAD_BYTES).max(1);
     let mut out = Vec::with_capacity(count * SECTOR_BYTES);
@@ -93,7 +93,7 @@ pub fn frame(batch: u64, payload: &[u8]) -> Vec<u8> {
         out.extend_from_slice(part);
         out.resize(start + PAYLOAD_BYTES, 0);
         out.extend_from_slice(&batch.to_le_bytes());
-        // At most 496, so it leaves the flags' bits alone.
+        // The length is at most 496, so it does not overlap the flag bits.
         let mut flags = part.len() as u16;
         if number == 0 {
             flags |= FIRST;
@@ -110,8 +110,8 @@ pub fn frame(batch: u64, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Where a piece of a batch's payload lies in the batch's sectors: first sector, number of sectors, and bytes to skip
-/// in the first one. All sectors of a batch but the last are full.
+/// Maps a range of a batch's payload to its first sector, its number of sectors and its offset in the first sector. All
+/// sectors of a batch except the last are full.
 pub fn locate(skip: usize, len: usize) -> (usize, usize, usize) {
     let first = skip / PAYLOAD_BYTES;
     let end = (skip + len).div_ceil(PAYLOAD_BYTES).max(first + 1);
@@ -130,7 +130,7 @@ mod tests {
         (0..len).map(|i| (i % 251) as u8).collect()
     }
 
-    /// A batch comes back from its sectors, whatever its length, and any piece of it lies where it is looked for.
+    /// Batches of any length survive framing, and `locate` finds ranges of their payload.
     #[test]
     fn batches_come_back() {
         for len in [0, 1, 495, 496, 497, 992, 5_000] {
@@ -166,8 +166,7 @@ mod tests {
         }
     }
 
-    /// One flipped bit anywhere makes a whole sector a damaged one: never a missing one, which would be dropped, and
-    /// never another whole one.
+    /// A sector with one flipped bit parses as damaged. It never parses as valid, nor as missing, which would drop it.
     #[test]
     fn a_flipped_bit_is_damage() {
         let framed = frame(7, &bytes(300));
@@ -178,7 +177,7 @@ mod tests {
         }
     }
 
-    /// Any beginning of a sector, with the file's end or zeros behind it, is a missing sector.
+    /// Any prefix of a sector parses as missing, whether zeros or the end of the file follow.
     #[test]
     fn a_beginning_is_missing() {
         let framed = frame(7, &bytes(496));

@@ -1,4 +1,4 @@
-//! sled's directory: opening it after a crash, and its size.
+//! Opens, syncs and measures sled's directory, including cleanup after a crash.
 
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -11,30 +11,29 @@ use crate::durable;
 use crate::error::StorageError;
 use crate::segments;
 
-/// sled's segment.
+/// The size of a sled segment.
 const SEGMENT_BYTES: usize = 2 << 20;
-/// sled's page cache.
+/// The size of sled's page cache.
 const CACHE_BYTES: u64 = 64 << 20;
-/// Bytes of it that are written again at a time.
+/// The buffer size for rewriting sled's file in place.
 const PIECE_BYTES: usize = 1 << 20;
-/// How long another holder of the directory is waited for.
+/// The longest wait for the lock on sled's file.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// Time between two attempts to lock the directory.
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
-/// sled with our own handle to its file, the one that is synced.
+/// An open sled database, with a separate handle to its file for fsync.
 #[derive(Debug)]
 pub struct OpenSled {
-    /// The store.
     pub tree: sled::Db,
     file: File,
     path: PathBuf,
     watermark: Watermark,
 }
 
-/// How many writes were durable, told outside of sled: sled takes damage in its log for the end of it and forgets
-/// what comes behind, and would be believed. Written after each sync of a write and never synced itself, so it may be
-/// late after a power cut, by what the system had not written back yet, and is never ahead.
+/// The number of durable writes, stored outside sled to detect silent data loss: sled treats corruption as the end of
+/// its log and drops everything after it. The watermark is written after each fsync but is never synced itself, so
+/// after a power cut it may be too low but never too high.
 #[derive(Debug)]
 struct Watermark {
     path: PathBuf,
@@ -61,7 +60,7 @@ impl Watermark {
             .map_err(|e| StorageError::io("write", &self.path, &e))
     }
 
-    /// Zero when it was never written, or a power cut came before it reached the disk.
+    /// Returns the watermark, or zero if it never reached the disk.
     fn read(&self) -> Result<u64, StorageError> {
         let mut bytes = [0; 12];
         self.file
@@ -91,7 +90,7 @@ impl OpenSled {
         remove_partial_snapshots(path)?;
         write_again(path)?;
         let tree = open_tree(path)?;
-        // sled writes it once and never syncs it; it does not open with another one.
+        // sled writes this file once and never syncs it, but fails to open if its content is wrong.
         let conf = path.join("conf");
         File::open(&conf)
             .and_then(|file| file.sync_all())
@@ -108,12 +107,12 @@ impl OpenSled {
         })
     }
 
-    /// Takes note that so many writes are durable.
+    /// Updates the watermark to `writes` durable writes.
     pub fn note(&self, writes: u64) -> Result<(), StorageError> {
         self.watermark.write(writes)
     }
 
-    /// Checks that sled still has the last of the writes that were durable, where it found `writes`.
+    /// Fails if `writes`, the number of the last write found in sled, is below the watermark.
     pub fn check(&self, writes: u64) -> Result<(), StorageError> {
         let durable = self.watermark.read()?;
         if writes >= durable {
@@ -136,8 +135,8 @@ impl OpenSled {
             .map_err(|e| StorageError::io("sync", &self.path.join("db"), &e))
     }
 
-    /// Closes the store and waits until sled's background threads have let go of it, so that the directory can be
-    /// renamed: they write to its path.
+    /// Closes the store and waits until sled's background threads have released it. The directory must not be renamed
+    /// earlier, because they write to it by path.
     pub fn close(self) -> Result<(), StorageError> {
         let Self {
             tree, file, path, ..
@@ -147,25 +146,25 @@ impl OpenSled {
     }
 }
 
-/// Whether `directory` holds a log on sled, or the beginnings of one.
+/// Returns true if `directory` holds a sled log, even a partly created one.
 pub fn is_here(directory: &Path) -> bool {
     ["db", "conf"]
         .iter()
         .any(|name| directory.join(name).exists())
 }
 
-/// Waits until sled has let go of the directory `path`, whose store was dropped.
+/// Waits until a dropped sled store has released the directory `path`.
 pub fn let_go(path: &Path) -> Result<(), StorageError> {
     lock(&open_to_lock(&path.join("db"))?, path)
 }
 
-/// Opens sled's file so that it can be locked: NFS locks only what is open for writing.
+/// Opens sled's file for writing, because NFS requires that for an exclusive lock.
 fn open_to_lock(db: &Path) -> Result<File, StorageError> {
     let opened = File::options().read(true).write(true).open(db);
     opened.map_err(|e| StorageError::io("open", db, &e))
 }
 
-/// Waits until nobody else holds sled's file in the directory `path`.
+/// Locks sled's file, waiting up to [`LOCK_WAIT`] for another holder to release it.
 fn lock(file: &File, path: &Path) -> Result<(), StorageError> {
     let begin = Instant::now();
     loop {
@@ -183,9 +182,8 @@ fn lock(file: &File, path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Writes sled's file once more as it is. After a sync that failed the system keeps what it did not write as if it
-/// had been written; sled would read it as good, and what it writes behind it would be lost with it when the power
-/// goes.
+/// Rewrites sled's file in place and syncs it. After a failed fsync the page cache keeps the unwritten data but marks
+/// it clean. sled would build on that data, and a power cut would then lose it together with all later writes.
 fn write_again(path: &Path) -> Result<(), StorageError> {
     let db = path.join("db");
     let failed = |doing| move |e: std::io::Error| StorageError::io(doing, &path.join("db"), &e);
@@ -209,8 +207,8 @@ fn write_again(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// sled on `path`. The lock of a store that was dropped a moment ago can outlive it: in the disk thread that drops
-/// the last handle, or in a child process between its fork and its exec, which has a copy of every open file.
+/// Opens sled at `path`, retrying while it is locked. A lock can briefly outlive its store, either in the disk thread
+/// that drops the last handle or in a child process between fork and exec.
 fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
     let begin = Instant::now();
     loop {
@@ -223,7 +221,7 @@ fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
             .open();
         match opened {
             Ok(tree) => return Ok(tree),
-            // sled has no kind of its own for this.
+            // sled has no distinct error kind for a held lock.
             Err(error)
                 if error.to_string().contains("could not acquire lock")
                     && begin.elapsed() < LOCK_WAIT =>
@@ -261,7 +259,7 @@ pub fn size_on_disk(path: &Path) -> Result<u64, StorageError> {
         let entry = entry.map_err(|e| StorageError::io("list", path, &e))?;
         let data = match entry.metadata() {
             Ok(data) => data,
-            // sled tidies up in the background.
+            // sled removes files in the background.
             Err(e) if e.kind() == ErrorKind::NotFound => continue,
             Err(e) => return Err(StorageError::io("inspect", &entry.path(), &e)),
         };
@@ -274,7 +272,7 @@ pub fn size_on_disk(path: &Path) -> Result<u64, StorageError> {
     Ok(sum)
 }
 
-/// What sled says, in our words.
+/// Converts a sled error into a [`StorageError`].
 pub fn engine_error(doing: &'static str, path: &Path, error: &sled::Error) -> StorageError {
     match error {
         sled::Error::Io(io) if io.kind() == ErrorKind::WouldBlock => StorageError::InUse {
@@ -294,8 +292,7 @@ pub fn engine_error(doing: &'static str, path: &Path, error: &sled::Error) -> St
 mod tests {
     use super::*;
 
-    /// NFS refuses an exclusive lock on a file that is open for reading only; the log could not be closed or replaced
-    /// there.
+    /// NFS rejects an exclusive lock on a read-only handle, which would prevent closing or replacing the log.
     #[test]
     fn the_file_that_is_locked_is_open_for_writing() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What is known of a log on sled without asking sled.
+//! The in-memory index of a sled log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,39 +9,39 @@ use crate::log::LogHead;
 use super::directory::engine_error;
 use super::writes::{Span, split_key, unpack};
 
-/// Where an entry lies.
+/// The location of an entry.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
     /// The number of the write that added it.
     pub write: u64,
-    /// Where in that.
+    /// The entry's position within that write.
     pub span: Span,
 }
 
-/// A write that is still there.
+/// A write that is still stored in sled.
 #[derive(Debug, Clone, Copy)]
 struct Written {
-    /// How many parts it has.
+    /// The number of sled values that the write is split into.
     parts: u16,
     /// The highest entry that it added.
     highest: Option<u64>,
 }
 
-/// The head, the entries' places, and the writes.
+/// The head, the entry locations and the stored writes.
 #[derive(Debug, Default)]
 pub struct Known {
     /// Vote, commit mark, purge point and range.
     pub head: LogHead,
     entries: BTreeMap<u64, Place>,
-    /// By their numbers, which have no gap.
+    /// Keyed by write number. The numbers are consecutive.
     writes: BTreeMap<u64, Written>,
 }
 
 impl Known {
-    /// Reads what `tree`, whose directory is `path`, holds.
+    /// Builds the index from `tree`. `path` is used in errors.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when something is missing or changed.
+    /// [`StorageError::Damaged`] if data is missing or corrupt.
     pub fn read(tree: &sled::Db, path: &Path) -> Result<Self, StorageError> {
         let mut known = Self::default();
         let mut open: Option<(u64, u16, Vec<u8>)> = None;
@@ -67,7 +67,7 @@ impl Known {
         Ok(known)
     }
 
-    /// Takes note of a write that was put together from its parts.
+    /// Indexes a write that has been reassembled from its parts.
     fn replay(
         &mut self,
         write: Option<(u64, u16, Vec<u8>)>,
@@ -86,7 +86,7 @@ impl Known {
         Ok(())
     }
 
-    /// Whether every entry of the head's range is there.
+    /// Checks that no entry in the head's range is missing.
     fn check_entries(&self, path: &Path) -> Result<(), StorageError> {
         let Some((first, last)) = self.head.entries else {
             return Ok(());
@@ -99,13 +99,14 @@ impl Known {
         Err(StorageError::damaged(path, reason))
     }
 
-    /// Takes note of a write: the head behind it, and where it has the entries that it added, the last ones of the log.
+    /// Records a write. `head` is the head after the write, and `spans` locates the entries it added, which are the
+    /// last of the log.
     pub fn add(&mut self, number: u64, parts: u16, head: LogHead, spans: &[Span]) {
         let (first, end) = head
             .entries
             .map_or((0, 0), |(first, last)| (first, last + 1));
         let begin = end.saturating_sub(spans.len() as u64);
-        // What was replaced or cut off, and what was purged.
+        // Drop the replaced or truncated entries, then the purged ones.
         while self
             .entries
             .last_key_value()
@@ -136,14 +137,14 @@ impl Known {
         last.map_or(0, |(number, _)| *number)
     }
 
-    /// The first write that is needed. What those before it added is purged, and later ones repeat the head.
+    /// Returns the number of the oldest write still needed. Earlier writes hold only purged entries and outdated heads.
     pub fn first_needed(&self) -> u64 {
         let purged = self.head.purged.as_ref().map(|point| point.index);
         let needed = self.writes.iter().find(|(_, write)| write.highest > purged);
         needed.map_or(self.last_write(), |(number, _)| *number)
     }
 
-    /// The keys of the oldest writes that are not needed, `keys_min` or some more; none if there are fewer.
+    /// Returns at least `keys_min` keys of the oldest obsolete writes, or none if there are fewer.
     pub fn garbage(&self, keys_min: usize) -> Vec<(u64, u16)> {
         let mut keys = Vec::new();
         for (number, write) in self.writes.range(..self.first_needed()) {
@@ -155,12 +156,12 @@ impl Known {
         Vec::new()
     }
 
-    /// The writes before this one are gone.
+    /// Removes the writes before `number` from the index.
     pub fn forget_before(&mut self, number: u64) {
         self.writes = self.writes.split_off(&number);
     }
 
-    /// Where the entries `from..to` that are held lie, from the lowest on, so many that `bytes_max` is passed.
+    /// Returns the locations of the stored entries in `from..to`, stopping once their size exceeds `bytes_max`.
     pub fn places(&self, from: u64, to: u64, bytes_max: usize) -> Vec<(u64, Place)> {
         let mut bytes = 0;
         let held = self.entries.range(from..to.max(from));

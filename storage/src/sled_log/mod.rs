@@ -1,17 +1,16 @@
-//! The log on sled, made durable.
+//! A durable log engine on sled.
 //!
-//! What sled 0.34 needs from us, each measured or reproduced:
-//! - its `flush` does not reach the disk on Linux (it calls `sync_file_range`), so after every flush we call
-//!   `fdatasync` on a handle of our own to its `db` file; its background flusher is off;
-//! - its default mode never gives space back; low-space mode does;
-//! - it copies a page of up to sixteen values whenever ten of them have changed, so each of our writes is one value, however many entries
-//!   it has (a value per entry cost 19 times the entries' bytes);
-//! - values that make a tree page larger than a quarter segment go to side files that are never synced, so
-//!   writes are cut into parts that keep pages inside the log file;
-//! - a leftover `snap.*.generating` file makes it refuse to open, so those are removed first;
-//! - it takes damage in the middle of its log for the end and drops what follows without a word, so we number writes
-//!   in the tree and beside it, and refuse to open when some are missing;
-//! - it hardly shrinks, so a directory far larger than its content is rewritten, while the log is in use.
+//! It works around these problems of sled 0.34, each of them measured or reproduced:
+//! - `flush` does not reach the disk on Linux (it calls `sync_file_range`), so we call `fdatasync` on our own handle to
+//!   the `db` file after every flush. The background flusher is off.
+//! - The default mode never frees space, so we use low-space mode.
+//! - sled copies a page of up to sixteen values whenever ten of them have changed, so we store each write as one value.
+//!   One value per entry would amplify writes 19 times.
+//! - Pages larger than a quarter segment go to side files that are never synced, so we split large writes into parts.
+//! - A leftover `snap.*.generating` file makes opening fail, so we remove such files first.
+//! - sled treats corruption as the end of its log and silently drops the rest, so we count writes both in the tree and
+//!   in a separate file, and fail to open if any are missing.
+//! - The directory hardly shrinks, so we rewrite it online when it is far larger than its content.
 
 mod directory;
 mod known;
@@ -34,13 +33,13 @@ pub(crate) use directory::{is_here, let_go, size_on_disk};
 use known::{Known, Place};
 use writes::{key, pack, parts};
 
-/// Keys of purged writes that are removed at a time, with another write, so that none waits for a large purge.
+/// The number of obsolete keys that one write removes, so that no write waits for a large purge.
 const SWEEP_KEYS: usize = 128;
 /// A log directory is rewritten when it is larger than this and than [`REWRITE_RATIO`] times its content.
 const REWRITE_BYTES: u64 = 64 << 20;
 /// See [`REWRITE_BYTES`].
 const REWRITE_RATIO: u64 = 20;
-/// Writes between two looks at the directory's size.
+/// The number of writes between two checks of the directory's size.
 const LOOK_EVERY: u64 = 256;
 
 /// A durable log in a directory of its own.
@@ -52,23 +51,23 @@ pub struct SledLog {
     known: Mutex<Known>,
     failed: AtomicBool,
     rewrite_bytes: u64,
-    /// Then it is not tried again in this life.
+    /// Set after a failed rewrite, which is not retried until the log is reopened.
     rewrite_failed: AtomicBool,
 }
 
 impl SledLog {
     /// Opens the log in `path`, creating the directory if needed, and checks that its entries have no gap. Waits up to
-    /// five seconds for a holder that is just leaving. A directory far larger than its content is rewritten, here and
-    /// whenever it has become so.
+    /// five seconds for a previous user to release the lock. A directory that is far larger than its content is
+    /// rewritten, both now and during later writes.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when the content contradicts itself, [`StorageError::Foreign`] when another engine's
-    /// log is there, else [`StorageError::Io`].
+    /// [`StorageError::Damaged`] if the content is inconsistent, [`StorageError::Foreign`] if the directory holds
+    /// another kind of log, else [`StorageError::Io`].
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         Self::open_bounded(path, REWRITE_BYTES)
     }
 
-    /// As [`Self::open`], with another size from which on the directory is rewritten.
+    /// Like [`Self::open`], with a custom size threshold for rewriting the directory.
     pub(crate) fn open_bounded(path: &Path, rewrite_bytes: u64) -> Result<Self, StorageError> {
         replacement::finish(path)?;
         let mut log = Self::open_as_is(path)?;
@@ -77,7 +76,7 @@ impl SledLog {
         Ok(log)
     }
 
-    /// Opens what is there, however large it is.
+    /// Opens the log without shrinking its directory.
     pub(crate) fn open_as_is(path: &Path) -> Result<Self, StorageError> {
         let (sled, known) = caught(path, || {
             let sled = OpenSled::open(path)?;
@@ -133,8 +132,8 @@ impl SledLog {
         self.rewrite()
     }
 
-    /// Copies the content to a fresh directory and puts that in this one's place. Readers wait. If there is no copy, for lack of room perhaps,
-    /// the old one stays, which is as good and larger.
+    /// Copies the content to a new directory and swaps it in, blocking readers meanwhile. If copying fails, for example
+    /// on a full disk, the old directory stays in use.
     fn rewrite(&self) -> Result<(), StorageError> {
         let mut sled = self.sled.write().unwrap_or_else(PoisonError::into_inner);
         let fresh = match self.smaller_copy(sled.as_ref().ok_or_else(half_way)?) {
@@ -142,7 +141,7 @@ impl SledLog {
             Err(error) => {
                 tracing::warn!(%error, "the log directory stays as large as it is until the node starts again");
                 self.rewrite_failed.store(true, Ordering::Relaxed);
-                // What there is of the copy takes room; if it cannot go now, the next start removes it.
+                // Remove the partial copy to free space. If that fails, the next start removes it.
                 replacement::begin(&self.path).ok();
                 return Ok(());
             }
@@ -156,7 +155,7 @@ impl SledLog {
         Ok(())
     }
 
-    /// Makes a store in a fresh directory that holds what `old` holds, without the writes that nobody needs.
+    /// Copies the writes of `old` that are still needed into a new directory and returns its path.
     fn smaller_copy(&self, old: &OpenSled) -> Result<PathBuf, StorageError> {
         let fresh = replacement::begin(&self.path)?;
         let copy = OpenSled::open(&fresh)?;
@@ -188,7 +187,7 @@ impl SledLog {
         act(sled.as_ref().ok_or_else(half_way)?)
     }
 
-    /// Writes `ops`, which leave `head` behind, and removes what nobody needs any more if it has become much.
+    /// Writes `ops`, which result in `head`. Also removes obsolete writes if enough have accumulated.
     fn commit(&self, ops: &[LogOp], head: LogHead) -> Result<(), StorageError> {
         let (number, garbage) = {
             let known = self.known();
@@ -198,7 +197,7 @@ impl SledLog {
         let added: Vec<_> = parts(number, &bytes).collect();
         self.with_sled(|sled| {
             let applied = match &added[..] {
-                // A batch costs sled two more writes, one after the other, which an idle group would feel.
+                // A batch costs sled two extra sequential writes, which adds noticeable latency under low load.
                 [(key, value)] if garbage.is_empty() => sled.tree.insert(key, *value).map(drop),
                 _ => sled.tree.apply_batch(batch(&added, &garbage)),
             };
@@ -219,7 +218,7 @@ impl SledLog {
         Ok(())
     }
 
-    /// The entries that lie at `places`, each checked.
+    /// Reads the entries at `places` and verifies their checksums.
     fn read_places(&self, places: &[(u64, Place)]) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
         // Small entries share a part, which is fetched once. Writes are numbered from 1.
         let mut held = ((0, (0, 0)), Vec::new());
@@ -236,7 +235,7 @@ impl SledLog {
         Ok(entries)
     }
 
-    /// Parts of a write, first to last; none if one is not there.
+    /// Returns parts `first..=last` of a write concatenated, or `None` if one is missing.
     fn fetch(
         &self,
         (write, (first, last)): (u64, (u16, u16)),
@@ -308,7 +307,7 @@ impl LogEngine for SledLog {
             let purged = self.head()?.purged;
             let places = self.known().places(from, to, bytes_max);
             let entries = self.read_places(&places);
-            // A purge may have overtaken the reader and removed what it was about to read.
+            // Retry if a concurrent purge may have removed the entries being read.
             if entries.is_ok() || self.head()?.purged == purged {
                 return entries;
             }

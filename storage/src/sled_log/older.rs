@@ -1,5 +1,5 @@
-//! How the log lay in sled until December 2026: a value for each entry, and one for each part of the head. Such a log is read once, when
-//! it is moved.
+//! How the log lay in sled until December 2026: a value for each entry, and one for each part of the head. Such a log
+//! is read once, when it is moved.
 //!
 //! ```text
 //! e (1) | index (8) | part (2)     of an entry, 16 KiB of: length (4) | CRC-32 (4) | bytes; numbers big-endian

@@ -1,4 +1,4 @@
-//! What is special about sled; what every engine has to do is in the suite.
+//! Tests specific to sled. `log_suite` has the tests for all engines.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ fn append(index: u64, bytes: Vec<u8>) -> LogOp {
     LogOp::Append { index, bytes }
 }
 
-/// The known way to make sled unopenable: a snapshot of its page table that a crash cut short.
+/// sled by itself fails to open if a crash left a partial snapshot of its page table.
 #[test]
 fn a_partial_page_table_snapshot_does_not_lock_us_out() {
     let dir = tempfile::tempdir().unwrap();
@@ -42,7 +42,7 @@ fn large_entries_stay_in_the_synced_file() {
     );
 }
 
-/// A byte of an entry that is not what it was is reported as damage with the entry's number, never served.
+/// A corrupt entry is never returned, and the error names its index.
 #[test]
 fn a_damaged_entry_is_refused() {
     let dir = tempfile::tempdir().unwrap();
@@ -60,7 +60,7 @@ fn a_damaged_entry_is_refused() {
     assert!(error.contains("entry 2"), "{error}");
 }
 
-/// A log in which something is missing is not opened: a write between others, a part of one, or the oldest that is needed.
+/// Opening fails if a write in the middle, a part of a write or the oldest needed write is missing.
 #[test]
 fn a_gap_is_refused_at_open() {
     let missing = [
@@ -171,8 +171,8 @@ fn a_rewrite_keeps_everything() {
     assert!(!path.with_extension("fresh").exists());
 }
 
-/// A log in steady use, with every entry purged sooner or later, stays within its bound although sled never gives
-/// anything back; and it is all there after every rewrite, for those who read meanwhile and after a restart.
+/// Under steady appends and purges the directory stays bounded, although sled hardly frees space. All entries remain
+/// readable after each rewrite and after a restart.
 #[test]
 fn the_directory_stays_within_its_bound() {
     const BOUND: u64 = 8 << 20;
@@ -214,7 +214,7 @@ fn the_directory_stays_within_its_bound() {
         shrank > 0,
         "it was never rewritten, at {largest} bytes at most"
     );
-    // Between two looks it may grow by what that many writes take.
+    // The directory can grow past the bound between two size checks.
     assert!(largest < 3 * BOUND, "{largest} bytes");
     let head = log.head().unwrap();
     drop(log);
@@ -222,7 +222,7 @@ fn the_directory_stays_within_its_bound() {
     assert_eq!(log.head().unwrap(), head);
 }
 
-/// Where there is no room for a smaller copy the large directory goes on being used.
+/// If the smaller copy cannot be created, the large directory stays in use.
 #[test]
 fn a_directory_that_cannot_be_rewritten_stays() {
     const BOUND: u64 = 4 << 20;

@@ -1,12 +1,13 @@
-//! How the log lies in sled: a write of ours is a value of sled's, with everything that it changed.
+//! The layout of the log in sled. Each write is stored as one record with all its changes, split into parts if large.
 //!
 //! ```text
 //! key:    w | number of the write (8) | part (2)       numbers big-endian
-//! value:  a part of the write: 16 KiB of it, or the rest
-//! write:  sealed: the log's head behind this write, count of entries | the entries that it added: length (4) | CRC-32 (4) | bytes
+//! value:  a part of the write, at most 16 KiB
+//! write:  sealed (head after this write, number of entries) | entry | entry | ...
+//! entry:  length (4) | CRC-32 (4) | bytes
 //! ```
 //!
-//! The entries are the last ones of the log that the head describes. What a write added and removed again is not in it.
+//! The entries are the last ones in the head's range. Entries that the same write adds and removes are omitted.
 
 use riftmesh_base::codec::{SEAL_BYTES, open, seal};
 use riftmesh_base::{decode, encode};
@@ -20,31 +21,31 @@ const MAGIC: [u8; 4] = *b"RMsl";
 const VERSION: u16 = 1;
 /// Length and checksum in front of an entry.
 const ENTRY_HEADER_BYTES: usize = 8;
-/// What keys begin with.
+/// The first byte of every key.
 const PREFIX: u8 = b'w';
 
-/// Where an entry lies in its write.
+/// The position of an entry within its write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// Bytes in front of it, its length and checksum included.
+    /// The offset of the entry's content, just past its header.
     pub skip: usize,
-    /// Its bytes.
+    /// The length of the content in bytes.
     pub len: usize,
 }
 
 impl Span {
-    /// Where its length and checksum begin.
+    /// Returns the offset of the entry's header.
     fn start(self) -> usize {
         self.skip - ENTRY_HEADER_BYTES
     }
 
-    /// The parts that hold it and its header, first and last.
+    /// Returns the first and last part that hold the entry and its header.
     pub fn parts(self) -> (u16, u16) {
         let part = |at: usize| (at / PART_BYTES) as u16;
         (part(self.start()), part((self.skip + self.len).max(1) - 1))
     }
 
-    /// Takes it out of `parts`, which are those that hold it, and checks it.
+    /// Extracts the entry from the concatenated parts that hold it and verifies its checksum.
     pub fn cut(self, parts: &[u8]) -> Result<Vec<u8>, &'static str> {
         let start = self.start() % PART_BYTES;
         let entry = parts.get(start..).ok_or("cut off")?;
@@ -67,7 +68,7 @@ pub fn key(write: u64, part: u16) -> [u8; 11] {
     key
 }
 
-/// Write and part of a key.
+/// Parses a key into its write number and part number.
 pub fn split_key(key: &[u8]) -> Option<(u64, u16)> {
     let (write, part) = key.strip_prefix(&[PREFIX])?.split_first_chunk::<8>()?;
     Some((
@@ -82,7 +83,7 @@ pub fn parts(write: u64, bytes: &[u8]) -> impl Iterator<Item = ([u8; 11], &[u8])
     parts.map(move |(part, bytes)| (key(write, part), bytes))
 }
 
-/// What is stored of `ops`, which leave `head` behind, and where in it the entries are.
+/// Encodes `ops`, which result in `head`. Returns the bytes and the position of each entry in them.
 pub fn pack(head: &LogHead, ops: &[LogOp]) -> (Vec<u8>, Vec<Span>) {
     let mut added: Vec<(u64, &[u8])> = Vec::new();
     for op in ops {
@@ -111,7 +112,7 @@ pub fn pack(head: &LogHead, ops: &[LogOp]) -> (Vec<u8>, Vec<Span>) {
     (out, spans)
 }
 
-/// Reads [`pack`] back. The entries are checked when they are read.
+/// Decodes the output of [`pack`]. Entry checksums are verified later, when the entries are read.
 pub fn unpack(write: &[u8]) -> Result<(LogHead, Vec<Span>), String> {
     let (sealed, mut rest) = open(MAGIC, VERSION, write).map_err(|e| e.to_string())?;
     let mut skip = SEAL_BYTES + sealed.len();
@@ -131,7 +132,7 @@ pub fn unpack(write: &[u8]) -> Result<(LogHead, Vec<Span>), String> {
     Ok((head, spans))
 }
 
-/// The entry that `bytes` begin with, and its checksum.
+/// Returns the entry at the start of `bytes` and its stored checksum.
 fn read_entry(bytes: &[u8]) -> Option<(&[u8], u32)> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (crc, rest) = rest.split_first_chunk()?;
@@ -149,7 +150,7 @@ mod tests {
         LogOp::Append { index, bytes }
     }
 
-    /// The bytes in sled are part of the format: a change of these needs a new version.
+    /// These bytes are the on-disk format. Changing them requires a new version.
     #[test]
     fn golden_bytes() {
         let head = LogHead {
@@ -168,7 +169,6 @@ mod tests {
         assert_eq!(split_key(&key(258, 3)), Some((258, 3)));
     }
 
-    /// Entries that are gone by the end of their own write are not stored.
     #[test]
     fn what_did_not_stay_is_left_out() {
         let purge = |index| {
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(stored, [b"6", b"7"]);
     }
 
-    /// An entry is found in its parts wherever their borders fall, and a changed byte anywhere in them is noticed.
+    /// An entry is extracted wherever the part boundaries fall, and a checksum mismatch is detected.
     #[test]
     fn entries_are_cut_out_of_their_parts() {
         for len in [0, 1, PART_BYTES - 30, PART_BYTES, 3 * PART_BYTES] {
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    /// No cut and no flipped byte makes the reader panic.
+    /// Decoding never panics on truncated or corrupt input.
     #[test]
     fn strange_writes_are_errors() {
         let (write, _) = pack(&LogHead::default(), &[append(1, b"one")]);
