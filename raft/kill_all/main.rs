@@ -1,11 +1,11 @@
-//! All voters are killed with signal 9 at once while writers call them, and started again, round after round. Real
-//! processes, real disks, QUIC on loopback.
+//! Repeatedly kills all voters at once with SIGKILL under write load and restarts them. Uses real processes, real disks
+//! and QUIC on loopback.
 //!
-//! After every round: whatever was acknowledged, in this round or before, is in the state of every voter exactly once;
-//! nothing is there twice or was never sent; the states' hashes are equal. A writer that does not know what came of a
-//! command repeats it under the same number until it does.
+//! After each round, every acknowledged command must be in every voter's state, no command may appear twice or without
+//! having been sent, and all state hashes must be equal. A writer retries a command with the same sequence number until
+//! it learns the outcome.
 //!
-//! Without arguments it is a test program of a few rounds; `cargo xtask soak kill-all --rounds 200` runs more.
+//! Without arguments it runs a few rounds as a test; `cargo xtask soak kill-all --rounds 200` runs more.
 #![expect(
     clippy::print_stdout,
     reason = "a test program reports to its runner on standard output"
@@ -31,18 +31,18 @@ use crate::group::{Group, VOTERS};
 use crate::voter::{Answer, Ask};
 use crate::writers::{Ledger, Writers};
 
-/// Rounds of the everyday run.
+/// The default number of rounds.
 const ROUNDS: u64 = 2;
-/// Writers at once.
+/// The number of concurrent writers.
 const WRITERS: usize = 24;
-/// A round's writers write for at least this long before the power goes, and at most this much longer.
+/// The minimum time under load before the kill. A random time of up to `LOAD_SPREAD_MS` is added.
 const LOAD_MIN: Duration = Duration::from_millis(100);
 const LOAD_SPREAD_MS: u64 = 900;
-/// The voters' states have to meet within this.
+/// The time within which all voters must reach the same applied index.
 const MEET_MAX: Duration = Duration::from_secs(30);
-/// All rounds' payloads are looked at again every so many rounds, and at the end.
+/// The number of rounds between checks of all earlier payloads. They are also checked at the end.
 const ALL_EVERY: u64 = 25;
-/// With so many jobs a group has served its time and the next round has a new one: a queue holds 200,000.
+/// The job count above which the next round starts a new group, because the queue holds at most 200,000.
 const JOBS_MOST: usize = 150_000;
 
 struct Plan {
@@ -71,7 +71,8 @@ fn plan(arguments: &[String]) -> Result<Plan, String> {
     Ok(plan)
 }
 
-/// Whether the arguments are those of the standard test runner, and if so whether this program is wanted.
+/// For arguments of the standard test runner, returns whether they select this test. Returns `None` for this program's
+/// own arguments.
 fn wanted_by_runner(arguments: &[String]) -> Option<bool> {
     let own = arguments
         .iter()
@@ -184,7 +185,8 @@ async fn run(arguments: &[String]) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Compares what every voter holds, of one round or of all, with what writers were told; gives where they all stand.
+/// Checks every voter's jobs from one round, or from all, against the ledger. Returns the common applied index and
+/// state hash.
 async fn check(
     group: &Group,
     ledger: &Ledger,
@@ -200,7 +202,7 @@ async fn check(
                 other => return Err(format!("voter {number} answered {other:?}")),
             }
         }
-        // Nobody writes now, so they soon stand at the same entry.
+        // The writers have stopped, so the voters soon reach the same index.
         if seen.iter().any(|(index, ..)| *index != seen[0].0) {
             if Instant::now() > deadline {
                 return Err(format!("the voters do not meet within {MEET_MAX:?}"));

@@ -1,4 +1,4 @@
-//! Those who write while voters are killed, and the book of what they were told.
+//! The clients that write while voters are killed, and the ledger of their acknowledged commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep};
 use crate::group::{Clients, VOTERS};
 use crate::voter::{Answer, Ask};
 
-/// A writer learns what came of its last command within this, or something is wrong.
+/// The time within which a writer must learn the outcome of a command.
 const LEARN_MAX: Duration = Duration::from_secs(60);
-/// Pause of a writer whom nobody served.
+/// The retry delay after a writer has tried every voter.
 const ASIDE: Duration = Duration::from_millis(20);
 
-/// What payloads of a round begin with; of all rounds without one.
+/// Returns the payload prefix of `round`, or of all rounds for `None`.
 pub fn beginning(round: Option<u64>) -> String {
     round.map_or_else(|| "r".to_owned(), |round| format!("r{round}-"))
 }
@@ -35,12 +35,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Ledger {
-    /// How many were acknowledged.
+    /// Returns the number of acknowledged payloads.
     pub fn count(&self) -> usize {
         lock(&self.acknowledged).len()
     }
 
-    /// Judges what a voter holds of a round, or of all.
+    /// Checks a voter's payload counts for one round, or for all, for lost, duplicated and unsent payloads.
     pub fn judge(&self, round: Option<u64>, held: &BTreeMap<&str, usize>) -> Result<(), String> {
         let beginning = beginning(round);
         let (sent, acknowledged) = (lock(&self.sent), lock(&self.acknowledged));
@@ -82,10 +82,10 @@ impl Writers {
         Self { over, tasks }
     }
 
-    /// Lets every writer learn what came of its last command.
+    /// Stops the writers once each has learned the outcome of its last command.
     ///
     /// # Errors
-    /// One never learned it, or was told something that makes no sense.
+    /// Fails if a writer timed out or got an unexpected reply.
     pub async fn finish(mut self) -> Result<(), String> {
         self.over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
@@ -121,7 +121,7 @@ impl Writer {
         let job = JobSpec::plain(JobKind::Selfplay, configuration, payload.clone());
         let ask = Ask::Propose(Command {
             origin: Some(Origin {
-                // A number of its own for every writer of every round.
+                // A unique client id per writer and round.
                 client: self.round << 16 | self.number as u64 | 1 << 63,
                 seq,
             }),

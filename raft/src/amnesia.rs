@@ -1,8 +1,8 @@
-//! Voters whose disk forgot what it had said was kept.
+//! Detects voters whose disk has lost acknowledged writes.
 //!
-//! Consensus is safe as long as nobody takes back what it acknowledged. A disk that loses synced writes takes it back, and the
-//! voter cannot know. Its leader can: it remembers what each follower acknowledged to it, and reminds one that refuses to go on
-//! from there. That one never votes again.
+//! Raft is safe only if acknowledged entries stay durable. A voter cannot tell by itself that its disk lost synced
+//! writes, but its leader can. The leader tracks what each follower has acknowledged and notifies a follower that later
+//! rejects an append at or before that point. If the entries are indeed missing, the follower never votes again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::kept::Kept;
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// How far a follower said that its log matches this leader's.
+/// The last entry that a follower acknowledged to a given leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Acknowledged {
     pub leader: Vote,
@@ -24,8 +24,8 @@ pub(crate) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// What is missing from a log that had acknowledged this; none when the log has it, or follows another leader, who may
-    /// have replaced it.
+    /// Returns the loss if the log in `state` lacks the acknowledged entry. Returns `None` if the node now follows
+    /// another leader, because that leader may have replaced the entry.
     pub fn missing_from(&self, state: &RaftState<TypeConfig>) -> Option<Loss> {
         let last = state.log_ids.last();
         let is_missing = *state.vote_ref() == self.leader && last < Some(&self.last);
@@ -36,12 +36,12 @@ impl Acknowledged {
     }
 }
 
-/// What each follower acknowledged to this node while it led.
+/// The highest ack that this node received from each follower while it was the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, Acknowledged>>);
 
 impl Acknowledgements {
-    /// What `follower` acknowledged to this leader so far.
+    /// Returns the highest ack from `follower` to `leader`.
     pub fn of(&self, follower: u64, leader: Vote) -> Option<Acknowledged> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&follower)
@@ -49,7 +49,7 @@ impl Acknowledgements {
             .copied()
     }
 
-    /// Notes what `follower` acknowledged. Answers may come out of order.
+    /// Records an ack from `follower`. Acks may arrive out of order.
     pub fn note(&self, follower: u64, news: Acknowledged) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.entry(follower).or_insert(news);
@@ -62,14 +62,14 @@ impl Acknowledgements {
 /// Acknowledged entries that a log does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loss {
-    /// The last that was acknowledged.
+    /// The index of the last acknowledged entry.
     acknowledged: u64,
-    /// The last that is there.
+    /// The index of the last entry in the log.
     last: Option<u64>,
 }
 
 impl Loss {
-    /// What to tell the operator of `node`.
+    /// Returns the error message for the operator of `node`.
     pub fn explain(&self, node: NodeId) -> String {
         let Self { acknowledged, last } = self;
         let last = last.map_or("nothing".to_owned(), |last| {
@@ -84,12 +84,12 @@ impl Loss {
     }
 }
 
-/// Whether this node's disk is known to have forgotten, durable where its log is; clones share it.
+/// A durable record that this node's disk lost acknowledged writes, stored next to the log. Clones share the record.
 #[derive(Debug, Clone, Default)]
 pub struct Amnesia(Kept<Option<(u64, Loss)>>);
 
 impl Amnesia {
-    /// What is known of the disk that `directory` is on.
+    /// Loads the record from `directory`.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
@@ -97,13 +97,14 @@ impl Amnesia {
         Kept::open(directory.join("amnesia"), *b"RMam").map(Self)
     }
 
-    /// What was lost in this epoch of the cluster. Who begins a new one begins from what it has.
+    /// Returns the loss recorded in `epoch`. Losses in other epochs do not count, because a forced recovery starts from
+    /// whatever data is left.
     pub(crate) fn in_epoch(&self, epoch: u64) -> Option<Loss> {
         let known = self.0.get();
         known.filter(|(at, _)| *at == epoch).map(|(_, loss)| loss)
     }
 
-    /// Notes what was lost, durable on return.
+    /// Records a loss durably.
     ///
     /// # Errors
     /// [`StorageError::Io`].

@@ -1,4 +1,4 @@
-//! A disk that loses what it had said was kept.
+//! Tests with a disk that loses acknowledged writes.
 
 use riftmesh_base::Millis;
 use riftmesh_storage::{LogHead, LogOp};
@@ -8,7 +8,7 @@ use crate::cluster_tests::{Group, SOON, submit};
 use crate::error::OpenError;
 use crate::settings::{RaftStore, RaftTimings};
 
-/// Takes a log back to where it was, behind its voter's back.
+/// Rolls a log back to an earlier head without its voter knowing.
 fn take_back(store: &RaftStore, to: LogHead) {
     let (_, last) = to.entries.expect("entries");
     let committed = to.committed.expect("a commit mark");
@@ -16,11 +16,11 @@ fn take_back(store: &RaftStore, to: LogHead) {
     store.log.write(&ops).unwrap();
 }
 
-/// A voter that comes back with less than it had acknowledged ends, and does not start again. The leader leads on, which it
-/// did not in builds with debug assertions, and the others go on serving.
+/// A voter that restarts without entries it acknowledged stops and cannot start again. The leader stays in its term,
+/// even with debug assertions enabled, and the cluster keeps serving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_forgets_does_not_vote_again() {
-    // Only the leader that heard the acknowledgement misses it, so it has to stay, however busy this machine is.
+    // Only the leader that received the ack can detect the loss, so it must stay leader even on a busy machine.
     let timings = RaftTimings {
         election_min: Millis::from_secs(5),
         election_max: Millis::from_secs(10),
@@ -28,7 +28,7 @@ async fn who_forgets_does_not_vote_again() {
         ..RaftTimings::default()
     };
     let mut group = Group::of(3, timings).await;
-    // A commit mark goes out with the entry after it.
+    // A commit mark is written together with the next entry.
     for _ in 0..2 {
         let (index, _) = group.propose(submit(1, 10)).await;
         group.all_agree_at(index).await;

@@ -1,8 +1,9 @@
-//! Which step would make the set of voters healthy: a pure rule over what the leader and the mesh know.
+//! Decides the next membership change that keeps the voters healthy, as a pure function of what the leader and the mesh
+//! know.
 //!
-//! It gives one order at a time, to be carried out by the one actor that changes members, and looks anew afterwards. A
-//! voter counts as lost only when the mesh says that it is gone *and* the leader has not heard from it for a while; it
-//! is replaced in one joint change, whose quorum needs neither the lost voter nor the new one.
+//! It returns one order at a time for the membership actor to execute, and is then evaluated again. A voter counts as
+//! lost only if the mesh reports it gone *and* it has not responded to the leader for a while. It is replaced in one
+//! joint change, whose quorum needs neither the lost voter nor the new one.
 
 use riftmesh_base::{Millis, NodeId};
 use tokio::time::Instant;
@@ -11,13 +12,13 @@ use crate::standing::{Spells, answers, caught_up};
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftStatus};
 
-/// A lost voter that cannot be replaced leaves only groups larger than this.
+/// The number of voters that must remain when a lost voter is removed for lack of a replacement.
 const VOTERS_MIN: usize = 3;
 
-/// What the operator wants.
+/// The operator's settings for autopilot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AutopilotPolicy {
-    /// How many voters there should be, odd; none for as many as there are.
+    /// The target number of voters, which should be odd. `None` keeps the current number.
     pub voters: Option<u16>,
     /// A voter that is gone for this long is replaced, if there is a node to take its place.
     pub replace_after: Millis,
@@ -25,52 +26,52 @@ pub struct AutopilotPolicy {
     pub remove_after: Millis,
 }
 
-/// A node that was started to vote, member or not.
+/// A node started with the voter role. It need not be a Raft member yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterFact {
-    /// Who.
+    /// The node's id.
     pub node: NodeId,
     /// `host:port` of its QUIC endpoint.
     pub address: String,
-    /// Where it stands; nodes of unknown zone share one.
+    /// The node's failure zone. All nodes without one count as the same zone.
     pub zone: Option<String>,
-    /// What the mesh says.
+    /// The node's liveness according to the mesh.
     pub presence: Presence,
-    /// Whether it may be made a voter; not so while it is being drained.
+    /// True if the node may become a voter. False while it is being drained.
     pub willing: bool,
 }
 
-/// Whether the mesh sees a node.
+/// A node's liveness according to the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// It answers.
+    /// The node is alive.
     Here,
-    /// It has not answered lately.
+    /// The node is suspect: it has not responded recently.
     Doubted,
-    /// It said goodbye, was declared dead, or nobody has met it.
+    /// The node has left, is down or is unknown to the mesh.
     Gone,
 }
 
-/// A learner that has not answered for so long is passed over for another one.
+/// A learner that has been unresponsive for this long ranks last among the standby nodes.
 const STUCK_AFTER: Millis = Millis(60_000);
 
-/// What autopilot does now.
+/// Autopilot's next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AutopilotStep {
-    /// Nothing: the voters are as they should be.
+    /// There is nothing to do.
     Rest,
-    /// Nothing yet; the text says what is waited for, or what an operator has to do.
+    /// No change is possible yet. The text says what autopilot is waiting for or what an operator must do.
     Wait(String),
-    /// This, for that reason.
+    /// Execute this order. The text gives the reason.
     Order(MemberOrder, String),
 }
 
-/// For how long the leader has not heard from each member, as far as it has watched.
+/// Tracks how long each member has been unresponsive, as observed by the current leader.
 #[derive(Debug, Default)]
 pub struct Silences(Spells);
 
 impl Silences {
-    /// Notes who does not answer.
+    /// Records which members are unresponsive in `status`.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         self.0.note(status, now, |member| !answers(member));
     }
@@ -80,7 +81,7 @@ impl Silences {
     }
 }
 
-/// The next step towards healthy voters, on the leader whose status this is.
+/// Returns the next step towards a healthy set of voters. `status` is the leader's status.
 pub fn next_step(
     policy: &AutopilotPolicy,
     status: &RaftStatus,
@@ -107,7 +108,7 @@ pub fn next_step(
     group.forget_learner(policy.replace_after)
 }
 
-/// The largest odd number that is not larger.
+/// Rounds down to an odd number. Zero stays zero.
 fn odd(count: usize) -> usize {
     count.saturating_sub(1 - count % 2)
 }
@@ -116,7 +117,7 @@ fn odd(count: usize) -> usize {
 struct Member<'a> {
     status: &'a MemberStatus,
     fact: Option<&'a VoterFact>,
-    /// How long it has been silent *and* gone.
+    /// The time for which the member has been unresponsive, if the mesh also reports it gone.
     gone: Option<Millis>,
 }
 
@@ -153,7 +154,7 @@ impl<'a> Group<'a> {
         let votes = |fact: &&VoterFact| group.voters.iter().any(|v| v.status.node == fact.node);
         let able = |fact: &&VoterFact| fact.presence == Presence::Here && fact.willing;
         let mut standby: Vec<_> = nodes.iter().filter(able).filter(|f| !votes(f)).collect();
-        // A learner that this leader cannot feed must not stand in the way of one that it can.
+        // A learner that the leader cannot reach must not block a reachable node.
         let is_stuck = |fact: &VoterFact| silences.of(fact.node, now) >= Some(STUCK_AFTER);
         standby.sort_by_key(|fact| {
             let (zone, learns) = (group.voters_in(&fact.zone), group.learns(fact));
@@ -163,7 +164,7 @@ impl<'a> Group<'a> {
         group
     }
 
-    /// Voters that are there, in a zone.
+    /// Returns the number of voters in `zone` that are not gone.
     fn voters_in(&self, zone: &Option<String>) -> usize {
         let facts = self.voters.iter().filter(|voter| voter.gone.is_none());
         let zones = facts.map(|voter| voter.fact.and_then(|fact| fact.zone.clone()));
@@ -179,7 +180,7 @@ impl<'a> Group<'a> {
         self.learner(fact).is_some()
     }
 
-    /// Voters that have been lost for so long, the longest lost first.
+    /// Returns the voters that have been gone for at least `long`, longest first.
     fn lost_for(&self, long: Millis) -> Vec<&Member<'a>> {
         let is_lost = |voter: &&Member| voter.gone.is_some_and(|gone| gone >= long);
         let mut lost: Vec<_> = self.voters.iter().filter(is_lost).collect();
@@ -187,8 +188,8 @@ impl<'a> Group<'a> {
         lost
     }
 
-    /// How many voters there should be. Their number stays, or grows to an odd one that can be reached now: an even one
-    /// needs more of them for the same tolerance.
+    /// Returns the target number of voters. It only grows to an odd number that is reachable now, because an even
+    /// number needs a larger quorum without tolerating more failures.
     fn goal(&self, policy: &AutopilotPolicy, lost: usize) -> usize {
         let present = odd(self.voters.len());
         let wanted = policy
@@ -235,7 +236,7 @@ impl<'a> Group<'a> {
         ))
     }
 
-    /// All that are missing learn first, so that the group is not left at an even number for long.
+    /// Adds `missing` voters. All of them catch up as learners first, so that the voter count is even only briefly.
     fn grow(&self, missing: usize) -> AutopilotStep {
         let chosen: Vec<_> = self.standby.iter().take(missing).collect();
         let Some(first) = chosen.first() else {
@@ -258,7 +259,7 @@ impl<'a> Group<'a> {
         self.learner(fact).is_some_and(caught_up)
     }
 
-    /// `order` once `fact` is a learner that has caught up.
+    /// Returns `order` if the node is a learner that has caught up. Otherwise adds it as a learner or waits.
     fn prepare(
         &self,
         fact: &VoterFact,
@@ -276,7 +277,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// A learner that was to vote and is gone holds up the purge of the log for nothing.
+    /// Removes a standby learner that has been gone for `long`, because it needlessly delays log purging.
     fn forget_learner(&self, long: Millis) -> AutopilotStep {
         let lost = |learner: &&Member| learner.gone.is_some_and(|gone| gone >= long);
         match self.learners.iter().find(lost) {

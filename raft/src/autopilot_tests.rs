@@ -1,4 +1,4 @@
-//! The rule that keeps voters healthy, situation by situation and on groups drawn at random.
+//! Tests autopilot's decisions in specific scenarios and on random groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,15 +19,15 @@ const POLICY: AutopilotPolicy = AutopilotPolicy {
 };
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A group as node 1 leads it, the nodes around it, and the clock.
+/// A simulated group led by node 1, with standby nodes and a clock.
 #[derive(Clone)]
 struct World {
     voters: Vec<u64>,
     learners: Vec<u64>,
-    /// Nodes that were started to vote, with the zone each stands in; those gone are in `gone` as well.
+    /// The zone of every node with the voter role, including the nodes in `gone`.
     nodes: BTreeMap<u64, Option<&'static str>>,
     gone: Vec<u64>,
-    /// There, and not to be reached by the leader.
+    /// Nodes that are alive in the mesh but unreachable from the leader.
     cut_off: Vec<u64>,
     draining: Vec<u64>,
     began: Instant,
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// As the actor carries it out.
+    /// Applies `order` as the membership actor would.
     fn carry_out(&mut self, order: &MemberOrder) {
         match order {
             MemberOrder::AddLearner { node, .. } => self.learners.push(node.0),
@@ -159,7 +159,7 @@ impl World {
         voters.filter(|node| !self.gone.contains(node)).count()
     }
 
-    /// Steps until nothing is left to do; gives the orders.
+    /// Executes orders until there are no more, and returns them.
     fn settle(&mut self, policy: &AutopilotPolicy) -> Vec<MemberOrder> {
         let mut orders = Vec::new();
         while let Some(order) = self.order(policy) {
@@ -207,8 +207,7 @@ fn wanted(voters: u16) -> AutopilotPolicy {
     }
 }
 
-/// A voter that is gone for good gives its place to the node that stands by, but not before its time, and nobody else
-/// is touched.
+/// A lost voter is replaced by the standby node, but only after `replace_after`. No other voter changes.
 #[test]
 fn a_lost_voter_is_replaced() {
     let mut world = World::new(3, 1);
@@ -223,7 +222,7 @@ fn a_lost_voter_is_replaced() {
     assert_eq!(world.step(&POLICY), AutopilotStep::Rest);
 }
 
-/// A node that the mesh sees and the leader cannot feed does not keep the next one from taking the place.
+/// A standby node that is alive in the mesh but unreachable from the leader does not block the next one.
 #[test]
 fn who_cannot_follow_is_passed_over() {
     let mut world = World::new(3, 2);
@@ -238,8 +237,8 @@ fn who_cannot_follow_is_passed_over() {
     assert_eq!(world.settle(&POLICY), [learn(5), replace(3, 5), remove(3)]);
 }
 
-/// Silence alone is no death, nor is a verdict of the mesh: both have to agree, and a voter that answers again starts
-/// anew. What another leader saw does not count.
+/// A voter is lost only if the leader and the mesh agree. The timer restarts when the voter responds or the term
+/// changes.
 #[test]
 fn two_witnesses_and_a_steady_while_are_needed() {
     let mut world = World::new(3, 1);
@@ -263,8 +262,8 @@ fn two_witnesses_and_a_steady_while_are_needed() {
     assert_eq!(step, AutopilotStep::Rest);
 }
 
-/// Nothing is begun while a change is under way, by others than the leader, or without a quorum; a learner that lags is
-/// waited for.
+/// Autopilot does nothing during a membership change, on a follower or without a quorum, and waits for a lagging
+/// learner.
 #[test]
 fn one_change_at_a_time() {
     let mut world = World::new(3, 1);
@@ -288,7 +287,8 @@ fn one_change_at_a_time() {
     assert_eq!(step(|s| s.role = RaftRole::Follower), AutopilotStep::Rest);
 }
 
-/// Nobody to take its place: a group of three says so for ever, one of five lets go after three days.
+/// Without a standby node, a group of three keeps reporting its lost voter, and a group of five removes it after three
+/// days.
 #[test]
 fn without_a_replacement_the_dead_stay_long() {
     let mut three = World::new(3, 0);
@@ -306,14 +306,14 @@ fn without_a_replacement_the_dead_stay_long() {
     five.pass(HOUR * 71);
     assert_eq!(five.order(&POLICY), None);
     five.pass(HOUR);
-    // The second one is surplus then: four are no better than three.
+    // The second lost voter is then surplus, because four voters tolerate no more failures than three.
     let orders = five.settle(&POLICY);
     assert_eq!(orders, [remove(4), remove(5), remove(4), remove(5)]);
     assert_eq!((five.voters.len(), five.learners.len()), (3, 0));
 }
 
-/// A group grows to the odd number that is wanted once it can be reached, never to an even one; zones first. Whoever is
-/// being drained, and whoever the operator took out of a group of the right size, stays out.
+/// A group grows to the wanted odd size once that is reachable, never to an even size, and prefers new zones. Draining
+/// nodes are not added, and neither are standby nodes if the group has the right size.
 #[test]
 fn a_group_grows_by_two() {
     let mut world = World::new(1, 1);
@@ -329,8 +329,7 @@ fn a_group_grows_by_two() {
     assert_eq!(drained.step(&wanted(5)), AutopilotStep::Rest);
 }
 
-/// A learner on its way to a vote is let go when it is gone, so that the log can be purged; voters that are too many
-/// stay as long as they are healthy.
+/// A standby learner that is gone is removed so that the log can be purged. Surplus voters stay while they are healthy.
 #[test]
 fn surplus_goes_only_when_it_is_dead() {
     let mut world = World::new(4, 1);
@@ -343,9 +342,8 @@ fn surplus_goes_only_when_it_is_dead() {
     assert_eq!((world.voters, world.learners), (vec![1, 2, 3], vec![]));
 }
 
-/// Groups, losses and arrivals at random: no order takes a vote from somebody who is there, or leaves fewer voters than
-/// a quorum of them needs, or touches the leader; and when all is done no node that could take a lost one's place is
-/// left idle.
+/// With random groups, failures and arrivals, no order removes a live voter or the leader, or loses the quorum. In the
+/// end no standby node is idle while a lost voter remains.
 #[test]
 fn whatever_happens_a_quorum_stays() {
     for seed in 0..2_000 {
@@ -377,7 +375,7 @@ fn whatever_happens_a_quorum_stays() {
     }
 }
 
-/// Somebody goes for good or comes; never more go than the group bears.
+/// Adds, revives or kills a random node, but never breaks the quorum.
 fn disturb(world: &mut World, rng: &mut StdRng) {
     let node = rng.random_range(1..=12);
     let voters = world.voters.len();

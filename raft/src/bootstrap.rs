@@ -1,9 +1,9 @@
-//! How a cluster begins, exactly once: a pure decision from what a node knows and has heard.
+//! Decides, as a pure function, which node initializes a new cluster, so that it happens exactly once.
 //!
-//! Each voter is started with the same seed list and the same expected count. They tell each other [`SeedFact`]s.
-//! When all of exactly that many empty nodes agree on who they are, and each has heard all others, the one with the
-//! lowest id writes the first entry. A node with data never does, and any disagreement is an error on every node that
-//! sees it, because waiting silently would hide it.
+//! All voters start with the same seed list and expected count, and exchange [`SeedFact`]s. When exactly the expected
+//! number of empty nodes have all heard from each other, the node with the lowest id writes the first entry. A node
+//! with data never does. Any disagreement is an error on every node that sees it, because waiting silently would hide
+//! it.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +13,10 @@ use std::net::SocketAddr;
 use riftmesh_base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// What a node says about itself while a cluster is being formed.
+/// A node's description of itself during bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedFact {
-    /// Who it is.
+    /// The node's id.
     pub node: NodeId,
     /// `host:port` at which the others reach it.
     pub address: String,
@@ -24,26 +24,26 @@ pub struct SeedFact {
     pub expect: Option<u16>,
     /// Its seed list, as given.
     pub seeds: BTreeSet<String>,
-    /// The cluster it belongs to, once that has a name.
+    /// The id of the node's cluster, once it has one.
     pub cluster: Option<ClusterId>,
     /// The voters written in its log; empty for an empty node.
     pub voters: BTreeSet<NodeId>,
-    /// Whether its log holds anything.
+    /// True if the node's log is not empty.
     pub has_data: bool,
     /// The seeds it has heard from lately, itself included.
     pub heard: BTreeSet<NodeId>,
 }
 
-/// What to do now.
+/// A node's next bootstrap action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootstrapDecision {
-    /// Ask again in a moment; the text says what is missing.
+    /// Retry shortly. The text says what is missing.
     Wait(String),
-    /// Write the first entry with these voters and addresses. Exactly one node is ever told so.
+    /// Write the first entry with these voters and addresses. Only one node ever gets this decision.
     Initialise(BTreeMap<NodeId, String>),
-    /// The cluster exists and this node has something of its log: follow.
+    /// The cluster exists and this node has part of its log, so bootstrap is over.
     Join,
-    /// People have to sort this out; the text names the disagreement.
+    /// The nodes disagree and an operator must intervene. The text describes the disagreement.
     Error(String),
 }
 
@@ -58,14 +58,14 @@ impl fmt::Display for BootstrapDecision {
     }
 }
 
-/// Decides for the node that says `own`, from what the seeds said lately (by their node ids, `own` not included).
-/// Facts older than a few seconds must not be passed: who has fallen silent has to be heard again.
+/// Decides the next action of the node described by `own`. `others` holds the latest fact of each other seed. Do not
+/// pass facts older than a few seconds: a seed that stopped responding must not count.
 pub fn decide_bootstrap(own: &SeedFact, others: &[SeedFact]) -> BootstrapDecision {
     match disagreement(own, others) {
         Some(reason) => BootstrapDecision::Error(reason),
         None if own.has_data => BootstrapDecision::Join,
         None => match others.iter().find(|other| other.voters.contains(&own.node)) {
-            // Not yet: whoever wrote it may lose it again before anything of it is here.
+            // Do not join yet, because the other node may lose its entry before replicating it here.
             Some(other) => {
                 BootstrapDecision::Wait(format!("for the first entry from {}", other.node))
             }
@@ -74,10 +74,10 @@ pub fn decide_bootstrap(own: &SeedFact, others: &[SeedFact]) -> BootstrapDecisio
     }
 }
 
-/// What no amount of waiting will mend.
+/// Returns a configuration error that waiting cannot resolve, if there is one.
 fn disagreement(own: &SeedFact, others: &[SeedFact]) -> Option<String> {
     let expect = own.expect?;
-    // One name may stand for several voters.
+    // One DNS name may resolve to several voters.
     let has_names = own
         .seeds
         .iter()
@@ -141,8 +141,8 @@ fn differs(own: &SeedFact, other: &SeedFact, others: &[SeedFact], expect: u16) -
     })
 }
 
-/// What to tell a voter that finds the cluster begun, and itself no part of it: most often its disk was lost. It is a
-/// new voter then, whatever machine it runs on.
+/// Returns the error message for an empty node that finds an existing cluster without itself. Usually it has lost its
+/// disk, which makes it a new node even on the same machine.
 fn a_cluster_without(own: &SeedFact, other: &SeedFact, others: &[SeedFact]) -> String {
     let cluster = other
         .cluster
@@ -164,7 +164,7 @@ fn a_cluster_without(own: &SeedFact, other: &SeedFact, others: &[SeedFact]) -> S
     )
 }
 
-/// Empty, in agreement so far: initialise once everyone has heard everyone.
+/// Decides for an empty node that sees no disagreement: initialize once every node has heard from every other.
 fn agree(own: &SeedFact, others: &[SeedFact]) -> BootstrapDecision {
     let Some(expect) = own.expect.map(usize::from) else {
         return BootstrapDecision::Wait("for a cluster to add this node".to_owned());
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
     use BootstrapDecision::{Error, Initialise, Join, Wait};
 
-    /// Nodes with ids 1, 2, ... as a small world: who is up, who has data, who has heard whom.
+    /// A simulated set of nodes with ids 1, 2, and so on.
     struct World {
         facts: BTreeMap<u64, SeedFact>,
         up: BTreeSet<u64>,
@@ -241,7 +241,7 @@ mod tests {
             }
         }
 
-        /// Node `i` hears those that are up and not in `silent`, then decides; an initialisation is carried out.
+        /// Gives node `i` the facts of all running nodes except `silent`, and applies its decision.
         fn step(&mut self, i: u64, silent: &[u64]) -> BootstrapDecision {
             let reachable = |j: &u64| *j != i && self.up.contains(j) && !silent.contains(j);
             let others: Vec<SeedFact> = self
@@ -276,8 +276,7 @@ mod tests {
         permutations(n - 1).into_iter().flat_map(insert).collect()
     }
 
-    /// Whatever the order in which nodes come up and take their steps, exactly one initialises, with all as voters,
-    /// and all others end up following it.
+    /// For every start order and step order, exactly one node initializes and the others wait for its first entry.
     #[test]
     fn every_start_order_initialises_once() {
         for start in permutations(3) {
@@ -305,7 +304,7 @@ mod tests {
         }
     }
 
-    /// Nobody initialises while one cannot be heard, not even by a majority, and healing completes it.
+    /// Not even a majority initializes while one node is unreachable. Bootstrap completes when the partition heals.
     #[test]
     fn a_partition_delays_and_never_splits() {
         let mut world = World::new(3);
@@ -324,7 +323,8 @@ mod tests {
         assert_eq!(world.initialised, [1]);
     }
 
-    /// Hearing is not enough: node 1 hears all, but 3 has not heard 2, so 3 might see another set.
+    /// Node 1 has heard from all nodes, but must wait because node 3 has not heard from node 2 and might see another
+    /// set.
     #[test]
     fn everyone_must_have_heard_everyone() {
         let mut world = World::new(3);
@@ -335,7 +335,7 @@ mod tests {
         assert_eq!(world.step(1, &[]), Wait(expected.to_owned()));
     }
 
-    /// The initialiser is killed right after its first entry and comes back: it follows its own data.
+    /// A node killed right after writing the first entry resumes from its own data.
     #[test]
     fn a_killed_initialiser_resumes() {
         let mut world = World::new(3);
@@ -353,7 +353,8 @@ mod tests {
         assert_eq!(world.step(2, &[]), Join);
     }
 
-    /// A name such as that of a headless service in Kubernetes stands for all voters; addresses are counted.
+    /// One DNS name, such as a Kubernetes headless service, may stand for all voters. IP addresses must match the
+    /// count.
     #[test]
     fn one_name_may_stand_for_all_voters() {
         let named = |seed: &str| {
@@ -371,7 +372,6 @@ mod tests {
         assert!(named("10.0.0.1:7700").is_empty());
     }
 
-    /// A single voter needs nobody.
     #[test]
     fn one_voter_starts_alone() {
         let mut world = World::new(1);
@@ -427,9 +427,8 @@ mod tests {
         assert!(text.contains("0101") && text.contains("0202"), "{text}");
     }
 
-    /// The disk of one voter of three is lost, and it is started again as it was the first time, under a new id:
-    /// whoever answers it and whatever it has heard, it never begins a cluster, and is told what to type, with the
-    /// ids.
+    /// One of three voters loses its disk and restarts with its original flags and a new id. It never initializes a
+    /// second cluster, and its error gives the repair commands with the right ids.
     #[test]
     fn a_voter_that_lost_its_disk_begins_nothing() {
         let mut world = World::new(3);
@@ -494,7 +493,7 @@ mod tests {
         }
     }
 
-    /// A node that was started without an expectation waits to be added; it never begins a cluster.
+    /// A node started without `--bootstrap-expect` waits to be added and never initializes a cluster.
     #[test]
     fn without_an_expectation_a_node_waits() {
         let mut world = World::new(1);

@@ -1,6 +1,6 @@
-//! Three voters begin a cluster in every order, and are killed at every step of it, one of them or all. What a node was
-//! told lingers for a while, a first entry that was not synced is lost with its node, and a synced one reaches others
-//! only while its node is up.
+//! A model check of bootstrap: three voters start in every order, and some or all are killed at every step. In the
+//! model, received facts expire after a while, an unsynced first entry is lost in a crash, and a synced entry
+//! replicates only while its node is up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,27 +8,27 @@ use riftmesh_base::NodeId;
 
 use crate::bootstrap::{BootstrapDecision, SeedFact, decide_bootstrap};
 
-/// Steps after which a node forgets what it was told.
+/// The number of steps after which a received fact expires.
 const FRESH: usize = 12;
-/// Steps within which everything has happened once.
+/// Enough steps to cover an undisturbed bootstrap.
 const STEPS: usize = 60;
-/// Steps after the last kill within which the cluster has to stand.
+/// The number of further steps within which the cluster must form.
 const HEAL: usize = 120;
 
-/// A first entry: who wrote it, in which of its lives.
+/// Identifies a first entry by its author's node id and generation.
 type FirstEntry = (u64, u32);
 
 #[derive(Default)]
 struct Machine {
     up: bool,
     life: u32,
-    /// The first entry, and whether it would survive.
+    /// The first entry, and true if it is synced.
     log: Option<(FirstEntry, bool)>,
-    /// What the others said, and when.
+    /// The latest fact from each other node, with the step at which it arrived.
     told: BTreeMap<u64, (SeedFact, usize)>,
-    /// It follows a cluster, and asks nobody any more.
+    /// True once the node has joined and stopped querying the others.
     follows: bool,
-    /// What it does next.
+    /// The step counter that selects the node's next action.
     next: usize,
 }
 
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// The power goes: what was heard is forgotten, and what was not synced is lost.
+    /// Simulates a power cut, which loses received facts and an unsynced entry.
     fn kill(&mut self, i: u64) {
         let machine = self.machine(i);
         machine.up = false;
@@ -97,7 +97,7 @@ impl World {
         decide_bootstrap(&self.fact(i), &others)
     }
 
-    /// Node `i` does one thing: asks one of the others, decides, syncs its first entry, or gives it to one of the others.
+    /// Lets node `i` take one action: query a peer, decide, sync its first entry or replicate it to a peer.
     fn step(&mut self, i: u64) {
         self.now += 1;
         if !self.machines[&i].up {
@@ -136,7 +136,7 @@ impl World {
         }
     }
 
-    /// Everybody is up: exactly one first entry was ever written, and everybody follows it.
+    /// Asserts that exactly one first entry was ever synced and that every node has it.
     fn assert_one_cluster(&self, what: &str) {
         assert_eq!(self.written.len(), 1, "{what}: {:?}", self.written);
         for (i, machine) in &self.machines {
@@ -158,7 +158,7 @@ fn orders() -> [[u64; 3]; 6] {
     ]
 }
 
-/// One cluster comes of it, never two, whoever is killed, and when, and however long it stays away.
+/// Exactly one cluster forms, no matter which nodes are killed, when and for how long.
 #[test]
 fn killed_at_every_step_there_is_one_cluster() {
     for order in orders() {
@@ -177,7 +177,8 @@ fn killed_at_every_step_there_is_one_cluster() {
     }
 }
 
-/// Starts the nodes with `gap` steps of each in between, kills `victims` at step `at`, and starts them `away` steps later.
+/// Starts the nodes with `gap` steps of each in between, kills `victims` at step `at`, and starts them `away` steps
+/// later.
 fn play(order: [u64; 3], gap: usize, victims: &[u64], at: usize, away: usize) -> World {
     let mut world = World::new();
     for turn in 0..STEPS + HEAL {

@@ -1,4 +1,4 @@
-//! One request to another voter and its answer. Both sides say which life of them speaks; see [`crate::lives`].
+//! Sends one request to another voter and reads the response. Both sides identify their run; see [`crate::lives`].
 
 use std::future::ready;
 use std::net::SocketAddr;
@@ -17,13 +17,14 @@ use crate::lives::{Copied, Life, OtherLife};
 use crate::network::{WireError, Wires};
 use crate::wire::{Request, Response, is_of_older_build, write_request};
 
-/// A request is sent again after the other side has said which life it deals with, or that its build is an older one.
+/// The maximum attempts per request. A retry follows when the peer names the run of this node that it accepts, or turns
+/// out to be a build without run headers.
 const TRIES_MAX: usize = 4;
-/// A life that is still there answers within this time.
+/// The timeout for checking whether a run is still alive.
 const PRESENT_MAX: Duration = Duration::from_millis(300);
 
 impl Wires {
-    /// Sends one request and reads the reply. All that consensus asks may be carried out twice.
+    /// Sends one request and returns the response. Every Raft request is safe to deliver twice.
     pub async fn call(
         &self,
         to: u64,
@@ -37,7 +38,7 @@ impl Wires {
         }
     }
 
-    /// Like [`Wires::call`], also before this node takes part.
+    /// Like [`Wires::call`], but also works before this node has finished its startup greetings.
     pub async fn speak(
         &self,
         to: u64,
@@ -65,7 +66,7 @@ impl Wires {
                 }
                 Err(error) => {
                     if !matches!(error, CallError::Refused(_) | CallError::TooLarge { .. }) {
-                        // It may be another build when it is back.
+                        // The peer may come back upgraded, so send it the run header again.
                         self.lives().note_build(to, true);
                     }
                     return Err(error.into());
@@ -80,8 +81,8 @@ impl Wires {
         Err(WireError::Unreachable(reason))
     }
 
-    /// The response in an answer of voter `from`, if this node deals with the life that gave it; none if the request
-    /// has to be sent again.
+    /// Decodes a response from voter `from` and checks that it comes from an accepted run. Returns `None` if the
+    /// request must be retried.
     async fn understand(
         &self,
         target: Target,
@@ -104,8 +105,8 @@ impl Wires {
         }
     }
 
-    /// Makes sure that this node deals with a life that has answered, or goes over to it. It was asked for the life
-    /// `asked`, and has found that one in its past.
+    /// Checks that the responding run is the accepted run of `node`, or switches to it. The request was addressed to
+    /// the run `asked`, which the responder has found in its history.
     async fn deal_with(&self, node: u64, asked: Option<Life>, life: Life) -> Result<(), WireError> {
         let known = self.lives().of(node);
         if known.is_some_and(|known| known.is_of(life)) {
@@ -123,8 +124,8 @@ impl Wires {
         Err(WireError::Unreachable(reason))
     }
 
-    /// Deals with the life `to` of a voter from now on, in place of the `known` one. Gives the one that it deals with
-    /// instead, if that one still answers or was met meanwhile.
+    /// Switches the accepted run of a voter from `known` to `to`. If `known` is still alive, or a third run was
+    /// accepted concurrently, returns that run instead.
     pub async fn go_over(
         &self,
         node: u64,
@@ -146,8 +147,8 @@ impl Wires {
         Ok(other.map(|life| OtherLife::of(life, places)))
     }
 
-    /// A voter deals with another life of this node: with one before this, which is as it should be, or with one that
-    /// shows that a directory was copied.
+    /// Handles a response saying that the voter accepts another run of this node. An earlier run of this directory is
+    /// normal after a restart. Any other run means that the directory was copied.
     async fn hear_of(&self, from: u64, other: OtherLife) -> Result<(), WireError> {
         let lives = self.lives();
         if !other.is_there && lives.is_past(other.life) {
@@ -163,7 +164,7 @@ impl Wires {
         Err(WireError::Refused(copied.explain(own)))
     }
 
-    /// At which of these places a life of a node answers.
+    /// Returns the address at which the given run of `node` responds, if any.
     async fn find(&self, node: u64, life: Life, places: Vec<SocketAddr>) -> Option<SocketAddr> {
         let asked = places.into_iter().map(|place| async move {
             let found = self.who_is_at(node, place).await;
@@ -174,7 +175,7 @@ impl Wires {
         found.next().await
     }
 
-    /// Which life of a node answers at an address.
+    /// Returns the run of `node` that responds at the given address.
     pub async fn who_is_at(&self, node: u64, place: SocketAddr) -> Option<Life> {
         let request = Request::WhichLife.within(self.epoch());
         let bytes = write_request(node, None, &request).into();

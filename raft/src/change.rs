@@ -1,4 +1,4 @@
-//! Writing a change of the members into the log.
+//! Writes membership changes to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::error::MemberError;
 use crate::types::{Address, Core, LogId, TypeConfig};
 
-/// A change that is not committed by then has an unknown outcome; what it left half done is finished later.
+/// The commit timeout. After it the outcome is unknown, and a half-done joint change is finished later.
 const COMMIT_MAX: Duration = Duration::from_secs(5);
 
 type Failure = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
@@ -33,7 +33,7 @@ pub(crate) fn add_learner(node: NodeId, address: String) -> Change {
     }
 }
 
-/// Gives a learner a vote.
+/// Promotes a learner to voter.
 pub(crate) fn promote(node: NodeId) -> Change {
     Change {
         members: ChangeMembers::AddVoterIds(BTreeSet::from([node.0])),
@@ -41,7 +41,7 @@ pub(crate) fn promote(node: NodeId) -> Change {
     }
 }
 
-/// Takes a voter's vote; it stays as a learner, so that it hears of it.
+/// Demotes a voter. It stays a learner so that it receives the change.
 pub(crate) fn take_vote(node: NodeId) -> Change {
     Change {
         members: ChangeMembers::RemoveVoters(BTreeSet::from([node.0])),
@@ -49,7 +49,7 @@ pub(crate) fn take_vote(node: NodeId) -> Change {
     }
 }
 
-/// Gives a voter's vote to a learner, in one joint change; the voter stays as a learner.
+/// Promotes the learner `by` and demotes the voter `gone` in one joint change.
 pub(crate) fn replace(gone: NodeId, by: NodeId) -> Change {
     let add = ChangeMembers::AddVoterIds(BTreeSet::from([by.0]));
     let remove = ChangeMembers::RemoveVoters(BTreeSet::from([gone.0]));
@@ -67,8 +67,7 @@ pub(crate) fn remove_learner(node: NodeId) -> Change {
     }
 }
 
-/// Takes the second step of a joint change. Whoever loses its vote by it stays as a learner, like in
-/// [`take_vote`].
+/// Takes the second step of a joint change. Removed voters stay learners, as in [`take_vote`].
 pub(crate) fn finish() -> Change {
     Change {
         members: ChangeMembers::AddVoterIds(BTreeSet::new()),
@@ -76,7 +75,7 @@ pub(crate) fn finish() -> Change {
     }
 }
 
-/// Writes `change` if the members are still those of entry `seen`, and waits until it is committed.
+/// Writes `change` if `seen` is still the latest membership entry, and waits until it is committed.
 pub(crate) async fn write(
     core: &Core,
     change: Change,

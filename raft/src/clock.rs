@@ -3,9 +3,9 @@
 use riftmesh_base::limits::CLOCK_STEP_MAX;
 use riftmesh_base::{Millis, Term};
 
-/// Cluster time as a leader counts it: it continues from the replicated value and follows the monotonic clock by at
-/// most `CLOCK_STEP_MAX` per turn of the proposer's loop. Time between leaders, and time while the leader was paused,
-/// does not count: leases may last longer than asked, never shorter.
+/// The leader's source of cluster time. It continues from the replicated value and follows the monotonic clock, by at
+/// most `CLOCK_STEP_MAX` per tick of the proposer. Time without a leader or with a paused leader does not count, so
+/// leases may last longer than requested but never shorter.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterClock {
     leading: Option<Reign>,
@@ -19,8 +19,8 @@ struct Reign {
 }
 
 impl ClusterClock {
-    /// One turn of the loop: `leading` is the term this node leads, `monotonic` its own clock, `replicated` the
-    /// cluster time of the applied state. Gives the cluster time to stamp.
+    /// Advances the clock and returns the cluster time to stamp. `leading` is the term in which this node is the
+    /// leader, `monotonic` is its local clock and `replicated` is the cluster time of the applied state.
     pub fn turn(&mut self, leading: Option<Term>, monotonic: Millis, replicated: Millis) -> Millis {
         let Some(term) = leading else {
             self.leading = None;
@@ -48,7 +48,6 @@ mod tests {
 
     const T1: Option<Term> = Some(Term(1));
 
-    /// Time flows with the monotonic clock while leading.
     #[test]
     fn time_flows_under_one_leader() {
         let mut clock = ClusterClock::default();
@@ -56,7 +55,7 @@ mod tests {
         assert_eq!(stamps, [7_000, 7_300, 7_900, 8_000].map(Millis));
     }
 
-    /// A leader that was paused for an hour lets one step pass: nobody's lease runs out by its waking up.
+    /// An hour's pause advances cluster time by one step only, so leases do not all expire when the leader resumes.
     #[test]
     fn a_pause_counts_one_step() {
         let mut clock = ClusterClock::default();
@@ -67,7 +66,7 @@ mod tests {
         );
     }
 
-    /// The time without a leader, or under another one, does not count; the replicated value always does.
+    /// Each new term restarts the clock from the replicated value.
     #[test]
     fn time_between_reigns_does_not_count() {
         let mut clock = ClusterClock::default();

@@ -74,7 +74,7 @@ pub(crate) fn submit(jobs: usize, payload: usize) -> Command {
     }
 }
 
-/// Waits for a fact, with its name for the failure.
+/// Polls `fact` until it returns a value. `what` describes it in the timeout message.
 pub(crate) async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + SOON;
     loop {
@@ -151,8 +151,8 @@ impl Group {
         node.halt().await;
     }
 
-    /// Crashes the leader and starts it again once another one has taken a command, on which all agree then. Gives who it
-    /// was and the command's index.
+    /// Crashes the leader, commits a command on its successor, restarts the old leader and waits until all nodes agree.
+    /// Returns the old leader and the command's index.
     async fn lose_leader(&mut self) -> (u64, LogIndex) {
         let first = self.leader().await;
         self.crash(first).await;
@@ -191,7 +191,7 @@ impl Group {
         .await
     }
 
-    /// Proposes at whoever leads, repeating what was surely not done.
+    /// Proposes on the current leader, retrying if leadership has moved.
     pub(crate) async fn propose(&self, command: Command) -> (LogIndex, Reply) {
         let deadline = Instant::now() + SOON;
         loop {
@@ -223,7 +223,8 @@ impl Group {
     }
 }
 
-/// The ordinary day: an election, proposals at the leader, the same state everywhere; a follower names the leader.
+/// The normal case: after an election, proposals produce the same state everywhere, and followers redirect to the
+/// leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_voters_elect_a_leader_and_agree() {
     let group = Group::of(3, RaftTimings::default()).await;
@@ -256,7 +257,7 @@ async fn three_voters_elect_a_leader_and_agree() {
     );
 }
 
-/// Who votes alone has a quorum, also when nothing has been written for longer than an election takes.
+/// A single voter keeps its quorum even after being idle for longer than the election timeout.
 #[tokio::test]
 async fn a_voter_alone_has_a_quorum_when_idle() {
     let timings = RaftTimings::default();
@@ -266,7 +267,7 @@ async fn a_voter_alone_has_a_quorum_when_idle() {
     assert!(group.node(1).status().has_quorum);
 }
 
-/// Losing the leader costs an election and nothing else; the lost node comes back and agrees.
+/// A new leader takes over, and the old one catches up after its restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_leader_is_replaced() {
     let mut group = Group::of(3, RaftTimings::default()).await;
@@ -275,7 +276,7 @@ async fn a_lost_leader_is_replaced() {
     assert_eq!(group.node(first).read(|_, state| state.applied()), index);
 }
 
-/// A leader whose host refuses its port is replaced at once: nobody waits for an election timeout, which is a minute here.
+/// If the leader's port is closed, failover does not wait for the election timeout, which is a minute here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_seen_to_be_gone_is_replaced_at_once() {
     let mut group = Group::of(
@@ -337,8 +338,8 @@ async fn callers_share_entries() {
     );
 }
 
-/// Linearizable reads on the leader and on a follower see every acknowledged write; a leader without a quorum gives
-/// none, takes no proposal as done, and names no leader.
+/// Linearizable reads on the leader and on followers see every acknowledged write. A leader without a quorum serves no
+/// such read, acknowledges no proposal and gives no leader hint.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_are_linearizable_or_refused() {
     let group = Group::of(3, RaftTimings::default()).await;
@@ -393,7 +394,7 @@ pub(crate) fn snapshots_often() -> RaftTimings {
     }
 }
 
-/// A node that was away for longer than the log reaches back is given a snapshot, here one larger than a message.
+/// A node that needs purged entries receives a snapshot, here one larger than a message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_laggard_is_given_a_snapshot() {
     let mut group = Group::of(3, snapshots_often()).await;
@@ -418,7 +419,7 @@ async fn a_laggard_is_given_a_snapshot() {
     );
 }
 
-/// The first test of any store: write, snapshot, purge, kill, restart. All voters, on disk, twice.
+/// Writes, snapshots, purges, kills and restarts all voters twice, on a real disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_restarts_from_its_disks() {
     let dir = tempfile::tempdir().unwrap();
@@ -427,14 +428,15 @@ async fn a_cluster_restarts_from_its_disks() {
     for round in 0..3 {
         for i in 1..=3 {
             let path = dir.path().join(i.to_string());
-            // The store of the round before is closed by tasks that may still be ending.
+            // Tasks from the previous round may still hold the store open.
             let store = until("the directory is free", || {
                 RaftStore::on_disk(&path, None).ok()
             })
             .await;
             group.stores.insert(i, store);
             group.start(i).await;
-            // At once: a node with data that takes itself for a new one would let itself be talked into another cluster.
+            // This must hold immediately, because a node that wrongly reports no data could be added to another
+            // cluster.
             assert_eq!(group.node(i).status().initialised, round > 0);
         }
         if round == 0 {
@@ -509,8 +511,8 @@ async fn leadership_is_handed_over() {
     assert!(matches!(stopped, ProposeError::Stopped(_)), "{stopped}");
 }
 
-/// A leader that only one follower can hear (a bridge) does not hold up the majority: pre-vote and the quorum-loss
-/// probe together free it.
+/// A leader connected to only one follower (a bridge) does not block the majority, thanks to pre-vote and the
+/// quorum-loss probe.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridged_leader_is_replaced() {
     let group = Group::of(5, RaftTimings::default()).await;
@@ -531,7 +533,7 @@ async fn a_bridged_leader_is_replaced() {
     );
 }
 
-/// A log whose disk fails when told so.
+/// A log whose writes fail once `bad` is set.
 #[derive(Default)]
 struct BadDisk {
     log: MemoryLog,
@@ -553,7 +555,7 @@ impl LogEngine for BadDisk {
     }
 }
 
-/// A disk error ends consensus on that node, and the node says so instead of lingering.
+/// A disk error stops Raft on the node, and the node reports the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_error_is_a_death_that_is_told() {
     let mut group = Group::empty(0, RaftTimings::default()).await;
@@ -580,7 +582,7 @@ async fn a_disk_error_is_a_death_that_is_told() {
     assert!(status.dead.is_some() && !status.has_quorum, "{status:?}");
 }
 
-/// Requests for another node, in another's name, or of no sense are refused with a reason.
+/// Misaddressed, impersonated and malformed requests are rejected with a reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strange_requests_are_refused() {
     use crate::types::Vote;
@@ -611,7 +613,7 @@ async fn strange_requests_are_refused() {
     node.handle(NodeId(2), vote(1, 2)).await.unwrap();
 }
 
-/// A watcher sees effects in log order; one that falls behind is told that it missed some.
+/// A watcher sees effects in log order. A watcher that falls behind receives a gap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_see_effects_in_order_or_a_gap() {
     let group = Group::of(1, RaftTimings::default()).await;

@@ -1,4 +1,4 @@
-//! openraft's configuration, made from ours.
+//! Builds openraft's configuration from [`RaftTimings`].
 
 use std::sync::Arc;
 
@@ -8,14 +8,15 @@ use crate::error::OpenError;
 use crate::mutants::{Mutant, is_planted};
 use crate::settings::RaftTimings;
 
-/// Entries sent to a follower in one message at most; their bytes are bounded by the log reader.
+/// The maximum number of entries per append request. The log reader limits their size.
 const ENTRIES_PER_MESSAGE: u64 = 256;
 
-/// The effective configuration. What is switched on or off here on purpose:
-/// - leader restore off: a restarted leader that resumed its term could write other entries where it lost unsynced
-///   ones, and committed data would diverge;
-/// - pre-vote on: a node that cannot win does not disturb the leader;
-/// - quorum-loss probe on: with pre-vote, it frees a majority from a leader that only one of them can hear.
+/// Returns the openraft configuration. These choices are deliberate:
+/// - Leader restore is off. A restarted leader that resumed its term could replace lost unsynced entries with different
+///   ones, and committed data would diverge.
+/// - Pre-vote is on, so a node that cannot win does not disturb the leader.
+/// - The quorum-loss probe is on. Together with pre-vote, it lets a majority replace a leader that only one of them can
+///   reach.
 pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError> {
     if timings.quorum_loss_probe.0 < 2 * timings.election_max.0 {
         return Err(OpenError::Settings(format!(
@@ -25,7 +26,7 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
     }
     let (mut every, mut kept) = (timings.snapshot_every, timings.entries_kept);
     if is_planted(Mutant::ForgetPurgePoint) {
-        // Nothing is purged for minutes otherwise, and so there is no point to forget.
+        // Purge early, because the mutant has no effect until there is a purge point.
         (every, kept) = (every.min(500), kept.min(100));
     }
     let config = Config {
@@ -55,7 +56,7 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
 mod tests {
     use super::*;
 
-    /// The switches that safety and liveness hang on, read from the configuration openraft will use.
+    /// Checks the openraft settings that safety and liveness depend on.
     #[test]
     fn the_switches_are_set() {
         let config = effective(&RaftTimings::default()).unwrap();
@@ -68,7 +69,7 @@ mod tests {
         effective(&RaftTimings::patient()).unwrap();
     }
 
-    /// The switches above were checked against this very version: a bump must pass the gate scenarios first.
+    /// The settings above were verified with this exact version. An upgrade must pass the gate scenarios first.
     #[test]
     fn openraft_is_the_version_that_was_checked() {
         let lock = include_str!("../../Cargo.lock");

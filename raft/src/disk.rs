@@ -1,11 +1,11 @@
-//! Where a node's disk work happens: on threads of their own, or in simulated time.
+//! Runs a node's disk work, either on dedicated threads or in simulated time.
 
 use std::io;
 use std::sync::Arc;
 
 use riftmesh_storage::{Ack, LogEngine, LogOp, LogWriter, StorageError, SyncTimes};
 
-/// Writes waiting for the disk at most.
+/// The maximum number of queued log writes.
 pub const WRITES_WAITING_MAX: usize = 1_024;
 
 /// Takes changes of the log in order, makes them durable, and acknowledges each.
@@ -14,7 +14,7 @@ pub trait LogQueue: Send + Sync + 'static {
     /// failed. A simulated crash drops it uncalled.
     fn submit(&self, ops: Vec<LogOp>, ack: Ack);
 
-    /// How long the last writes took.
+    /// Returns the latency of recent writes.
     fn times(&self) -> SyncTimes;
 }
 
@@ -28,21 +28,21 @@ impl LogQueue for LogWriter {
     }
 }
 
-/// Where a node's disk work happens.
+/// The executor for a node's disk work.
 #[derive(Clone)]
 pub enum Disk {
-    /// The log is written by a thread of its own; reads and snapshots run on tokio's threads for blocking work.
+    /// A dedicated thread writes the log. Reads and snapshots run on tokio's blocking pool.
     Threads,
-    /// The log is written by this queue; everything else runs where it is called, which must not block. Nothing
-    /// depends on threads then, so that tests with paused time can repeat a run exactly.
+    /// This queue writes the log, and all other work runs inline and must not block. No threads are involved, so tests
+    /// with paused time are deterministic.
     Simulated(Arc<dyn LogQueue>),
 }
 
 impl Disk {
-    /// What writes `engine`.
+    /// Returns the write queue for `engine`.
     ///
     /// # Errors
-    /// [`StorageError::Stopped`] when the operating system gives no thread.
+    /// [`StorageError::Stopped`] if the thread cannot be spawned.
     pub(crate) fn queue(
         &self,
         engine: &Arc<dyn LogEngine>,
@@ -56,10 +56,10 @@ impl Disk {
         }
     }
 
-    /// Runs work that may block on a disk, or is long.
+    /// Runs work that may block on the disk or take long.
     ///
     /// # Errors
-    /// It panicked, or the runtime is shutting down.
+    /// Fails if `work` panics or the runtime is shutting down.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,12 +1,12 @@
-//! The epoch of a cluster: raised when a lost quorum is given up, so that whoever was left behind is refused.
+//! The cluster's epoch, which each forced recovery raises to fence off the abandoned voters.
 //!
-//! The members that were given up still have a log with a quorum of their own in it. Should they come back, they would
-//! elect a leader at a higher term, and the survivors would follow it and forget what they did meanwhile. So requests
-//! carry the epoch, and only a node without any data may take up another one than its own.
+//! The abandoned voters may still form a quorum among themselves. If they came back and elected a leader with a higher
+//! term, the survivors would follow it and lose their newer entries. Every request therefore carries the epoch, and
+//! only a node without data may adopt another epoch.
 //!
-//! Two survivors can both be recovered, and one backup can be restored twice. Each makes a cluster of its own, which must not take the other
-//! for itself. So an epoch is a count of recoveries in the high bits and a number drawn for this one in the low ones. Builds that only
-//! counted wrote the count alone, which is below all others.
+//! Two survivors can both be recovered, and one backup can be restored twice. The resulting clusters must not mix, so
+//! an epoch has the number of recoveries in its high bits and a random number in its low bits. A value without high
+//! bits, such as the initial 0, is read as a plain count.
 
 use std::path::Path;
 
@@ -14,17 +14,17 @@ use riftmesh_storage::StorageError;
 
 use crate::kept::Kept;
 
-/// Bits that are drawn for each recovery. With the count they stay exact in JSON for the first 8,000 recoveries.
+/// The number of random bits. An epoch stays exact as a JSON number for the first 8,000 recoveries.
 const DRAWN_BITS: u32 = 40;
-/// A cluster is recovered less often than this.
+/// The exclusive limit on the number of recoveries.
 const COUNT_MAX: u64 = 1 << 16;
 
-/// The epoch that a recovery from `epoch` begins. `random` keeps it apart from any other that begins from the same one.
+/// Returns the epoch after a recovery from `epoch`. `random` distinguishes it from other recoveries from that epoch.
 pub fn next(epoch: u64, random: u64) -> u64 {
     ((count(epoch) + 1) << DRAWN_BITS) | (random >> (u64::BITS - DRAWN_BITS))
 }
 
-/// How many recoveries led to `epoch`.
+/// Returns the number of recoveries that led to `epoch`.
 pub fn count(epoch: u64) -> u64 {
     match epoch >> DRAWN_BITS {
         0 => epoch,
@@ -32,7 +32,7 @@ pub fn count(epoch: u64) -> u64 {
     }
 }
 
-/// `epoch` as people read it: `0`, or `1.0a2b3c4d5e`.
+/// Formats `epoch` for display, such as `0` or `1.0a2b3c4d5e`.
 pub fn name(epoch: u64) -> String {
     let drawn = epoch & ((1 << DRAWN_BITS) - 1);
     match epoch >> DRAWN_BITS {
@@ -41,12 +41,12 @@ pub fn name(epoch: u64) -> String {
     }
 }
 
-/// Whether recoveries could have led to it.
+/// Returns true if `epoch` has a plausible number of recoveries.
 pub(crate) fn is_possible(epoch: u64) -> bool {
     count(epoch) < COUNT_MAX
 }
 
-/// A node's epoch, durable where its log is; clones share it.
+/// A node's epoch, stored durably next to its log. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub struct Epoch(Kept<u64>);
 
@@ -59,32 +59,32 @@ impl Epoch {
         Kept::open(directory.join("epoch"), *b"RMep").map(Self)
     }
 
-    /// The epoch.
+    /// Returns the current epoch.
     pub fn get(&self) -> u64 {
         self.0.get()
     }
 
-    /// Raises the epoch, durable on return; a lower one changes nothing.
+    /// Durably raises the epoch to `to`. Does nothing unless `to` is higher.
     ///
     /// # Errors
-    /// [`StorageError::Io`]; the epoch is unchanged then.
+    /// [`StorageError::Io`], which leaves the epoch unchanged.
     pub fn raise(&self, to: u64) -> Result<(), StorageError> {
         self.0.change(|epoch| (to > *epoch).then_some(to))
     }
 }
 
-/// What to do with a request of epoch `theirs`, on a node of epoch `own`.
+/// The decision on a request, based on the sender's epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// Answer it.
+    /// Serve the request.
     Answer,
-    /// Take up their epoch, then answer it.
+    /// Adopt the sender's epoch, then serve the request.
     TakeUp,
-    /// Refuse it, for this reason.
+    /// Reject the request for this reason.
     Refuse(String),
 }
 
-/// A node with data answers its own epoch only; one without any follows whoever adds it to a cluster.
+/// A node with data serves only its own epoch. An empty node adopts a later epoch when it is added to a cluster.
 pub(crate) fn admit(own: u64, theirs: u64, has_data: bool) -> Admission {
     let (here, there) = (name(own), name(theirs));
     if own == theirs {
@@ -129,7 +129,7 @@ mod tests {
         ));
     }
 
-    /// A recovery rises above what it began from, also when an older build had only counted, and two of them from there differ.
+    /// A recovery always raises the epoch, and two recoveries from the same epoch differ.
     #[test]
     fn recoveries_rise_and_differ() {
         for before in [0, 3, next(0, 7), next(next(3, u64::MAX), 0)] {
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(name(next(3, 0x0a2b << 48)), "4.0a2b000000");
     }
 
-    /// Also one without data: it was added to the other one before.
+    /// This includes an empty node, which has its epoch because one of the two clusters added it.
     #[test]
     fn two_recoveries_refuse_each_other() {
         let (one, other) = (next(0, 0), next(0, u64::MAX));

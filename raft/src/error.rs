@@ -1,4 +1,4 @@
-//! What can go wrong, one enum per act. Each variant says whether something was done and whether to repeat it.
+//! The error types, one per operation. Each variant says whether the operation took effect and whether to retry.
 
 use riftmesh_base::Millis;
 use riftmesh_storage::StorageError;
@@ -8,39 +8,39 @@ use riftmesh_base::consensus::LeaderHint;
 /// Why a node could not start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The disk, or what is on it.
+    /// A disk error or corrupt data.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The settings contradict each other. The caller is at fault.
     #[error("raft settings: {0}")]
     Settings(String),
-    /// What is stored does not make sense, or was written by a later build.
+    /// The stored data is invalid or was written by a newer build.
     #[error("the stored log or snapshot cannot be used: {0}")]
     Content(String),
-    /// The disk has lost what it had said was kept; the text says what to do.
+    /// The disk has lost acknowledged writes. The text tells the operator what to do.
     #[error("{0}")]
     Forgotten(String),
-    /// The directory is a copy of one that is in use, or was; the text says what to do.
+    /// The directory is a copy or a stale backup of a voter's directory. The text tells the operator what to do.
     #[error("{0}")]
     Copied(String),
 }
 
-/// Why a directory could not be made the beginning of a new epoch. Nothing was lost.
+/// A failed forced recovery or restore. No data was lost.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// What is stored cannot be used.
+    /// The stored data cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// There is nothing to begin from.
+    /// The store has no entries to recover from.
     #[error("it holds no entries: there is nothing to begin from")]
     Empty,
-    /// A restored snapshot must not be mixed with what is there.
+    /// The target of a restore already holds data.
     #[error("it holds a log already; restore into an empty directory")]
     NotEmpty,
     /// An entry between the snapshot and the end of the log is missing: the log is damaged.
     #[error("log entry {index} is missing between the snapshot and the end of the log")]
     Gap {
-        /// Which.
+        /// The index of the missing entry.
         index: u64,
     },
 }
@@ -51,34 +51,34 @@ impl From<StorageError> for RecoverError {
     }
 }
 
-/// Why a proposal was not carried out, or may have been.
+/// A proposal that failed or whose outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Surely not done. Ask the leader, if one is known and has a quorum.
+    /// Not applied, because this node is not the leader. Retry on the leader.
     #[error("this node does not lead; {}", hint_text(.hint.as_ref()))]
     NotLeader {
         /// The leader, when its quorum is confirmed.
         hint: Option<LeaderHint>,
     },
-    /// Surely not done: too much is waiting. Try again later.
+    /// Not applied, because too many commands are queued. Retry later.
     #[error("overloaded; try again in {retry_after}")]
     Overloaded {
-        /// When.
+        /// The suggested delay before retrying.
         retry_after: Millis,
     },
-    /// Surely not done, and never will be: the command is over its bound. The caller is at fault.
+    /// Not applied, because the command exceeds the size limit. Do not retry.
     #[error("a command of {bytes} bytes is over the bound of {max}")]
     TooLarge {
-        /// Its size.
+        /// The encoded size of the command in bytes.
         bytes: usize,
-        /// The bound.
+        /// The limit in bytes.
         max: usize,
     },
-    /// Perhaps done: the deadline passed, or leadership was lost, after the command had entered the log. Repeat it
-    /// with the same origin to learn the outcome.
+    /// Possibly applied: the deadline passed or leadership was lost after the command entered the log. Retry with the
+    /// same origin to learn the outcome.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// Surely not done: this node is stopping or has died.
+    /// Not applied, because Raft is stopping or has failed on this node.
     #[error("consensus has stopped on this node: {0}")]
     Stopped(String),
 }
@@ -92,13 +92,13 @@ pub enum ReadError {
     /// The leader could not confirm that it still leads a quorum.
     #[error("no quorum: {0}")]
     NoQuorum(String),
-    /// It took longer than the caller wanted to wait.
+    /// The caller's deadline passed.
     #[error("no confirmed index within {0}")]
     Late(Millis),
     /// Too many reads are waiting. Try again later.
     #[error("overloaded; try again in {retry_after}")]
     Overloaded {
-        /// When.
+        /// The suggested delay before retrying.
         retry_after: Millis,
     },
     /// This node is stopping or has died.
@@ -106,19 +106,19 @@ pub enum ReadError {
     Stopped(String),
 }
 
-/// Why a change of the members, or of the leader, did not happen.
+/// A failed membership change or leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
-    /// Only the leader changes members. Not done.
+    /// Not applied, because this node is not the leader.
     #[error("this node does not lead; {}", hint_text(.hint.as_ref()))]
     NotLeader {
         /// The leader, when its quorum is confirmed.
         hint: Option<LeaderHint>,
     },
-    /// Not done: it breaks a rule, or another change is under way.
+    /// Not applied, because the change is invalid or another change is in progress.
     #[error("{0}")]
     Refused(String),
-    /// Perhaps done; look at the members.
+    /// Possibly applied. Check the current membership.
     #[error("outcome unknown: {0}")]
     Unknown(String),
     /// This node is stopping or has died.

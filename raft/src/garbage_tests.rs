@@ -1,5 +1,5 @@
-//! Thousands of messages that nobody should send, to every request a voter answers: each is refused, or the node stops
-//! cleanly, with a reason; nothing acknowledged is lost, and the group serves on.
+//! Fuzzes a voter with thousands of corrupted requests of each kind. The node must respond, reject the request or stop
+//! cleanly with a reason. No acknowledged data is lost, and the group keeps serving.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,16 +24,16 @@ use crate::settings::{RaftSettings, RaftStore, RaftTimings};
 use crate::types::{Address, Entry, LogId, Membership, Payload, TypeConfig, Vote};
 use crate::wire::{Envelope, Request, SnapshotPart};
 
-/// Messages to each request.
+/// The number of corrupted messages per request kind.
 const MESSAGES: u64 = 10_000;
-/// Longest run of bytes put in.
+/// The maximum length of a run of random bytes.
 const RUN_MAX: u64 = 64;
-/// An answer takes no longer, or there is none.
+/// The timeout for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// Nobody in the group.
+/// A node id outside the group.
 const STRANGER: NodeId = NodeId(0xdead_beef_dead_beef);
-/// A member waits for what an append in a stream goes on from, a tenth of a second for each that goes on from nothing; then it is an
-/// append like any other. So only the stranger sends thousands of them.
+/// The kind of a pipelined append. It is only fuzzed from the non-member, because from a member each one with a missing
+/// predecessor waits 100 ms and is then handled like any other append.
 const IN_STREAM: &str = "append-next";
 const KINDS: [&str; 10] = [
     "append",
@@ -48,7 +48,7 @@ const KINDS: [&str; 10] = [
     "in-epoch",
 ];
 
-/// Numbers from a seed.
+/// A seeded random number generator.
 struct Draw(blake3::OutputReader);
 
 impl Draw {
@@ -58,7 +58,7 @@ impl Draw {
         Self(hasher.finalize_xof())
     }
 
-    /// Below `bound`, which is not zero.
+    /// Returns a random number below `bound`, which must not be zero.
     fn below(&mut self, bound: u64) -> usize {
         let mut bytes = [0; 8];
         self.0.fill(&mut bytes);
@@ -71,8 +71,7 @@ impl Draw {
         run
     }
 
-    /// Something made of `message` that differs from it: garbage, a beginning, flipped bits, bytes replaced or put in,
-    /// bytes behind it.
+    /// Returns a corrupted copy of `message`: random, truncated, or with bytes flipped, replaced, inserted or appended.
     fn mutate(&mut self, message: &[u8]) -> Vec<u8> {
         loop {
             let mut bytes = message.to_vec();
@@ -137,7 +136,7 @@ fn first_append() -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
-/// What node 1 sends of the entries that follow those of [`first_append`].
+/// Returns an append request from node 1 for entries after those of [`first_append`].
 pub(crate) fn append(entries: Range<u64>) -> AppendEntriesRequest<TypeConfig> {
     AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
@@ -152,7 +151,7 @@ pub(crate) fn append(entries: Range<u64>) -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
-/// What node 1 may well send of each kind.
+/// Returns a valid request of the given kind from node 1.
 pub(crate) fn request(kind: &str) -> Request {
     let vote = VoteRequest::new(Vote::new(3, 1), Some(id(6)));
     match kind {
@@ -197,7 +196,7 @@ pub(crate) fn message(to: u64, request: Request) -> Vec<u8> {
     encode(&Envelope { to, request })
 }
 
-/// What a node says to a message; it must say something, and not by panicking.
+/// Returns the node's response to a message. Fails the test if the node panics or does not respond.
 pub(crate) async fn answer(
     node: &RaftNode,
     from: NodeId,
@@ -212,8 +211,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// A follower hears 10,000 mutants of each request from somebody who is not the one they speak for. It refuses them
-/// all, whatever they are, and the group goes on with everything that was acknowledged.
+/// A follower receives 10,000 corrupted copies of each request from a node other than the sender they name. It rejects
+/// them all, and the group keeps all acknowledged data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_gets_nothing_but_refusals() {
     let group = Group::of(3, RaftTimings::patient()).await;
@@ -226,7 +225,7 @@ async fn a_stranger_gets_nothing_but_refusals() {
         for n in 0..MESSAGES {
             let bytes = draw.mutate(&message);
             let reply = answer(node, STRANGER, bytes.clone()).await;
-            // Anybody whom the link lets on this lane may ask for a read index.
+            // Any peer allowed on the Raft lane may request a read index.
             assert!(
                 reply.is_err() || kind == "read-index",
                 "{kind} {n}: {bytes:02x?}"
@@ -239,7 +238,7 @@ async fn a_stranger_gets_nothing_but_refusals() {
     assert_eq!(group.node(victim).status().dead, None);
 }
 
-/// A node that belongs to a group, with entries and a vote, whose other members are out of its reach.
+/// Returns a group member with entries and a vote that cannot reach the other members.
 pub(crate) async fn member() -> RaftNode {
     let network = MemoryNetwork::new(Seed(1));
     let settings = RaftSettings {
@@ -256,8 +255,8 @@ pub(crate) async fn member() -> RaftNode {
     node
 }
 
-/// The same from the very node they speak for, which a broken voter could send: refused, or answered, or the node stops
-/// with a reason and says so from then on. It never panics in whoever asked, and never goes silent.
+/// Corrupted requests from the sender they name, as a faulty voter might send, are served, rejected or stop the node
+/// with a reason. The handler never panics and never hangs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_voter_stops_a_node_at_most() {
     for (number, kind) in (0..).zip(KINDS) {

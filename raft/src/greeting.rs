@@ -1,5 +1,5 @@
-//! Greets the other voters before this one votes, and every few seconds while it runs, so that a copy of its
-//! directory is noticed on either side; see [`crate::lives`].
+//! Greets the other voters at startup and periodically afterwards, so that both sides can detect a copied data
+//! directory; see [`crate::lives`].
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -12,14 +12,14 @@ use crate::lives::{Copied, Lives};
 use crate::node::{Inner, RaftNode};
 use crate::wire::{Request, Response};
 
-/// Between two rounds. What a copy was made of longer ago than this is known to every voter that is within reach.
+/// The interval between greeting rounds. Every reachable voter can detect a copy that is older than this.
 const ROUND: Duration = Duration::from_secs(20);
-/// The same when somebody means another life of this node.
+/// The minimum interval, used when a peer addresses another run of this node.
 const ROUND_MIN: Duration = Duration::from_secs(1);
-/// A voter answers within this time. It may have to find out first that the life before this one is gone.
+/// The timeout for one greeting. The peer may first have to check that this node's previous run is gone.
 const GREETING_MAX: Duration = Duration::from_millis(600);
-/// A voter that was started takes part after this time, whoever has answered. No vote of it counts with a voter that
-/// it has not greeted.
+/// The longest time that a starting voter greets before it participates in Raft. Its votes still count only with peers
+/// that have accepted its run.
 const ENTRY_MAX: Duration = Duration::from_millis(1_500);
 
 async fn run(inner: Weak<Inner>, lives: Arc<Lives>) {
@@ -37,7 +37,7 @@ async fn run(inner: Weak<Inner>, lives: Arc<Lives>) {
             }
             false => node.greet_again().await,
         };
-        // A node without others may soon belong to a group.
+        // Check again soon if there are no other voters yet, because the node may be about to join a group.
         let pause = if has_greeted { ROUND } else { ROUND_MIN };
         if let Some(copied) = lives.copied() {
             return node.end_copy(copied).await;
@@ -55,12 +55,12 @@ async fn run(inner: Weak<Inner>, lives: Arc<Lives>) {
 }
 
 impl RaftNode {
-    /// Greets the other voters, then takes part.
+    /// Greets the other voters, then starts participating in Raft.
     async fn enter(&self) {
         let greetings = async {
             let mut others = self.other_voters().await.into_iter();
-            // One after the other until one knows this process: of two that are started from copies at the same time,
-            // one is refused before anybody else knows it.
+            // Greet sequentially until one voter accepts this run. If two copies start at the same time, one is then
+            // rejected before any other voter accepts it.
             for (voter, address) in others.by_ref() {
                 if self.greet(voter, &address).await {
                     break;
@@ -74,7 +74,7 @@ impl RaftNode {
         self.0.wires.lives().enter();
     }
 
-    /// Tells the other voters how far this process has come; whether there are any.
+    /// Advances this run's turn counter and sends it to the other voters. Returns false if there are none.
     async fn greet_again(&self) -> bool {
         let others = self.other_voters().await;
         if others.is_empty() {
@@ -93,7 +93,7 @@ impl RaftNode {
         join_all(greetings).await;
     }
 
-    /// Whether a voter deals with this process.
+    /// Greets a voter and returns true if it accepts this run.
     async fn greet(&self, voter: u64, address: &str) -> bool {
         let greeting = self
             .0
@@ -108,8 +108,8 @@ impl RaftNode {
         }
     }
 
-    /// The other voters of the group by their ids, and where the log has them. The metrics of a core that has just
-    /// started do not know them yet.
+    /// Returns the ids and addresses of the other voters. Reads the Raft state, because the metrics are still empty
+    /// right after startup.
     async fn other_voters(&self) -> Vec<(u64, String)> {
         let own = self.0.node.0;
         let members = self.0.core.with_raft_state(move |state| {
@@ -121,7 +121,7 @@ impl RaftNode {
         members.await.unwrap_or_default()
     }
 
-    /// Ends consensus here for good: another process has this id by right.
+    /// Stops Raft permanently, because this process was started from a copied directory.
     async fn end_copy(&self, copied: Copied) {
         let epoch = self.0.epoch.get();
         if let Err(error) = self.0.wires.lives().record().note_copied(epoch, copied) {

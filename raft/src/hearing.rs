@@ -1,9 +1,9 @@
-//! Whether a leader still hears its quorum.
+//! Tracks whether a leader still receives responses from a quorum.
 //!
-//! Where packets get through one way only, followers hear a leader that can commit nothing, and go on waiting for it. Its
-//! heartbeats fall silent without a quorum, but what was proposed last is sent again and again, and each time the followers
-//! renew their patience. So a leader without a quorum sends no append to a member that left the last one unanswered, before that
-//! has answered a question that is no sign of a leader.
+//! In a one-way partition, followers keep hearing from a leader that cannot commit. The leader pauses its heartbeats
+//! without a quorum, but it keeps retrying its last append, and each retry resets the followers' election timers. So a
+//! leader without a quorum first sends an unresponsive member a neutral request, and appends again only after a
+//! response.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,18 +16,18 @@ use crate::types::TypeConfig;
 
 type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
-/// What consensus on this node knows of the answers of others; clones share it.
+/// A view of the leader's quorum acks in openraft's metrics. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Hearing(Arc<OnceLock<(Metrics, Duration)>>);
 
 impl Hearing {
-    /// Begins to listen, once consensus runs. A leader that was not answered for `lease` is given up by its followers.
+    /// Attaches the metrics once Raft is running. `lease` is the longest time that followers wait for a leader.
     pub fn begin(&self, metrics: Metrics, lease: Duration) {
-        // Consensus starts once.
+        // Raft starts only once, so the cell is empty.
         drop(self.0.set((metrics, lease)));
     }
 
-    /// Whether this node leads, and no quorum has answered it for as long as followers wait for a leader.
+    /// Returns true if this node is the leader and has had no quorum ack for the length of the lease.
     pub fn is_lost(&self) -> bool {
         let Some((metrics, lease)) = self.0.get() else {
             return false;
@@ -36,8 +36,8 @@ impl Hearing {
     }
 }
 
-/// How long ago this node sent what a quorum answered last, if it leads. Who votes alone is its own quorum, and hears of it only
-/// when it writes.
+/// Returns the time since the leader sent the last request that a quorum acknowledged, or `None` on other nodes.
+/// Returns zero for a single voter, whose metric is only updated by writes.
 pub(crate) fn silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     if !metrics.state.is_leader() {
         return None;

@@ -1,13 +1,13 @@
-//! Takes over sooner where the leader's host says that the leader's process is gone.
+//! Fast failover: starts an election early when the leader's port is closed.
 //!
-//! A follower that waits for an election timeout cannot tell a dead leader from a slow one. A host that is up can: it refuses
-//! packets to a port that nobody listens on. So a follower that misses a few heartbeats asks, and if the port is refused,
-//! does what it would do if that leader had handed over to it. Votes are given and counted as ever; only the
-//! waiting is left out. A host that is silent says nothing, and the timeouts decide.
+//! A timeout cannot distinguish a dead leader from a slow one, but a running machine rejects packets to a closed port.
+//! A follower that misses a few heartbeats therefore probes the leader's port. If it is closed, the follower acts as if
+//! the leader had transferred leadership to it. Voting is unchanged; only the election timeout is skipped. If the
+//! machine does not respond at all, the normal timeouts apply.
 //!
-//! A firewall refuses packets in the name of the host behind it, too. Voters grant such a bid although they hear the leader, so one that alone
-//! cannot reach it would take its office, and might lose it to the old one in the same way, and so on. So another voter has to miss the leader
-//! as well, and be told the same by its host.
+//! A firewall can also reject packets, and voters grant a transfer vote even while they hear from the leader. One
+//! firewalled follower and the leader could thus depose each other forever. To prevent this, a second voter must also
+//! have missed heartbeats and find the port closed.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,28 +24,29 @@ use crate::types::Vote;
 use crate::watchdog::may_campaign;
 use crate::wire::{Request, Response};
 
-/// Heartbeats that are missed before the leader's host is asked.
+/// The number of missed heartbeats before the leader's port is probed.
 const BEATS_MISSED: u32 = 3;
-/// Heartbeats that another voter has missed by then: it may have heard the last one later.
+/// The number of heartbeats that the confirming voter must have missed. It is lower because that voter may have
+/// received the last heartbeat later.
 const BEATS_MISSED_ELSEWHERE: u32 = 2;
-/// How long the host, and then the other voters, have to answer.
+/// The timeout for the port probe, and for the confirmation by other voters.
 const ASK_MAX: Duration = Duration::from_millis(100);
-/// Between the bids of two followers, so that the first one is elected before the second one asks for votes.
+/// The delay between two followers' campaigns, so that the first is elected before the second requests votes.
 const BETWEEN_BIDS: Duration = Duration::from_millis(50);
 
-/// A leader that has fallen silent.
+/// A leader whose heartbeats have stopped.
 struct Silent {
     leader: u64,
     address: String,
-    /// What the leader was elected with.
+    /// The vote with which the leader was elected.
     vote: Vote,
-    /// The other followers that vote, and where they are.
+    /// The ids and addresses of the other voting followers.
     others: Vec<(u64, String)>,
-    /// How many of them bid first.
+    /// The number of those followers that campaign before this node.
     rank: u32,
 }
 
-/// Watches over the leader until the node is gone.
+/// Monitors the leader until the node is dropped.
 async fn watch(inner: Weak<Inner>, heartbeat: Duration) {
     let mut looks = interval(heartbeat / 2);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -66,7 +67,7 @@ async fn watch(inner: Weak<Inner>, heartbeat: Duration) {
 }
 
 impl RaftNode {
-    /// The leader that this voter follows, if it has missed its heartbeats and may stand for election.
+    /// Returns the current leader if this node is a voter and has missed its heartbeats.
     fn silent_leader(&self, heartbeat: Duration) -> Option<Silent> {
         let metrics = self.0.core.metrics();
         let metrics = metrics.borrow_watched();
@@ -100,7 +101,7 @@ impl RaftNode {
         }
     }
 
-    /// Whether another voter misses the leader, too. All are asked at once, and the first that does is enough.
+    /// Asks all other voters concurrently and returns true as soon as one confirms that the leader is gone.
     async fn is_missed_elsewhere(&self, silent: &Silent) -> bool {
         let (by, leader) = (self.0.node.0, silent.vote);
         let others = silent.others.iter().map(|(voter, address)| async move {
@@ -112,8 +113,9 @@ impl RaftNode {
         answers.any(std::future::ready).await
     }
 
-    /// Whether this voter misses the leader that was elected with `leader`, and its process is gone, or knows of a later one. A leader that
-    /// is merely slow, or whose heartbeat waits here for the disk, is not missed: its port answers.
+    /// Returns true if this voter has missed the heartbeats of `leader` and finds its port closed, or knows a newer
+    /// vote. A slow leader, or one whose heartbeat is waiting for the local disk, does not count because its port is
+    /// open.
     pub(crate) async fn misses(&self, leader: Vote) -> bool {
         let metrics = self.metrics();
         let known = metrics.vote;
@@ -132,7 +134,7 @@ impl RaftNode {
         }
     }
 
-    /// Stands for election, unless somebody leads by now.
+    /// Starts an election unless the leader has responded or changed in the meantime.
     async fn bid(&self, silent: &Silent, heartbeat: Duration) {
         let still = self.silent_leader(heartbeat);
         if still.is_none_or(|still| still.vote != silent.vote) || !may_campaign(&self.0.core) {
@@ -149,7 +151,7 @@ impl RaftNode {
     }
 }
 
-/// Starts watching over the leader of `inner`.
+/// Spawns the task that monitors the leader.
 pub(crate) fn start(inner: &Arc<Inner>) {
     tokio::spawn(watch(
         Arc::downgrade(inner),
@@ -165,7 +167,7 @@ mod tests {
     use crate::cluster_tests::{Group, SOON, submit, until};
     use crate::settings::RaftTimings;
 
-    /// Nobody stands for election by waiting: not even on a machine that is busy with other tests.
+    /// Timings with election timeouts that never fire, even on a busy machine.
     fn without_timeouts(heartbeat: Millis) -> RaftTimings {
         RaftTimings {
             heartbeat,
@@ -176,7 +178,7 @@ mod tests {
         }
     }
 
-    /// Heartbeats that are late say nothing of the leader's process.
+    /// Late heartbeats alone do not show that the leader's process is gone.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_that_is_late_is_not_missed() {
         let group = Group::of(3, without_timeouts(Millis(100))).await;
@@ -193,8 +195,8 @@ mod tests {
         assert!(!follower.misses(vote).await);
     }
 
-    /// One voter alone may stand behind a firewall that refuses in the leader's name: the other one hears the leader, and says so, until the
-    /// leader is gone.
+    /// One voter may be behind a firewall that makes the leader's port look closed. The other voter does not confirm
+    /// until the leader is really gone.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_that_others_hear_is_left_alone() {
         let mut group = Group::of(3, without_timeouts(Millis::from_secs(1))).await;
@@ -202,7 +204,7 @@ mod tests {
         group.all_agree_at(index).await;
         let leader = group.leader().await;
         let node = group.node(group.followers(leader)[0]).clone();
-        // As if it had heard nothing for long.
+        // A zero heartbeat interval makes the leader look silent.
         let silent = node.silent_leader(Duration::ZERO).unwrap();
         assert_eq!(silent.others.len(), 1);
         assert!(!node.is_missed_elsewhere(&silent).await);

@@ -1,8 +1,9 @@
-//! Puts a snapshot together from the parts it arrives in: one at a time, bounded, and whole or not at all.
+//! Reassembles an incoming snapshot from its parts. It holds one snapshot at a time, of bounded size, and installs it
+//! only when complete.
 //!
-//! A part may come twice, because its sender did not hear that it was taken. A repeat changes nothing, and the last
-//! part's repeat waits for the same installation instead of beginning another. What has arrived stays when the link
-//! breaks, and the next attempt goes on from there, be it another leader's with the same image.
+//! A part may arrive twice if its ack was lost. Duplicates are ignored, and a duplicate of the last part waits for the
+//! same installation. Received parts survive a broken connection, so the next attempt resumes, even from another leader
+//! with the same snapshot.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,30 +17,30 @@ use riftmesh_transport::BoxFuture;
 use crate::types::{Image, TypeConfig, Vote};
 use crate::wire::SnapshotPart;
 
-/// What came of an installation, for everybody who waits for it.
+/// The result of an installation, shared by all requests that wait for it.
 pub(crate) type Installed =
     Shared<BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, String>>>;
 
-/// What has arrived so far. There is one leader, so there is one transfer, and a new one takes the place of the old.
+/// The snapshot transfer in progress. There is only one leader, so a new transfer replaces the old one.
 #[derive(Default)]
 pub(crate) struct SnapshotInbox(Mutex<Option<Transfer>>);
 
 struct Transfer {
     hash: BlobHash,
     total: u64,
-    /// The last entry that the image covers.
+    /// The last entry that the snapshot covers.
     last: LogIndex,
     phase: Phase,
 }
 
 enum Phase {
     Arriving(Arrived),
-    /// Under the vote it was sent with.
+    /// The snapshot is being installed under the sender's vote.
     Installing(Vote, Installed),
 }
 
-/// The first bytes of an image. They are hashed as they come: to hash a whole image takes a tenth of a second, and appends wait
-/// for whoever looks at the inbox.
+/// The received prefix of a snapshot. It is hashed incrementally, because hashing a whole snapshot takes about 100 ms
+/// and appends wait for the inbox lock.
 #[derive(Default)]
 struct Arrived {
     bytes: Vec<u8>,
@@ -51,8 +52,7 @@ impl Arrived {
         BlobHash(*self.hasher.finalize().as_bytes())
     }
 
-    /// Takes a part that goes on from here; one that is here already changes nothing. A part at 0 begins anew if it brings
-    /// anything new.
+    /// Appends the next part and ignores duplicates. A part at offset 0 with new content restarts the transfer.
     fn join(&mut self, part: &SnapshotPart) -> Result<(), String> {
         if part.total > SNAPSHOT_BYTES_MAX as u64 {
             return Err(format!(
@@ -82,11 +82,11 @@ impl Arrived {
     }
 }
 
-/// What a part led to.
+/// The result of receiving a part.
 pub(crate) enum Taken {
-    /// More has to come.
+    /// More parts are needed.
     Part,
-    /// The image is whole and being installed.
+    /// The snapshot is complete and is being installed.
     Installing(Installed),
 }
 
@@ -95,11 +95,11 @@ impl SnapshotInbox {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a part. Once the image is whole `install` begins its installation.
+    /// Receives a part. Calls `install` once the snapshot is complete.
     ///
     /// # Errors
-    /// When the part does not continue what is here, is over the bound, or the whole does not hash to its name: the
-    /// sender is at fault and starts again.
+    /// Fails if the part is out of sequence or exceeds the size limit, or if the complete snapshot has the wrong hash.
+    /// The sender must then start over.
     pub fn take(
         &self,
         part: &SnapshotPart,
@@ -113,7 +113,7 @@ impl SnapshotInbox {
                 *inbox = Some(Transfer::of(part, Phase::Installing(vote, installed)));
                 return Ok(again);
             }
-            // Sent twice, and one of the two was late.
+            // A delayed duplicate of an earlier part.
             Some(Phase::Installing(vote, installed)) if is_earlier(part, &vote, &installed) => {
                 *inbox = Some(Transfer::of(part, Phase::Installing(vote, installed)));
                 return Ok(Taken::Part);
@@ -135,8 +135,8 @@ impl SnapshotInbox {
         Ok(Taken::Installing(installed))
     }
 
-    /// How many of the first bytes of `image` are here, and what they hash to. All of them while it is being installed for
-    /// the leader of `vote`, who has only to ask again how that goes.
+    /// Returns the length and hash of the received prefix of the snapshot with hash `image`. While it is being
+    /// installed for the leader of `vote`, returns the full length, so that this leader only polls for the result.
     pub fn held(&self, vote: &Vote, image: &BlobHash) -> (u64, BlobHash) {
         match &*self.transfer() {
             Some(known) if known.hash == *image => match &known.phase {
@@ -150,8 +150,8 @@ impl SnapshotInbox {
         }
     }
 
-    /// Forgets what has arrived of an image that the state, at `applied`, has overtaken by the log: nobody will send the
-    /// rest.
+    /// Drops a partial snapshot once the applied index has reached it through the log, because the rest will never
+    /// arrive.
     pub fn drop_older(&self, applied: impl FnOnce() -> LogIndex) {
         let mut inbox = self.transfer();
         let is_partial = |known: &&Transfer| matches!(known.phase, Phase::Arriving(_));
@@ -177,13 +177,13 @@ fn has_failed(installed: &Installed) -> bool {
     matches!(installed.peek(), Some(Err(_)))
 }
 
-/// Whether the part is the last of an image that is being installed, or was. One that could not be is begun anew.
+/// Returns true if `part` repeats the last part of a snapshot whose installation is running or has succeeded.
 fn is_repeat(part: &SnapshotPart, vote: &Vote, installed: &Installed) -> bool {
     let end = part.offset.saturating_add(part.bytes.0.len() as u64);
     part.vote == *vote && end == part.total && !has_failed(installed)
 }
 
-/// Whether the part is one before the last of such an image.
+/// Returns true if `part` repeats an earlier part of a snapshot whose installation is running or has succeeded.
 fn is_earlier(part: &SnapshotPart, vote: &Vote, installed: &Installed) -> bool {
     let end = part.offset.saturating_add(part.bytes.0.len() as u64);
     part.vote == *vote && end < part.total && !has_failed(installed)
@@ -207,7 +207,7 @@ mod tests {
         }
     }
 
-    /// An inbox, and the images whose installation it began.
+    /// An inbox with a count of the installations it started.
     #[derive(Default)]
     struct Desk {
         inbox: SnapshotInbox,
@@ -215,7 +215,8 @@ mod tests {
     }
 
     impl Desk {
-        /// Takes a part; gives the image when its installation began now, and whether it is being installed.
+        /// Receives a part. Returns the snapshot if this part started its installation, and true if it awaits an
+        /// installation.
         fn take(&self, part: &SnapshotPart) -> Result<(Option<Vec<u8>>, bool), String> {
             self.take_with(part, Ok(SnapshotResponse::new(part.vote)))
         }
@@ -242,7 +243,7 @@ mod tests {
         }
     }
 
-    /// Parts in order make the image; a transfer of another image forgets the one before.
+    /// Consecutive parts form the snapshot, and a transfer of another snapshot replaces the previous one.
     #[test]
     fn parts_make_the_image() {
         let (desk, image) = (Desk::default(), b"abcdefgh");
@@ -255,8 +256,7 @@ mod tests {
         assert_eq!(empty, (Some(Vec::new()), true));
     }
 
-    /// A part that comes again changes nothing, however late; the last one shares the installation. A sender that
-    /// begins again finds what it has sent already.
+    /// Duplicate parts are ignored however late they arrive, and a duplicate last part shares the installation.
     #[test]
     fn repeats_change_nothing() {
         let (desk, image) = (Desk::default(), b"abcdefgh");
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(desk.begun.load(Ordering::Relaxed), 1);
     }
 
-    /// An installation that failed is not shared, nor is one under another vote.
+    /// A failed installation is not reused, and neither is one under another vote.
     #[test]
     fn what_failed_is_begun_anew() {
         let (desk, whole) = (Desk::default(), part(b"abcdefgh", 0, 8));
@@ -287,7 +287,7 @@ mod tests {
         assert!(desk.take(&later).unwrap().0.is_none());
     }
 
-    /// Who asks how much is here goes on from there, also while it is being installed, and only with the same image.
+    /// The inbox reports its received prefix, also during installation, but only for the same snapshot.
     #[test]
     fn what_is_here_is_told() {
         let (desk, image) = (Desk::default(), b"abcdefgh");
@@ -303,7 +303,6 @@ mod tests {
         assert_eq!(held(Vote::new(2, 2), image), nothing);
     }
 
-    /// The log has brought what the rest of the image would have: its beginning is not kept for ever.
     #[test]
     fn a_beginning_goes_when_the_state_is_past_it() {
         let (desk, image) = (Desk::default(), b"abcdefgh");
@@ -316,7 +315,7 @@ mod tests {
         }
     }
 
-    /// Gaps, too much, and bytes that are not what they claim to be are refused, and the transfer starts anew.
+    /// Gaps, oversized parts and hash mismatches are rejected and reset the transfer.
     #[test]
     fn wrong_parts_are_refused() {
         let (desk, image) = (Desk::default(), b"abcdefgh");

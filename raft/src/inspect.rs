@@ -1,4 +1,4 @@
-//! What the bytes of a stopped node's log and snapshot mean.
+//! Decodes a stopped node's log and snapshot.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::types::{Entry, LogId, Membership, Vote};
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 8 << 20;
 
-/// What a log says about itself.
+/// The decoded metadata of a log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSummary {
-    /// The term of the last vote, and for whom it was.
+    /// The term and candidate of the last vote.
     pub vote: Option<(Term, NodeId)>,
     /// The last entry known to be committed.
     pub committed: Option<LogIndex>,
@@ -32,44 +32,44 @@ pub struct LogSummary {
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryView {
-    /// Its place.
+    /// The entry's log index.
     pub index: LogIndex,
     /// The term it was written in.
     pub term: Term,
     /// The leader that wrote it.
     pub leader: NodeId,
-    /// Its length in the log.
+    /// The encoded size in bytes.
     pub bytes: usize,
-    /// What it says.
+    /// The decoded payload.
     pub content: EntryContent,
 }
 
-/// What an entry says.
+/// The decoded payload of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EntryContent {
-    /// Nothing: a leader's first entry.
+    /// The empty entry that starts a leader's term.
     Blank,
-    /// Who belongs to the group from here on.
+    /// A membership change.
     Members {
-        /// Voters; of a change that is half done the old and the new ones.
+        /// The voter set, or the old and the new set during a joint change.
         voters: Vec<Vec<NodeId>>,
         /// Members without a vote.
         learners: Vec<NodeId>,
     },
-    /// Commands.
+    /// A batch of commands.
     Commands {
-        /// Cluster time.
+        /// The cluster time stamped on the entry.
         now: Millis,
-        /// In order, as sentences.
+        /// The commands in order, formatted for display.
         commands: Vec<String>,
     },
 }
 
-/// Reads the head of a log.
+/// Decodes the head of a log.
 ///
 /// # Errors
-/// [`OpenError::Content`] when it makes no sense.
+/// [`OpenError::Content`] if it is invalid.
 pub fn summary(head: &LogHead) -> Result<LogSummary, OpenError> {
     let wrong = |e: riftmesh_base::DecodeError| OpenError::Content(format!("log: {e}"));
     let vote = head.vote.as_deref().map(decode::<Vote>).transpose();
@@ -86,10 +86,10 @@ pub fn summary(head: &LogHead) -> Result<LogSummary, OpenError> {
     })
 }
 
-/// Reads an entry.
+/// Decodes an entry.
 ///
 /// # Errors
-/// [`OpenError::Content`] when it makes no sense, or was written by a later build.
+/// [`OpenError::Content`] if it is invalid or was written by a newer build.
 pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
     let wrong = |e: &dyn std::fmt::Display| OpenError::Content(format!("log entry {index}: {e}"));
     let entry: Entry = decode(bytes).map_err(|e| wrong(&e))?;
@@ -120,14 +120,14 @@ pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
     })
 }
 
-/// A state, where it stands, and who belonged to the group there.
+/// The replicated state with its last applied entry and the voters at that entry.
 #[derive(Clone)]
 pub struct StoppedState {
-    /// The state.
+    /// The replicated state.
     pub state: State,
-    /// The last entry in it, with its term; none for a node that never had one.
+    /// The term and index of the last applied entry, if any.
     pub last: Option<(Term, LogIndex)>,
-    /// The voters there.
+    /// The voters as of that entry.
     pub voters: Vec<NodeId>,
 }
 
@@ -139,8 +139,8 @@ pub fn snapshot(saved: &SavedSnapshot) -> Result<StoppedState, OpenError> {
     Replica::of(saved).map(standing)
 }
 
-/// The state after a snapshot and every entry of the log behind it, committed or not. `read` gives entries as a log
-/// engine does.
+/// Returns the state after applying all later log entries, committed or not, to a snapshot. `read` must behave like a
+/// log engine's `read`.
 ///
 /// # Errors
 /// [`RecoverError`].
@@ -217,7 +217,7 @@ mod tests {
         })
     }
 
-    /// Entries read as sentences, and the state is the one after the last of them; a hole is named.
+    /// Entries are decoded to text, replay reaches the last entry, and a gap is reported with its index.
     #[test]
     fn a_log_is_read_and_replayed() {
         let log = MemoryLog::default();

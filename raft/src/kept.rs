@@ -1,4 +1,4 @@
-//! A small value that is kept beside a node's log.
+//! A small durable value, stored in its own file next to the log.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,22 +12,22 @@ use serde::de::DeserializeOwned;
 
 const VERSION: u16 = 1;
 
-/// A value that survives the process, or one in memory, for tests; clones share it.
+/// A value backed by a file, or only by memory in tests. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Kept<T>(Arc<Shared<T>>);
 
 #[derive(Debug, Default)]
 struct Shared<T> {
-    /// None in memory.
+    /// `None` for an in-memory value.
     file: Option<PathBuf>,
     magic: [u8; 4],
     value: Mutex<T>,
-    /// Held while the file is written, so that the value can be read meanwhile.
+    /// Serializes writers. It is separate from `value` so that reads do not wait for the disk.
     writing: Mutex<()>,
 }
 
 impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
-    /// What `file` holds, sealed with `magic`; the default when there is none.
+    /// Loads the value from `file`, which is sealed with `magic`. Uses the default if the file is missing.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
@@ -44,7 +44,7 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
         })))
     }
 
-    /// A value in memory that begins as this one is now.
+    /// Returns an independent in-memory copy.
     pub fn copy(&self) -> Self {
         Self(Arc::new(Shared {
             file: None,
@@ -58,7 +58,6 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
         self.0.value.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The value.
     pub fn get(&self) -> T {
         self.value().clone()
     }
@@ -68,10 +67,10 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
         look(&self.value())
     }
 
-    /// Replaces the value by what `next` makes of it, durable on return; none leaves it as it is.
+    /// Durably replaces the value with the result of `next`, unless that is `None`.
     ///
     /// # Errors
-    /// [`StorageError::Io`]; the value is unchanged then.
+    /// [`StorageError::Io`], which leaves the value unchanged.
     pub fn change(&self, next: impl FnOnce(&T) -> Option<T>) -> Result<(), StorageError> {
         let writing = self.0.writing.lock();
         let _writing = writing.unwrap_or_else(PoisonError::into_inner);
@@ -88,10 +87,10 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
 }
 
 impl<T: Serialize + DeserializeOwned + Clone + Default + Send + 'static> Kept<T> {
-    /// Like [`Kept::change`], on a thread that may wait for the disk.
+    /// Like [`Kept::change`], but runs on the blocking pool.
     ///
     /// # Errors
-    /// As [`Kept::change`], and [`StorageError::Stopped`] while the process ends.
+    /// As [`Kept::change`], and [`StorageError::Stopped`] during shutdown.
     pub async fn change_aside(
         &self,
         next: impl FnOnce(&T) -> Option<T> + Send + 'static,

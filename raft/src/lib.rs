@@ -1,8 +1,8 @@
-//! Consensus: the replicated log that decides who holds which job, on openraft, behind types of our own.
+//! The replicated log that decides which worker holds which job, built on openraft.
 //!
-//! [`RaftNode`] is the whole interface; no other crate names openraft. Adapters connect it to the log on disk
-//! (`log_store`), to the replicated state (`machine`) and to the other voters (`network`). [`bootstrap`] decides how
-//! a cluster begins. What jobs mean, and when which node should vote, is decided elsewhere.
+//! [`RaftNode`] is the main interface; no other crate uses openraft's types. Adapters connect openraft to the log on
+//! disk (`log_store`), the replicated state (`applier`) and the other voters (`network`). [`bootstrap`] decides how a
+//! cluster is first formed. This crate does not know what jobs mean.
 
 pub mod amnesia;
 pub mod autopilot;

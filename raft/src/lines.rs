@@ -1,4 +1,4 @@
-//! What a stored log says, for those who look at it from outside.
+//! Decodes stored entries and votes for external checkers such as the simulation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,36 +11,35 @@ use crate::types::{Entry, Vote};
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Its position.
+    /// The entry's log index.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
     pub term: Term,
-    /// That leader.
+    /// The leader that wrote the entry.
     pub leader: NodeId,
     /// Hash of the whole entry.
     pub hash: BlobHash,
-    /// For an entry that changes the members: the sets of voters of which each needs a majority from here on. Two
-    /// while a change is under way.
+    /// For a membership entry, the voter sets that each need a majority from now on. A joint change has two sets.
     pub voters: Option<Vec<BTreeSet<NodeId>>>,
-    /// For an entry with commands: these, as `Batch::from_bytes` reads them.
+    /// For a command entry, the encoded batch, which `Batch::from_bytes` decodes.
     pub commands: Option<Arc<[u8]>>,
 }
 
-/// Whom a node has voted for.
+/// A node's stored vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VoteLine {
-    /// In which term.
+    /// The term of the vote.
     pub term: Term,
-    /// Whom.
+    /// The candidate that the node voted for.
     pub node: NodeId,
-    /// Whether a quorum is known to have done the same.
+    /// True if a quorum is known to have granted the vote.
     pub committed: bool,
 }
 
-/// Reads an entry as it lies in the log.
+/// Decodes a stored entry.
 ///
 /// # Errors
-/// The bytes are not an entry of this build's format.
+/// Fails if the bytes are not an entry in this build's format.
 pub fn log_line(bytes: &[u8]) -> Result<LogLine, DecodeError> {
     let entry: Entry = decode(bytes)?;
     let voters = match &entry.payload {
@@ -64,10 +63,10 @@ pub fn log_line(bytes: &[u8]) -> Result<LogLine, DecodeError> {
     })
 }
 
-/// Reads a vote as it lies in the log.
+/// Decodes a stored vote.
 ///
 /// # Errors
-/// The bytes are not a vote of this build's format.
+/// Fails if the bytes are not a vote in this build's format.
 pub fn vote_line(bytes: &[u8]) -> Result<VoteLine, DecodeError> {
     let vote: Vote = decode(bytes)?;
     Ok(VoteLine {

@@ -1,18 +1,18 @@
-//! Notices the copy of a voter's directory, so that it does not vote beside the original.
+//! Detects a copy of a voter's data directory, so that the copy cannot vote alongside the original.
 //!
-//! Each start on a directory is a *life*: a number that rises with each start, a number that is drawn, and a turn
-//! that rises every few seconds while the process runs. The directory keeps the lives that it has had, each with its
-//! last turn. A copy keeps those up to the moment when it was made, and whatever starts later, there or here, the
-//! other one has never heard of.
+//! Each start on a directory is a *run* (a "life" in message variants and in the file name on disk). A run has a start
+//! counter, a random number and a turn counter that rises periodically while the process is running. The directory
+//! stores the history of its runs, each with its last turn. A copy shares that history only up to the moment it was
+//! made.
 //!
-//! Every voter keeps the life of each other voter that it deals with. It serves the requests of that life alone and
-//! counts only its votes and acknowledgements. It goes over to another life if that one has the former in its past,
-//! as a voter that was started again does, and if the former does not answer any more at any place where it was seen.
-//! A process that is told of a life of its own id that is not in its past, or that still answers elsewhere, was
-//! started from a copy: it ends, and does not start again on that directory.
+//! Every voter stores one *accepted* run of each other voter. It serves requests and counts votes and acks from that
+//! run only. It switches to a new run if that run has the accepted run in its history, as after a normal restart, and
+//! the accepted run no longer responds at any known address. A process was started from a copy if it learns of a run
+//! with its own node id that is missing from its history or still responds elsewhere. It then stops and refuses to
+//! start on that directory again.
 //!
-//! So a voter that has heard from the original after the copy was made never counts the copy. The decision record on
-//! copied directories, in `docs/adr`, says what that leaves open.
+//! So a voter that has heard from the original since the copy was made never counts the copy. The decision record on
+//! copied directories in `docs/adr` describes the remaining gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,53 +29,54 @@ use tokio::sync::{Notify, watch};
 use crate::kept::Kept;
 use crate::mutants::{Mutant, is_planted};
 
-/// Starts that a directory remembers. A voter that is told of an earlier one of its own id takes it for its own.
+/// The number of runs in a directory's history. Any run older than these is assumed to be its own.
 const STARTS_KEPT: usize = 1_024;
-/// Places at which a voter was seen that are remembered.
+/// The number of recent addresses kept per voter.
 const PLACES_KEPT: usize = 4;
 
-/// One start of a voter on its directory, as far as that process has come.
+/// Identifies one run of a voter on its directory, and how far that run has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Life {
-    /// Which start of the directory, from 1.
+    /// The directory's start counter, from 1.
     pub start: u64,
-    /// Drawn at the start: two copies of one directory may be started equally often.
+    /// A random number chosen at startup, because two copies of a directory may have the same start counter.
     pub drawn: u64,
-    /// Rises while the process runs.
+    /// A counter that rises with each greeting round.
     pub turn: u64,
 }
 
 impl Life {
-    /// Whether both are of one process.
+    /// Returns true if both ids belong to the same run, ignoring the turn.
     pub fn is_of(self, other: Self) -> bool {
         (self.start, self.drawn) == (other.start, other.drawn)
     }
 }
 
-/// Which life speaks, and to which it means to speak. It travels before each request.
+/// The header of each request, which identifies the runs of the sender and the intended receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim {
-    /// The sender's life.
+    /// The sender's run.
     pub from: Life,
-    /// The sender's earlier life that the receiver said it deals with. The sender has found it in its own past.
+    /// The sender's earlier run that the receiver reported as accepted. The sender has verified that it is in its
+    /// history.
     pub after: Option<Life>,
-    /// The receiver's life that the sender deals with, if the two have met.
+    /// The receiver's run that the sender accepts, if any.
     pub to: Option<Life>,
 }
 
-/// The answer to a life that the receiver does not deal with. Nothing was done.
+/// The response to a run that the receiver does not accept. The request was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OtherLife {
-    /// The life of the sender's id that the receiver deals with.
+    /// The run of the sender's node id that the receiver accepts.
     pub life: Life,
-    /// That life has just answered the receiver.
+    /// True if that run has just responded to the receiver.
     pub is_there: bool,
-    /// Where it was seen.
+    /// The addresses at which that run was seen.
     pub places: Vec<SocketAddr>,
 }
 
 impl OtherLife {
-    /// One that was not asked whether it is still there.
+    /// Describes a run that is not known to be alive.
     pub fn of(life: Life, places: Vec<SocketAddr>) -> Self {
         Self {
             life,
@@ -85,23 +86,22 @@ impl OtherLife {
     }
 }
 
-/// How a life that speaks stands to the one that was dealt with so far.
+/// The relation between a sender's run and the currently accepted run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It is the same.
+    /// The sender is the accepted run.
     Known,
-    /// It may take the place of that one, or is the first.
+    /// The sender may replace the given accepted run, or is the first run seen.
     Next(Option<Life>),
-    /// It does not say that this one is in its past.
+    /// The sender does not claim to have the given accepted run in its history.
     Strange(Life),
 }
 
-/// How the life that makes `claim` stands to the `known` one.
+/// Compares the run in `claim` with the accepted run `known`.
 pub(crate) fn judge(known: Option<Life>, claim: &Claim) -> Standing {
     match known {
         None => Standing::Next(None),
-        // A request may have been sent a turn ago. One from further back comes from a process that was put back to an
-        // earlier moment.
+        // A request in flight may be one turn behind. An older turn means that the process was rolled back.
         Some(known) if known.is_of(claim.from) => match claim.from.turn.saturating_add(1) {
             next if next >= known.turn => Standing::Known,
             _ => Standing::Strange(known),
@@ -111,17 +111,17 @@ pub(crate) fn judge(known: Option<Life>, claim: &Claim) -> Standing {
     }
 }
 
-/// That this process was started from a copy.
+/// Evidence that this process was started from a copied directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Copied {
-    /// Where the other process of this id answers, if it does.
+    /// The address at which the other process with this node id responds, if it does.
     pub there: Option<SocketAddr>,
-    /// Where this one listened.
+    /// The address of this process.
     pub here: SocketAddr,
 }
 
 impl Copied {
-    /// What to tell the operator of `node`.
+    /// Returns the error message for the operator of `node`.
     pub fn explain(&self, node: NodeId) -> String {
         let here = self.here;
         match self.there {
@@ -140,19 +140,20 @@ impl Copied {
     }
 }
 
-/// What a directory knows of lives.
+/// The stored run history of a directory.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Past {
-    /// Its own, in order, each with its last turn.
+    /// This directory's runs, oldest first, each with its last turn.
     own: Vec<Life>,
-    /// That of each other voter that is dealt with.
+    /// The accepted run of each other voter.
     others: BTreeMap<u64, Life>,
-    /// In which epoch it turned out to be a copy. Who begins a new epoch begins from what it has.
+    /// The epoch in which this directory was found to be a copy. A forced recovery starts a new epoch and so lifts the
+    /// ban.
     copied: Option<(u64, Copied)>,
 }
 
 impl Past {
-    /// Whether a life is one of this directory's, as far as it remembers.
+    /// Returns true if the run is in this directory's history or older than all of it.
     fn has(&self, life: Life) -> bool {
         let Some(first) = self.own.first() else {
             return false;
@@ -162,12 +163,12 @@ impl Past {
     }
 }
 
-/// The lives that a voter's directory knows of, durable where its log is; clones share them.
+/// A voter's run history and the accepted runs of its peers, stored durably next to its log. Clones share the record.
 #[derive(Debug, Clone, Default)]
 pub struct LifeRecord(Kept<Past>);
 
 impl LifeRecord {
-    /// Those known in `directory`.
+    /// Loads the record from `directory`.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
@@ -175,12 +176,12 @@ impl LifeRecord {
         Kept::open(directory.join("lives"), *b"RMli").map(Self)
     }
 
-    /// What a copy of the directory would hold, in memory.
+    /// Returns an independent in-memory copy, to simulate copying the directory.
     pub fn copy(&self) -> Self {
         Self(self.0.copy())
     }
 
-    /// That this directory is a copy, if that turned out in this epoch.
+    /// Returns the evidence if this directory was found to be a copy in `epoch`.
     pub(crate) fn copied_in(&self, epoch: u64) -> Option<Copied> {
         let known = self.0.look(|past| past.copied);
         known
@@ -188,7 +189,7 @@ impl LifeRecord {
             .map(|(_, copied)| copied)
     }
 
-    /// Notes that this directory is a copy, durable on return.
+    /// Durably marks this directory as a copy.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -201,7 +202,7 @@ impl LifeRecord {
         })
     }
 
-    /// Begins a life, durable on return.
+    /// Durably records the start of a new run.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -222,18 +223,18 @@ impl LifeRecord {
     }
 }
 
-/// Who was met where since the process was started.
+/// In-memory information about the peers seen since this process started.
 #[derive(Debug, Default)]
 struct Contacts {
-    /// The earlier life of this node that a voter said it deals with.
+    /// The earlier run of this node that each voter reported as accepted.
     dealt_with: BTreeMap<u64, Life>,
-    /// Voters whose build knows nothing of lives.
+    /// Voters whose build does not support run headers.
     older: BTreeSet<u64>,
-    /// Where a voter was seen, the latest place last.
+    /// The addresses at which each voter was seen, most recent last.
     places: BTreeMap<u64, Vec<SocketAddr>>,
 }
 
-/// The lives of this process's node and of the voters that it deals with.
+/// Tracks this node's run and the accepted runs of the other voters.
 #[derive(Debug)]
 pub(crate) struct Lives {
     pub node: NodeId,
@@ -245,7 +246,6 @@ pub(crate) struct Lives {
 }
 
 impl Lives {
-    /// Those of `node` that `record` knows.
     pub fn new(node: NodeId, record: LifeRecord) -> Self {
         Self {
             node,
@@ -257,7 +257,6 @@ impl Lives {
         }
     }
 
-    /// What is kept of them.
     pub fn record(&self) -> &LifeRecord {
         &self.record
     }
@@ -266,22 +265,22 @@ impl Lives {
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This process's life.
+    /// Returns this process's run.
     pub fn own(&self) -> Option<Life> {
         self.record.0.look(|past| past.own.last().copied())
     }
 
-    /// Whether a life of this node's id is in the past of its directory.
+    /// Returns true if the run is in this directory's history.
     pub fn is_past(&self, life: Life) -> bool {
         self.record.0.look(|past| past.has(life))
     }
 
-    /// The life of another voter that this node deals with.
+    /// Returns the accepted run of `voter`.
     pub fn of(&self, voter: u64) -> Option<Life> {
         self.record.0.look(|past| past.others.get(&voter).copied())
     }
 
-    /// What to say before a request to `voter`; nothing to one that would not understand it.
+    /// Returns the header for a request to `voter`, or `None` if its build does not support it.
     pub fn claim_to(&self, voter: u64) -> Option<Claim> {
         if is_planted(Mutant::CopiedVoter) {
             return None;
@@ -300,12 +299,12 @@ impl Lives {
         })
     }
 
-    /// A voter has said that it deals with this earlier life of this node.
+    /// Records that voter `by` accepts this earlier run of this node.
     pub fn note_dealt_with(&self, by: u64, life: Life) {
         self.contacts().dealt_with.insert(by, life);
     }
 
-    /// Whether the build of a voter knows of lives.
+    /// Records whether the build of `voter` supports run headers.
     pub fn note_build(&self, voter: u64, knows: bool) {
         let older = &mut self.contacts().older;
         match knows {
@@ -314,7 +313,7 @@ impl Lives {
         };
     }
 
-    /// A voter was seen there.
+    /// Records an address at which `voter` was seen.
     pub fn note_place(&self, voter: u64, place: SocketAddr) {
         let mut contacts = self.contacts();
         let places = contacts.places.entry(voter).or_default();
@@ -326,14 +325,13 @@ impl Lives {
         }
     }
 
-    /// Where a voter was seen.
+    /// Returns the addresses at which `voter` was seen.
     pub fn places(&self, voter: u64) -> Vec<SocketAddr> {
         let contacts = self.contacts();
         contacts.places.get(&voter).cloned().unwrap_or_default()
     }
 
-    /// Deals with the life `to` of a voter in place of the `known` one, durable on return, if it is still that one.
-    /// Gives the one that it deals with then.
+    /// Durably sets the accepted run of `voter` to `to` if it is still `known`. Returns the run accepted afterwards.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -355,7 +353,7 @@ impl Lives {
         Ok(self.of(voter))
     }
 
-    /// Notes how far the life of a voter has come, durable on return.
+    /// Durably records a higher turn of the accepted run of `voter`.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -368,7 +366,7 @@ impl Lives {
         }
     }
 
-    /// The next turn of this life, durable on return.
+    /// Durably increments this run's turn counter.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -382,12 +380,12 @@ impl Lives {
         self.record.0.change_aside(change).await
     }
 
-    /// The first voters have been asked whether they know another process of this id.
+    /// Marks the startup greetings as done, which lets this process participate in Raft.
     pub fn enter(&self) {
         self.has_entered.store(true, Ordering::Relaxed);
     }
 
-    /// Why this process neither asks nor answers now; none when it does.
+    /// Returns the reason why this process may not send or serve Raft requests now, if any.
     pub fn silence(&self) -> Option<String> {
         if let Some(copied) = self.copied() {
             return Some(copied.explain(self.node));
@@ -398,28 +396,28 @@ impl Lives {
         })
     }
 
-    /// Another process has this id, by right.
+    /// Signals that this process was started from a copy.
     pub fn note_copied(&self, copied: Copied) {
         self.copied.send_replace(Some(copied));
     }
 
-    /// That another process has this id, if it turned out.
+    /// Returns the evidence if this process was found to be a copy.
     pub fn copied(&self) -> Option<Copied> {
         *self.copied.borrow()
     }
 
-    /// Ends when it turns out that another process has this id.
+    /// Waits until this process is found to be a copy.
     pub async fn turned_out_copied(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         drop(self.copied.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Somebody means another life of this node: it had better ask.
+    /// Requests an early greeting round, because a peer addressed an unknown run of this node.
     pub fn doubt(&self) {
         self.doubts.notify_one();
     }
 
-    /// Ends after the next [`Lives::doubt`].
+    /// Waits for the next call of [`Lives::doubt`].
     pub async fn doubted(&self) {
         self.doubts.notified().await;
     }
@@ -438,8 +436,7 @@ mod tests {
         record.0.look(|past| past.has(life))
     }
 
-    /// A directory knows its own starts, those of a copy only up to the moment when that was made, and a disk that is
-    /// put back does not know how far its process had come.
+    /// An original and its copy share only the runs from before the copy. A restored backup lacks the later turns.
     #[tokio::test]
     async fn copies_do_not_know_each_others_lives() {
         let folder = tempfile::tempdir().unwrap();
@@ -462,7 +459,6 @@ mod tests {
         assert!(has(&again, now) && has(&again, first) && !has(&again, there));
     }
 
-    /// So many starts are remembered; earlier ones are taken for its own.
     #[test]
     fn what_is_forgotten_is_not_held_against_anybody() {
         let record = LifeRecord::default();
@@ -503,8 +499,7 @@ mod tests {
             judge(Some(known), &claim(next, Some(life(4, 40, 8)))),
             Standing::Strange(known)
         );
-        // The same process: a request that was on its way, one that is ahead of what was noted, and one from a moment
-        // long ago.
+        // The same run is accepted one turn behind or any number ahead, but not further behind.
         for turn in [8, 9, 30] {
             assert_eq!(
                 judge(Some(known), &claim(life(4, 40, turn), None)),
@@ -517,7 +512,6 @@ mod tests {
         );
     }
 
-    /// What turned out in one epoch does not count in the next.
     #[test]
     fn a_recovered_copy_may_begin_anew() {
         let record = LifeRecord::default();

@@ -1,4 +1,4 @@
-//! Voters that are started again, put back from a backup, or of an older build.
+//! Tests voters that are restarted, restored from a backup or running an older build.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::node::RaftNode;
 use crate::settings::{RaftStore, RaftTimings};
 use crate::wire::{Request, read_request};
 
-/// A voter whose directory is put back from a backup lacks what it promised since. The others know of a later life of
-/// it, so it ends for good.
+/// A directory restored from a backup lacks the later votes and acks. The other voters know a later run, so the
+/// restored voter stops permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_from_a_backup_does_not_vote() {
     let mut group = Group::of(3, RaftTimings::default()).await;
@@ -41,7 +41,7 @@ async fn a_directory_from_a_backup_does_not_vote() {
     assert!(matches!(again, Err(OpenError::Copied(_))), "{again:?}");
 }
 
-/// All voters are started again at once, twice, and go on: a voter is never taken for its own copy.
+/// Restarting all voters together, or one voter repeatedly, never makes a voter look like its own copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voters_that_start_again_are_themselves() {
     let mut group = Group::of(3, RaftTimings::default()).await;
@@ -64,7 +64,7 @@ async fn voters_that_start_again_are_themselves() {
     group.all_agree_at(index).await;
 }
 
-/// Refuses what builds refuse that know nothing of lives.
+/// Simulates a build without run headers by rejecting the requests that it cannot decode.
 struct Older(RaftNode);
 
 impl Handler for Older {
@@ -88,7 +88,7 @@ impl Handler for Older {
     }
 }
 
-/// A voter of an older build is asked in its own words.
+/// Requests to an older build are resent without the run header.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_build_follows() {
     let group = Group::empty(3, RaftTimings::default()).await;

@@ -21,7 +21,7 @@ use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of recent entries kept in memory for replication.
 const CACHE_BYTES: usize = 32 << 20;
-/// Once a read has passed this many bytes it ends; with the longest entry it still fits one message.
+/// The size after which a read stops. Even with a maximum-size entry added, the result fits in one message.
 const READ_BYTES: usize = 1 << 20;
 
 /// A shared handle; clones are the same log.
@@ -32,25 +32,27 @@ struct Shared {
     engine: Arc<dyn LogEngine>,
     disk: Disk,
     writer: Arc<dyn LogQueue>,
-    /// One permit per place in the writer's queue, so that a full queue makes writers wait instead of failing.
+    /// One permit per slot in the write queue, so that a full queue makes writers wait instead of fail.
     room: Arc<Semaphore>,
-    /// Shared with the acknowledgements under way; those must not keep the writer alive, whose end waits for them.
+    /// Shared separately with pending ack callbacks. They must not keep the writer alive, because dropping the writer
+    /// waits for them.
     view: Arc<Mutex<View>>,
 }
 
-/// What is known without asking the disk, ahead of it by the writes under way.
+/// The in-memory view of the log, including writes that are not yet durable.
 #[derive(Debug, Default)]
 struct View {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
-    /// Whether `committed` has to go out with the next write. It never causes a write: a restart re-learns it.
+    /// True if `committed` should be saved with the next append. It never causes a write itself, because a restarted
+    /// node learns it again.
     committed_unsaved: bool,
-    /// The newest entries without a gap, up to the last.
+    /// A contiguous suffix of the log.
     cache: BTreeMap<u64, Entry>,
     cache_bytes: usize,
-    /// Everything up to here is on disk.
+    /// The index up to which entries are durable.
     durable: u64,
 }
 
@@ -59,7 +61,7 @@ fn lock(view: &Mutex<View>) -> MutexGuard<'_, View> {
 }
 
 impl LogStore {
-    /// Starts writing to `engine` on `disk` and reads what it holds.
+    /// Loads the log's metadata from `engine` and starts its writer on `disk`.
     pub fn open(engine: Arc<dyn LogEngine>, disk: Disk) -> Result<Self, OpenError> {
         let head = engine.head()?;
         let content = |e: riftmesh_base::DecodeError| OpenError::Content(format!("log: {e}"));
@@ -94,12 +96,12 @@ impl LogStore {
         })))
     }
 
-    /// Whether anything was ever written to it; known from the moment it is opened.
+    /// Returns true if the log has ever had an entry. Valid immediately after opening.
     pub fn has_entries(&self) -> bool {
         self.view().last.is_some()
     }
 
-    /// How long the last writes took.
+    /// Returns the latency of recent writes.
     pub fn sync_times(&self) -> SyncTimes {
         self.0.writer.times()
     }
@@ -166,8 +168,8 @@ impl LogStore {
                 decode(&bytes).map_err(|e| io::Error::other(format!("log entry {index}: {e}")))?;
             entries.push(entry);
         }
-        // Only a complete older part may be continued by the newer one. Nothing at all is complete: the engine gives
-        // at least one entry if it has any.
+        // Add the cached entries only if the stored ones reach up to them. An empty result also qualifies, because the
+        // engine returns at least one entry if it has any.
         let complete = |last: &Entry| last.log_id.index + 1 == first_cached;
         if entries.last().is_none_or(complete) {
             entries.extend(cached);
@@ -176,7 +178,7 @@ impl LogStore {
     }
 }
 
-/// The first entries, ending with the one that passes `bytes_max`. A clone shares its content.
+/// Clones entries up to and including the first that exceeds `bytes_max` in total. Payloads are shared, not copied.
 fn within<'a>(entries: impl IntoIterator<Item = &'a Entry>, bytes_max: usize) -> Vec<Entry> {
     let mut bytes = 0;
     let fitting = entries.into_iter().take_while(|entry| {
@@ -210,7 +212,7 @@ impl View {
         self.cache.insert(entry.log_id.index, entry);
     }
 
-    /// Forgets what the disk has, oldest first, until the cache is within its bound.
+    /// Evicts durable entries, oldest first, until the cache is within its limit.
     fn evict(&mut self) {
         while self.cache_bytes > CACHE_BYTES
             && let Some(first) = self.cache.first_entry()
@@ -282,7 +284,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// As `from..to`.
+/// Converts `range` to half-open bounds.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,

@@ -1,5 +1,5 @@
-//! openraft's state machine over the replicated state: applies entries, answers their proposers, tells watchers, and
-//! makes and installs snapshots.
+//! Adapts the replicated state to openraft's state machine trait. Applies entries, replies to proposers, notifies
+//! watchers, and builds and installs snapshots.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use crate::mutants::{Mutant, as_applied, is_planted};
 use crate::types::{Entry, Image, LogId, Membership, Replies, Snapshot, SnapshotMeta, TypeConfig};
 use crate::watch::Feed;
 
-/// A shared handle; clones are the same machine.
+/// A handle to the state machine. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Machine(Arc<Shared>);
 
@@ -31,15 +31,15 @@ struct Shared {
     disk: Disk,
     /// Last log id of the snapshot in the slot; held while the slot is written.
     saved: Mutex<Option<LogId>>,
-    /// Last entry of the newest state whose image the slot did not take for its size; zero for none.
+    /// The highest applied index at which the state was too large for a snapshot, or zero.
     too_large: AtomicU64,
     feed: Feed,
     index: watch::Sender<LogIndex>,
-    /// When an entry with a time on it was applied last.
+    /// The instant at which a timestamped entry was last applied.
     stamped: Mutex<Instant>,
 }
 
-/// The state and where it stands; never one without the other.
+/// The state with its last applied entry and membership, which must always change together.
 #[derive(Clone)]
 pub(crate) struct Replica {
     pub state: State,
@@ -71,7 +71,7 @@ impl Replica {
 }
 
 impl Machine {
-    /// The machine as the slot's snapshot left it, or a new one.
+    /// Restores the state from the snapshot in `slot`, or starts empty.
     pub fn open(slot: Arc<dyn SnapshotSlot>, disk: Disk) -> Result<Self, OpenError> {
         let applied = match slot.load()? {
             Some(saved) => Replica::of(&saved)?,
@@ -91,18 +91,18 @@ impl Machine {
         })))
     }
 
-    /// Looks at the state together with the index it stands at. Applying waits meanwhile: keep it short.
+    /// Calls `look` with the applied index and the state. Keep it short, because it blocks applying.
     pub fn read<T>(&self, look: impl FnOnce(LogIndex, &State) -> T) -> T {
         let applied = self.applied();
         look(index_of(applied.last), &applied.state)
     }
 
-    /// The applied index, as it moves.
+    /// Subscribes to the applied index.
     pub fn index(&self) -> watch::Receiver<LogIndex> {
         self.0.index.subscribe()
     }
 
-    /// How long ago an entry with a time on it was applied, or this machine was made.
+    /// Returns the time since a timestamped entry was last applied, or since opening.
     pub fn quiet(&self) -> Duration {
         let stamped = self.0.stamped.lock();
         stamped.unwrap_or_else(PoisonError::into_inner).elapsed()
@@ -113,12 +113,12 @@ impl Machine {
         *stamped.unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// What happens from now on.
+    /// Returns the feed of state changes.
     pub fn feed(&self) -> &Feed {
         &self.0.feed
     }
 
-    /// Applies an entry from the log of a node that does not run.
+    /// Applies an entry from a stopped node's log.
     pub fn replay(&self, entry: Entry) -> Result<(), OpenError> {
         let applied = self.apply_entry(entry);
         applied
@@ -131,18 +131,18 @@ impl Machine {
         self.0.slot.load()
     }
 
-    /// Whether the state after the entry at `index`, or a later one, was too large for a snapshot.
+    /// Returns true if the state at `index` or later was too large for a snapshot.
     pub fn is_too_large(&self, index: LogIndex) -> bool {
         let last = self.0.too_large.load(Ordering::Relaxed);
         last > 0 && last >= index.0
     }
 
-    /// A copy of the whole.
+    /// Returns a full copy of the replica.
     pub fn replica(&self) -> Replica {
         self.applied().clone()
     }
 
-    /// The state as it is now, and where it stands. Applying waits meanwhile, which is not for long.
+    /// Captures the current state and its metadata for a snapshot. Blocks applying briefly.
     fn freeze(&self) -> (SnapshotMeta, FrozenState) {
         let applied = self.applied();
         let meta = SnapshotMeta {
@@ -219,11 +219,11 @@ impl Machine {
         self.0.disk.run(move || machine.save(&meta, &image)).await
     }
 
-    /// The snapshot that there is, or one of nothing, in place of one that is too large for the slot.
+    /// Returns the existing snapshot, or an empty one, in place of a new snapshot that is too large to save.
     ///
-    /// An error would end this voter, and every other at the same entry: they have the same state, and would have it again after a
-    /// restart. What is no newer than the last snapshot consensus takes note of and no more: nothing is purged, and the next is made after as
-    /// many entries as ever.
+    /// An error would stop every voter at the same entry, and again after each restart, because they all have the same
+    /// state. openraft ignores a snapshot that is not newer than the last: it purges nothing and tries again after the
+    /// usual number of entries.
     async fn last_snapshot(&self, outgrown: &SnapshotMeta) -> io::Result<Snapshot> {
         let last = index_of(outgrown.last_log_id).0;
         self.0.too_large.fetch_max(last, Ordering::Relaxed);
@@ -316,7 +316,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// The state as it was, to be made an image of and saved while applying goes on.
+/// A captured state that is encoded and saved as a snapshot while applying continues.
 pub(crate) struct Frozen {
     view: Result<(SnapshotMeta, FrozenState), io::Error>,
     machine: Machine,

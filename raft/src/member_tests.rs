@@ -1,4 +1,4 @@
-//! Members that come and go on a live group.
+//! Tests membership changes and forced recovery on a running group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::types::Address;
 use crate::wire::{Envelope, Request};
 use riftmesh_base::consensus::{MemberOrder, RaftRole};
 
-/// Learners get their vote after half a second, so that a test sees both sides of it.
+/// Timings that promote learners after half a second, so that a test sees both the wait and the promotion.
 fn timings() -> RaftTimings {
     RaftTimings {
         learner_steady: Millis(500),
@@ -30,7 +30,7 @@ fn timings() -> RaftTimings {
     }
 }
 
-/// Nodes 1 to 4 are there, 1 to 3 vote.
+/// Starts nodes 1 to 4, with 1 to 3 as voters.
 async fn three_of_four() -> Group {
     let group = Group::empty(4, timings()).await;
     let voters: BTreeMap<_, _> = (1..=3)
@@ -54,12 +54,12 @@ fn remove(i: u64) -> MemberOrder {
     MemberOrder::Remove { node: NodeId(i) }
 }
 
-/// Orders again, at whoever leads, until it is done; gives what had to be waited for.
+/// Repeats `order` on the current leader until it is done. Returns the reasons given for waiting.
 async fn carried_out(group: &Group, order: MemberOrder) -> Vec<String> {
     carried_out_by(group, &[1, 2, 3, 4], order).await
 }
 
-/// The same, at whoever leads among `ids`.
+/// Like [`carried_out`], but looks for the leader only among `ids`.
 async fn carried_out_by(group: &Group, ids: &[u64], order: MemberOrder) -> Vec<String> {
     let deadline = Instant::now() + SOON;
     let mut waits = Vec::new();
@@ -83,8 +83,8 @@ fn voters_of(group: &Group, i: u64) -> Vec<u64> {
     voters.map(|member| member.node.0).collect()
 }
 
-/// A fourth node becomes a voter by way of learner, catching up and a steady while; then the leader is removed, which
-/// hands over first. Nothing acknowledged is lost, and each order may be repeated.
+/// A fourth node joins as a learner, catches up, stays caught up and is promoted. Then the leader transfers leadership
+/// and is removed. No acknowledged entry is lost, and each order is idempotent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
     let mut group = three_of_four().await;
@@ -125,7 +125,7 @@ async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
     );
 }
 
-/// An order that was given for other members than there are now does nothing.
+/// An order based on an outdated membership has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_order_for_members_of_yesterday_is_refused() {
     let group = three_of_four().await;
@@ -150,13 +150,13 @@ async fn an_order_for_members_of_yesterday_is_refused() {
     .await;
     let late = leader.change_members(remove(4), seen, SOON).await;
     assert!(matches!(late, Err(MemberError::Refused(_))), "{late:?}");
-    // What is as ordered needs no change, so it is no matter of whose members.
+    // An order that is already satisfied succeeds even with an outdated membership index.
     let again = leader.change_members(learner, seen, SOON).await;
     assert!(matches!(again, Ok(MemberProgress::Done(_))), "{again:?}");
 }
 
-/// A leader that is cut off and was removed meanwhile does not know it. Asked to give itself a vote it must not say
-/// that it has one: by the members that were voted for since, it has none.
+/// An isolated leader does not know that it was removed. If ordered to add itself as a voter, it must not report
+/// success from its stale membership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_does_not_say_that_all_is_as_ordered() {
     let group = three_of_four().await;
@@ -205,8 +205,8 @@ async fn a_new_leader_finishes_a_joint_change() {
     assert_eq!(voters_of(&group, next), [1, 2, 3, 4]);
 }
 
-/// Two of three voters are lost for good. The third is recovered: it goes on alone with everything it had, refuses the
-/// lost ones should they come back, and takes a new node in.
+/// Two of three voters are lost and the third is force-recovered. It continues alone with all its data, rejects the
+/// lost voters when they return, and adds a new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
     let mut group = three_of_four().await;
@@ -233,8 +233,8 @@ async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
     assert_eq!(group.node(1).read(|_, state| state.hash()), jobs);
     let (index, _) = group.node(1).propose(submit(1, 1), SOON).await.unwrap();
 
-    // The lost ones come back and elect a leader of their own at higher terms. It hears from the first one that they
-    // were given up, and takes nothing that would be lost.
+    // The lost voters return and elect their own leader. It learns from node 1 that its epoch is superseded and rejects
+    // writes, which would be lost.
     for i in 2..=3 {
         group.start(i).await;
     }
@@ -254,7 +254,7 @@ async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
     let follower = 5 - other;
     let read = group.node(follower).linearizable(SOON).await;
     assert!(read.is_err(), "{read:?}");
-    // On a starved machine the last answer may be older than an election at any one moment.
+    // Poll, because on an overloaded machine the last quorum ack may briefly be older than the election timeout.
     until("it goes on in its own epoch", || {
         let status = group.node(1).status();
         (status.has_quorum && status.epoch == after.epoch).then_some(())
@@ -282,8 +282,8 @@ async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
     assert_eq!(again, Err(RecoverError::NotEmpty));
 }
 
-/// Two survivors are recovered, each in the belief that it is the only one. They are two clusters with one name and
-/// one past. One that is told to add the other does not write over what that has acknowledged since.
+/// Two survivors are recovered independently, giving two clusters with the same id and history. Ordering one to add the
+/// other must not overwrite entries that the other has acknowledged since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_recoveries_of_one_cluster_do_not_mix() {
     let mut group = Group::of(3, timings()).await;
@@ -314,11 +314,11 @@ async fn two_recoveries_of_one_cluster_do_not_mix() {
     assert_eq!((after, voters_of(&group, 2)), ((own, state), vec![2]));
 }
 
-/// A snapshot becomes the beginning of a cluster of one, on a node that was nowhere before.
+/// Restoring a snapshot on a new node creates a single-voter cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_restored_into_an_empty_store() {
     let mut group = three_of_four().await;
-    // The snapshot's last entry is of a later term than the first, as nearly always.
+    // Move past the first term, as nearly every real snapshot has.
     let (before, _) = group.propose(submit(5, 9)).await;
     until("all three have it", || {
         let have = |i| *group.node(i).applied().borrow() >= before;
@@ -346,7 +346,7 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
     assert_eq!(group.leader_among(&[5]).await, 5);
     assert_eq!(group.node(5).read(|_, state| state.hash()), state);
     let (index, _) = group.node(5).propose(submit(1, 1), SOON).await.unwrap();
-    // What it took since then outlives a restart, and goes to others.
+    // New entries survive a restart and replicate to other nodes.
     group.crash(5).await;
     group.start(5).await;
     assert_eq!(group.leader_among(&[5]).await, 5);
@@ -360,7 +360,7 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
     assert_eq!(voters_of(&group, 5), [4, 5]);
 }
 
-/// Takes a lock that nobody had; gives its token.
+/// Acquires a free lock and returns its fencing token.
 async fn locked(group: &Group, name: &str) -> Token {
     let lock = LockVerb::Acquire {
         name: name.to_owned(),
@@ -377,9 +377,8 @@ async fn locked(group: &Group, name: &str) -> Token {
     }
 }
 
-/// What a lock protects outside the cluster refuses lower tokens than it has seen. The last ones were granted by
-/// voters that are lost, in entries that neither the survivor nor the backup has; those of the cluster that goes on
-/// from either are higher all the same.
+/// External resources reject fencing tokens lower than they have seen. Tokens granted after a recovery or restore must
+/// exceed those that the lost voters granted in entries missing from the survivor and the backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_over_a_recovery_and_a_restored_backup() {
     let mut group = Group::of(3, timings()).await;

@@ -1,8 +1,9 @@
-//! Changes of the members and of the leader: one at a time, each decided on the members it will change.
+//! Executes membership changes and leadership transfers one at a time, each validated against the current membership.
 //!
-//! A node gets a vote in steps: it follows as a learner, catches up, stays close for a while, and only then counts for
-//! the quorum. Each order carries out the next step that is possible and says what is missing; ordered again it goes
-//! on, on whatever node leads then. So no order outlives its leader, and repeating one is harmless.
+//! A node becomes a voter in steps: it joins as a learner, catches up, stays caught up for a while and is then
+//! promoted. Each call takes the next possible step of an order and reports what is missing. The caller repeats the
+//! order on the current leader until it is done. Orders are therefore idempotent and need no state that outlives a
+//! leader.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -21,26 +22,26 @@ use crate::standing::{self, Steadiness, Verdict};
 use crate::wire::ReadRefusal;
 use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 
-/// Orders waiting for their turn at most.
+/// The maximum number of queued orders.
 const ORDERS_MAX: usize = 16;
-/// How often learners are looked at, and whether a change was left half done.
+/// The interval for checking the learners' progress and for unfinished joint changes.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long a leader waits for its heir before it removes itself from the group.
+/// The timeout for a leadership transfer.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
-/// How far an order has come.
+/// The progress of an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberProgress {
-    /// Things are as ordered; the text says how.
+    /// The order is complete. The text describes the result.
     Done(String),
-    /// A step was taken, or has to be waited for: order again. The text says what is missing.
+    /// The order is incomplete and must be repeated. The text says what is missing.
     Waiting(String),
 }
 
 impl RaftNode {
-    /// Takes the next step of an order. Only the leader does it; `expected` is the log index of the members that the
-    /// caller saw ([`RaftStatus::members_index`]), and if they have changed since, nothing is done.
+    /// Takes the next step of an order. Only works on the leader. `expected` is the membership index that the caller
+    /// saw ([`RaftStatus::members_index`]); if it is outdated, nothing is changed.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -73,11 +74,11 @@ impl RaftNode {
         }
     }
 
-    /// Hands leadership to `to`, or to the voter closest behind, and waits for the change.
+    /// Transfers leadership to `to`, or to the caught-up voter that responded last, and returns the new leader.
     ///
     /// # Errors
-    /// [`MemberError::Refused`] when no voter is close enough behind, or the one named is not;
-    /// [`MemberError::Unknown`] when the change did not come in time.
+    /// [`MemberError::Refused`] if `to`, or every other voter, is lagging or unresponsive. [`MemberError::Unknown`] if
+    /// leadership has not moved by the deadline.
     pub async fn transfer_leader(
         &self,
         to: Option<NodeId>,
@@ -108,7 +109,7 @@ impl RaftNode {
     }
 }
 
-/// The front of the one task that changes members; it lives as long as the node.
+/// The handle to the membership actor, which runs as long as the node.
 pub(crate) struct Members(mpsc::Sender<Ask>);
 
 struct Ask {
@@ -119,7 +120,7 @@ struct Ask {
 }
 
 impl Members {
-    /// The front, and the task to be started once the node exists.
+    /// Returns the handle and the actor. Spawn the actor once the node exists.
     pub fn new() -> (Self, Actor) {
         let (front, asks) = mpsc::channel(ORDERS_MAX);
         let actor = Actor {
@@ -130,14 +131,15 @@ impl Members {
     }
 }
 
-/// Carries out orders one after the other, watches learners, and finishes what a leader before left half done.
+/// Executes orders sequentially, tracks learners and finishes joint changes left by a previous leader.
 pub(crate) struct Actor {
     asks: mpsc::Receiver<Ask>,
     steadiness: Steadiness,
 }
 
 impl Actor {
-    /// Works until the node is gone. It holds the node only while it works, so that a dropped node is closed.
+    /// Runs until the node is dropped. Holds a strong reference only while working, so that it does not keep the node
+    /// alive.
     pub async fn run(mut self, node: Weak<Inner>) {
         let mut turn = interval(LOOK_EVERY);
         turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -224,7 +226,7 @@ impl Actor {
         }
     }
 
-    /// Writes a change on condition that the members are still those this node knows of now.
+    /// Writes a change on condition that the membership is still the one that this node currently sees.
     async fn apply(&self, node: &RaftNode, change: change::Change) -> Result<(), MemberError> {
         let seen = {
             let metrics = node.0.core.metrics();
@@ -239,8 +241,8 @@ impl Actor {
     }
 }
 
-/// Makes sure that this node leads: one that was deposed and has not heard of it would say of the members it knew that they
-/// are as ordered.
+/// Confirms leadership with a quorum. A deposed leader could otherwise report an order as done based on a stale
+/// membership.
 async fn confirm(node: &RaftNode) -> Result<(), MemberError> {
     match node.0.reads.index().await {
         Ok(Ok(_)) => Ok(()),
@@ -254,7 +256,7 @@ async fn confirm(node: &RaftNode) -> Result<(), MemberError> {
     }
 }
 
-/// Refuses an order given for other members than there are now.
+/// Fails if the membership has changed since entry `expected`.
 fn same_members(status: &RaftStatus, expected: Option<LogIndex>) -> Result<(), MemberError> {
     match expected {
         Some(expected) if status.members_index != Some(expected) => {

@@ -1,7 +1,7 @@
-//! Rules broken on purpose, one by one, so that the simulation can show that it would notice.
+//! Deliberate bugs (mutants), enabled one at a time to prove that the simulation detects them.
 //!
-//! Without the feature `mutants` nothing here can be switched on, and the compiler removes what asks for it. With the
-//! feature nothing is broken either, until a test program plants a mutant.
+//! Without the `mutants` feature they cannot be enabled and are compiled out. With the feature they stay off until a
+//! test program plants one.
 
 use std::fmt;
 
@@ -10,33 +10,33 @@ pub use intact::*;
 #[cfg(feature = "mutants")]
 pub use planted::*;
 
-/// A rule that is broken.
+/// A deliberate bug in the Raft layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
-    /// A restarted leader goes on in its term.
+    /// A restarted leader resumes its term.
     LeaderRestore,
-    /// Entries are acknowledged before they are synced (rule 8).
+    /// Entries are acknowledged before they are synced.
     AckBeforeSync,
-    /// A vote is given before it is durable (rule 11).
+    /// A vote is granted before it is durable.
     VoteNotDurable,
-    /// A restart forgets the purge point (rule 11).
+    /// A restart forgets the purge point.
     ForgetPurgePoint,
-    /// The log is purged behind a snapshot that is on no disk (rule 12).
+    /// The log is purged although the snapshot was not saved.
     SnapshotNotDurable,
-    /// A wiped disk keeps its node id (rule 13). The test program wipes the disks.
+    /// A wiped disk keeps its node id. The test program wipes the disks.
     ReusedId,
-    /// No pre-vote (rules 14 and 15).
+    /// Pre-vote is disabled.
     NoPreVote,
-    /// A leader without a quorum never falls silent (rule 15).
+    /// A leader without a quorum never pauses its heartbeats.
     NoProbe,
-    /// A linearizable read is answered from the state as it is (rule 32).
+    /// A linearizable read is served from the local state without confirming leadership.
     LocalRead,
-    /// Nobody asks whether a voter is the copy of another one.
+    /// Copied data directories are not detected.
     CopiedVoter,
 }
 
 impl Mutant {
-    /// All of them.
+    /// Every variant of this enum.
     pub const ALL: [Self; 10] = [
         Self::LeaderRestore,
         Self::AckBeforeSync,
@@ -50,7 +50,7 @@ impl Mutant {
         Self::CopiedVoter,
     ];
 
-    /// As it is written on the command line.
+    /// Returns the name used on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::LeaderRestore => "leader-restore",
@@ -73,23 +73,23 @@ impl fmt::Display for Mutant {
     }
 }
 
-/// A rule of the state machine that a real process breaks when it applies entries. The simulation does not look for these:
-/// the log world of `tests` has the same flaws in its own replicas.
+/// A deliberate bug in how a real process applies entries. The simulation does not use these, because the log world in
+/// `tests` plants the same bugs in its own replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Misreading {
-    /// Each voter puts its own clock in the place of the entry's time.
+    /// Each voter uses its own clock instead of the entry's timestamp.
     LocalClock,
-    /// A completion and a guarded write are taken whatever their token (rule 29).
+    /// Completions and guarded writes are accepted regardless of their fencing token.
     NoTokenCheck,
-    /// A repeated command is applied again (rule 33).
+    /// Retried commands are not deduplicated.
     NoRepeatCheck,
 }
 
 impl Misreading {
-    /// All of them.
+    /// Every variant of this enum.
     pub const ALL: [Self; 3] = [Self::LocalClock, Self::NoTokenCheck, Self::NoRepeatCheck];
 
-    /// As it is written on the command line.
+    /// Returns the name used on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::LocalClock => "local-clock",
@@ -111,12 +111,12 @@ mod intact {
 
     use super::Mutant;
 
-    /// Whether the rule is broken in this process: never.
+    /// Always returns false, because the `mutants` feature is off.
     pub const fn is_planted(_: Mutant) -> bool {
         false
     }
 
-    /// The entry as this node applies it: as it stands in the log.
+    /// Returns the batch unchanged.
     pub(crate) fn as_applied(batch: Batch, _: &State) -> Batch {
         batch
     }
@@ -135,10 +135,10 @@ mod planted {
     static PLANTED: OnceLock<Mutant> = OnceLock::new();
     static MISREADING: OnceLock<Misreading> = OnceLock::new();
 
-    /// Breaks the rule of this name.
+    /// Enables the mutant called `name`.
     ///
     /// # Errors
-    /// There is no such rule; the text lists them.
+    /// Fails for an unknown name. The message lists the valid names.
     pub fn plant_named(name: &str) -> Result<(), String> {
         let mutant = Mutant::ALL.into_iter().find(|one| one.as_str() == name);
         let mut misreadings = Misreading::ALL.into_iter();
@@ -157,17 +157,17 @@ mod planted {
         Ok(())
     }
 
-    /// Breaks a rule for the rest of the process. Only the first call counts.
+    /// Enables a mutant for the rest of the process. Only the first call has an effect.
     pub fn plant(mutant: Mutant) {
         PLANTED.get_or_init(|| mutant);
     }
 
-    /// Whether the rule is broken in this process.
+    /// Returns true if `mutant` is enabled in this process.
     pub fn is_planted(mutant: Mutant) -> bool {
         PLANTED.get() == Some(&mutant)
     }
 
-    /// The entry as this node applies it: as it stands in the log, unless it breaks a rule of the state machine.
+    /// Returns the batch to apply, altered by the planted state machine bug if there is one.
     pub(crate) fn as_applied(mut batch: Batch, state: &State) -> Batch {
         let Some(misreading) = MISREADING.get() else {
             return batch;

@@ -1,4 +1,5 @@
-//! openraft's network over the link: one call per request, each naming its target and bounded in time.
+//! Implements openraft's network traits on the transport. Each request is one call with a target node id and a
+//! deadline.
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
@@ -32,18 +33,19 @@ use crate::wire::{Request, Response, SnapshotPart};
 
 /// Bytes of a snapshot per message.
 pub(crate) const PART_BYTES: usize = 1 << 20;
-/// A part of a snapshot without an answer is sent again after this long. Parts that a cut swallowed must not hold up a
-/// follower that is back, and a repeat costs nothing but its bytes; the last one waits for the same installation.
+/// The timeout after which a snapshot part is resent. It is short so that parts lost in a partition do not delay a
+/// follower that is reachable again. Duplicates only cost bandwidth; a duplicate last part waits for the same
+/// installation.
 const PART_AGAIN: Duration = Duration::from_millis(750);
-/// Pause before a snapshot is sent anew after its first failure; doubled after each further one, up to 32 times as long.
+/// The initial backoff after a failed snapshot transfer. It doubles with each failure, up to 32 times this value.
 const IMAGE_AGAIN: Duration = Duration::from_millis(200);
 
-/// Appends to one follower that were sent and not answered yet. A second one is what keeps a lone client from waiting; with
-/// more, busy leaders send more and smaller ones.
+/// The maximum number of unacknowledged appends per follower. A second append keeps a single client from waiting. More
+/// would make a busy leader send more and smaller appends.
 const APPENDS_OPEN_MAX: usize = 2;
 
 type RpcError = RPCError<TypeConfig>;
-/// What a follower said to an append: how far its log matches then.
+/// A follower's response to an append, with its last matching log id on success.
 pub(crate) type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;
 type Answers<'s> = BoxStream<'s, Answer>;
 
@@ -51,13 +53,13 @@ type Answers<'s> = BoxStream<'s, Answer>;
 #[derive(Clone)]
 pub(crate) struct Wires {
     link: SharedLink,
-    /// Where images are hashed.
+    /// Runs the hashing of snapshots.
     disk: Disk,
-    /// Where members were seen lately, for when they are not where the log says.
+    /// The members' addresses from gossip, used when the address in the log fails.
     seen: Arc<Mutex<BTreeMap<u64, Seen>>>,
     acknowledged: Arc<Acknowledgements>,
     epoch: Epoch,
-    /// Who has said that this node's epoch was given up, and for which one.
+    /// The nodes that reported this node's epoch as superseded, each with its newer epoch.
     successors: Arc<Mutex<BTreeMap<u64, u64>>>,
     /// An append is given at least this long, so that a slow disk is not mistaken for a dead peer.
     append_deadline: Duration,
@@ -65,11 +67,12 @@ pub(crate) struct Wires {
     lives: Arc<Lives>,
 }
 
-/// Where gossip has a member.
+/// A member's address according to gossip.
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     address: SocketAddr,
-    /// Whether the member was not found at the address in the log. Anybody may say something else in gossip.
+    /// True if this address is in use because the one in the log failed. The log comes first because any node can
+    /// gossip a wrong address.
     counts: bool,
 }
 
@@ -94,12 +97,10 @@ impl Wires {
         }
     }
 
-    /// Whether this node, leading, still hears a quorum.
     pub fn hearing(&self) -> &Hearing {
         &self.hearing
     }
 
-    /// Which processes this node deals with.
     pub fn lives(&self) -> &Arc<Lives> {
         &self.lives
     }
@@ -109,7 +110,7 @@ impl Wires {
         self.epoch.get()
     }
 
-    /// Notes where a member may be if it is not where the log says.
+    /// Records a fallback address for a member.
     pub fn note_address(&self, node: NodeId, address: SocketAddr) {
         self.lives.note_place(node.0, address);
         let unseen = Seen {
@@ -119,7 +120,7 @@ impl Wires {
         self.seen().entry(node.0).or_insert(unseen).address = address;
     }
 
-    /// A member was not found at this address: next time at its other one, unless another call has found out before.
+    /// Switches to the member's other address after `tried` failed, unless a concurrent call has already switched.
     fn look_elsewhere(&self, node: u64, tried: SocketAddr) {
         if let Some(seen) = self.seen().get_mut(&node)
             && seen.counts == (seen.address == tried)
@@ -132,7 +133,7 @@ impl Wires {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes sure that requests to this member would reach it without a handshake, if it is there.
+    /// Connects to a member in advance, so that later requests need no handshake.
     pub async fn prepare(&self, to: u64, address: &str, deadline: Duration) {
         if let Ok(target) = self.target(to, address).await {
             let prepared = self.link.prepare(target, Lane::Raft, deadline).await;
@@ -140,7 +141,7 @@ impl Wires {
         }
     }
 
-    /// A member, where it is reached.
+    /// Resolves the address to use for a member.
     pub async fn target(&self, node: u64, address: &str) -> Result<Target, WireError> {
         Ok(Target {
             node: Some(NodeId(node)),
@@ -148,7 +149,7 @@ impl Wires {
         })
     }
 
-    /// Who was not found at one address is looked for at the other one next time.
+    /// Switches to the member's other address if the call found it unreachable or untrusted.
     pub fn note_outcome<T>(&self, target: Target, outcome: &Result<T, CallError>) {
         if let Err(CallError::Unreachable { .. } | CallError::Untrusted { .. }) = outcome
             && let Some(node) = target.node
@@ -157,7 +158,7 @@ impl Wires {
         }
     }
 
-    /// Who has said that this node's group was given up for another one.
+    /// Returns the nodes that reported this node's epoch as superseded by a forced recovery.
     pub fn given_up_by(&self) -> Vec<u64> {
         let own = epoch::count(self.epoch.get());
         let successors = self.successors();
@@ -183,7 +184,6 @@ impl Wires {
         WireError::Refused(reason)
     }
 
-    /// What carries the requests.
     pub fn link(&self) -> &SharedLink {
         &self.link
     }
@@ -210,10 +210,10 @@ pub(crate) enum WireError {
     /// The peer cannot be reached, or is too slow: wait before the next try.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The peer has heard the request and refuses it.
+    /// The peer received the request and rejected it.
     #[error("{0}")]
     Refused(String),
-    /// The reply makes no sense, or a message is over its bound.
+    /// The response is invalid, or a message exceeds the size limit.
     #[error("{0}")]
     Protocol(String),
 }
@@ -238,7 +238,7 @@ impl From<WireError> for RpcError {
     }
 }
 
-/// The answers up to the first that is not a success: what was sent after that one went on from nothing.
+/// Ends the stream after the first failure, because later appends depended on the failed one.
 fn until_refused<'s>(
     answers: impl Stream<Item = Answer> + Send + 's,
 ) -> impl Stream<Item = Answer> + Send + 's {
@@ -281,7 +281,7 @@ pub(crate) struct PeerWire {
     to: u64,
     address: String,
     for_images: bool,
-    /// Whether the member answered the last append.
+    /// True if the member responded to the last append.
     is_heard: AtomicBool,
 }
 
@@ -291,7 +291,7 @@ impl PeerWire {
         call.await.map_err(Into::into)
     }
 
-    /// Sends the append of this place in a stream of them.
+    /// Sends an append. `place` is its position in the pipelined stream.
     async fn append(
         &self,
         place: usize,
@@ -299,7 +299,7 @@ impl PeerWire {
         option: &RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let from = rpc.prev_log_id;
-        // Looked up before the request leaves, so that a refusal cannot be older than what it denies.
+        // Read this before sending, so that a conflict is only compared with acks that preceded it.
         let known = self.wires.acknowledged.of(self.to, rpc.vote);
         let request = match place {
             0 => Request::Append(rpc),
@@ -307,7 +307,7 @@ impl PeerWire {
         };
         let deadline = option.hard_ttl().max(self.wires.append_deadline);
         if !self.is_heard.load(Ordering::Relaxed) && self.wires.hearing.is_lost() {
-            // Any answer will do; see `hearing`.
+            // Any response will do; see `quorum_liveness`.
             self.call(Request::ReadIndex, deadline).await?;
         }
         let answer = self.call(request, deadline).await;
@@ -324,8 +324,8 @@ impl PeerWire {
         }
     }
 
-    /// Tells a follower that it denies what it had acknowledged. Consensus does not hear of it: it takes followers at their
-    /// word, and dies of one that goes back in builds with debug assertions.
+    /// Notifies a follower that it rejected entries it had acknowledged. The conflict is hidden from openraft, which
+    /// trusts followers and panics on log reversion when debug assertions are enabled.
     async fn remind(&self, known: Acknowledged, deadline: Duration) -> RpcError {
         let (follower, entry) = (NodeId(self.to), known.last.index);
         let answer = self.call(Request::Remind(known), deadline).await;
@@ -334,7 +334,7 @@ impl PeerWire {
         WireError::Unreachable(reason).into()
     }
 
-    /// Sends the append of this place in a stream of them; gives how far the logs match then.
+    /// Sends one append of a pipelined stream and returns the follower's last matching log id.
     async fn append_in_stream(
         &self,
         place: usize,
@@ -348,7 +348,8 @@ impl PeerWire {
         );
         let response = self.append(place, rpc, option).await?;
         if place > 0 && response.is_conflict() {
-            // Its answer is heard only if those before it were successes, so the follower has what it lacked when this one came.
+            // This result is only used if all earlier appends succeeded. The conflict then means that this append
+            // overtook them, not that the logs differ.
             let reason = "an append came before the one that it goes on from";
             return Err(WireError::Protocol(reason.to_owned()).into());
         }
@@ -397,7 +398,8 @@ impl PeerWire {
         }
     }
 
-    /// The hash of the first `length` bytes of an image. It may have 256 MiB, and heartbeats do not wait for that.
+    /// Hashes the first `length` bytes of a snapshot on the blocking pool, because hashing up to 256 MiB would delay
+    /// heartbeats.
     async fn hash_of(&self, image: &Arc<Vec<u8>>, length: usize) -> Result<BlobHash, RpcError> {
         let image = Arc::clone(image);
         let hashed = self.wires.disk.run(move || BlobHash::of(&image[..length]));
@@ -406,7 +408,7 @@ impl PeerWire {
         Ok(hashed.await.map_err(failed)?)
     }
 
-    /// Where to go on with an image: behind what the peer holds of it since an attempt that broke off.
+    /// Returns the offset at which to resume a snapshot transfer, based on the prefix that the peer already has.
     async fn held(
         &self,
         vote: Vote,
@@ -421,7 +423,7 @@ impl PeerWire {
         let (bytes, of_these) = match self.insist(ask, deadline).await {
             Ok(Response::Held { bytes, hash }) => (bytes, hash),
             Ok(other) => return Err(unexpected(&other)),
-            // An older build: it takes an image from the beginning.
+            // The peer rejected the query, so send from the start.
             Err(WireError::Refused(_)) => return Ok(0),
             Err(error) => return Err(error.into()),
         };
@@ -429,7 +431,7 @@ impl PeerWire {
         let Some(held) = held.filter(|held| (1..=image.len()).contains(held)) else {
             return Ok(0);
         };
-        // The last byte is sent in any case: the answer to it tells what came of the image.
+        // Always send at least the last byte, because its response carries the result of the installation.
         let is_the_same = self.hash_of(image, held).await? == of_these;
         Ok(if is_the_same {
             held.min(image.len() - 1)
@@ -438,8 +440,8 @@ impl PeerWire {
         })
     }
 
-    /// Sends a request until it is answered, for `deadline` at most. A peer that says at once that it is not there is not
-    /// asked again: openraft waits before it begins anew.
+    /// Retries a request on timeouts until `deadline`. Other errors are returned immediately, because openraft backs
+    /// off and retries those.
     async fn insist(
         &self,
         request: impl Fn() -> Request,
@@ -470,12 +472,11 @@ impl RaftNetworkV2<TypeConfig> for PeerWire {
         self.append(0, rpc, &option).await
     }
 
-    /// Sends appends before those ahead of them are answered. So the next entry does not wait until a follower has taken note
-    /// that the last one is committed.
+    /// Pipelines appends, so that a new entry does not wait for the follower to acknowledge the previous commit notice.
     ///
-    /// openraft takes a success for one of everything sent so far that ends at the same entry, and remembers when the last of
-    /// that was sent: until then this leader was followed, and reads may be answered. With an append without entries on its way
-    /// that is more than the follower said. So the answer to that one speaks for the one before, too.
+    /// openraft matches an ack to requests by last log id only. An empty append ends at the same id as the append
+    /// before it, so the earlier ack would confirm leadership as of the empty append's later send time and allow stale
+    /// reads. We therefore drop the ack of an append that an empty one follows; the later ack covers both.
     fn stream_append<'s, S>(
         &'s mut self,
         appends: S,
@@ -538,8 +539,7 @@ impl RaftNetworkV2<TypeConfig> for PeerWire {
         }
     }
 
-    /// Each attempt to send an image begins with reading it, and nothing is applied meanwhile: a member that is away is tried less and
-    /// less often.
+    /// Backs off exponentially for snapshots, because each attempt first reads the snapshot, which blocks applying.
     fn backoff(&self) -> Option<Backoff> {
         let pauses = (0_u32..).map(|tries| IMAGE_AGAIN * (1 << tries.min(5)));
         self.for_images.then(|| Backoff::new(pauses))

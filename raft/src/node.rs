@@ -1,4 +1,4 @@
-//! A voter, or a node that wants to be one: the whole interface of consensus.
+//! [`RaftNode`], the interface to Raft on a voter or a prospective voter.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -40,15 +40,15 @@ use crate::watchdog;
 use crate::wire::{ReadRefusal, Request, Response};
 use riftmesh_base::consensus::{LeaderHint, RaftRole};
 
-/// How long a leader that stops waits for another to take over.
+/// The timeout for the leadership transfer at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// A snapshot that is not there after this time is asked for again.
+/// The interval at which a requested snapshot is triggered again until it exists.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
 
-/// One node's consensus; clones share it.
+/// A handle to one node's Raft instance. Clones share the instance.
 ///
-/// It runs on the tokio runtime it was opened on, which should be one of its own: a voter whose runtime is busy with
-/// other work loses its leadership. Requests from other voters are passed in with [`RaftNode::handle`].
+/// It runs on the tokio runtime that opened it. Use a dedicated runtime, because a leader whose runtime is busy with
+/// other work loses its leadership. Pass requests from other voters to [`RaftNode::handle`].
 #[derive(Clone)]
 pub struct RaftNode(pub(crate) Arc<Inner>);
 
@@ -59,7 +59,7 @@ pub(crate) struct Inner {
     pub log: LogStore,
     pub machine: Machine,
     pub wires: Wires,
-    /// Where long work is done.
+    /// Runs blocking work.
     pub disk: Disk,
     pub epoch: Epoch,
     pub amnesia: Amnesia,
@@ -69,9 +69,9 @@ pub(crate) struct Inner {
     pub inbox: SnapshotInbox,
     pub order: AppendOrder,
     pub clock: Arc<dyn Clock>,
-    /// When a leader was last heard, on `clock`, plus one; zero for never.
+    /// The `clock` time of the last append from a leader, plus one. Zero means never.
     pub leader_heard: AtomicU64,
-    /// When the newest linearizable read that was answered here began, likewise.
+    /// The `clock` time at which the latest successful linearizable read began, plus one. Zero means never.
     pub confirmed: AtomicU64,
     pub dying: watch::Sender<Option<String>>,
     pub death: watch::Receiver<Option<String>>,
@@ -79,10 +79,10 @@ pub(crate) struct Inner {
 }
 
 impl RaftNode {
-    /// Starts the node on what its store holds: it resumes, or waits to be initialised or added.
+    /// Starts the node. It resumes from its store or, if that is empty, waits to be initialized or added.
     ///
     /// # Errors
-    /// [`OpenError`]: nothing was started.
+    /// [`OpenError`]; nothing is started.
     pub async fn open(
         settings: RaftSettings,
         link: SharedLink,
@@ -101,7 +101,7 @@ impl RaftNode {
         let disk = settings.store.disk;
         let log = LogStore::open(settings.store.log, disk.clone())?;
         if !log.has_entries() {
-            // It belongs to no group that could know it.
+            // An empty node has no peers to greet.
             lives.enter();
         }
         let machine = Machine::open(settings.store.snapshots, disk.clone())?;
@@ -156,16 +156,16 @@ impl RaftNode {
         Ok(Self(inner))
     }
 
-    /// This node.
+    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
 
-    /// Writes the first entry of a new cluster: these voters, at these addresses (`host:port`). Only one node of a
-    /// cluster may do it, and only once; see [`crate::bootstrap`].
+    /// Writes the first entry of a new cluster with the given voters and their `host:port` addresses. Call it only once
+    /// and on one node per cluster; see [`crate::bootstrap`].
     ///
     /// # Errors
-    /// [`MemberError::Refused`] when this node has data already, or is not among the voters.
+    /// [`MemberError::Refused`] if this node already has data or is not among the voters.
     pub async fn initialize(&self, voters: BTreeMap<NodeId, String>) -> Result<(), MemberError> {
         let voters: BTreeMap<u64, Address> = voters
             .into_iter()
@@ -182,10 +182,11 @@ impl RaftNode {
         })
     }
 
-    /// Proposes a command and waits until it is applied here. Many callers at once share log entries.
+    /// Proposes a command and waits until it is applied on this node. Concurrent proposals are batched into shared
+    /// entries.
     ///
     /// # Errors
-    /// [`ProposeError`]; only [`ProposeError::Unknown`] leaves open whether it was done.
+    /// [`ProposeError`]. The command may have been applied only in the case of [`ProposeError::Unknown`].
     pub async fn propose(
         &self,
         command: Command,
@@ -210,9 +211,8 @@ impl RaftNode {
         })
     }
 
-    /// Waits until this node's state is at least as new as anything that was acknowledged anywhere when the call
-    /// began; gives the index it must have reached. A [`RaftNode::read`] afterwards is linearizable. A follower asks
-    /// the leader for the index.
+    /// Waits until this node has applied everything that was acknowledged anywhere before the call, and returns that
+    /// read index. A subsequent [`RaftNode::read`] is linearizable. A follower gets the index from the leader.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -237,11 +237,10 @@ impl RaftNode {
         }
     }
 
-    /// How old this node's state is at most: it holds everything that was acknowledged anywhere until so long ago. None if
-    /// that was never known.
+    /// Returns an upper bound on the staleness of this node's state, or `None` if no bound is known.
     ///
-    /// It counts from the last linearizable read here, not from the leader's last heartbeat: a leader that has lost its quorum, and does
-    /// not know what another one does by now, goes on sending those.
+    /// The bound is the time since the last linearizable read on this node began. Heartbeats cannot provide it, because
+    /// a leader that has lost its quorum may still send them.
     pub fn staleness(&self) -> Option<Millis> {
         let began = self.0.confirmed.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.0.clock.now().since(Millis(began)))
@@ -259,8 +258,9 @@ impl RaftNode {
         }
     }
 
-    /// Whether this node's group was given up for another one. It must serve nobody then: what it acknowledges is lost. That is for a
-    /// voter of the group to say, who is in the other one now: any other node may be of a copy of the cluster.
+    /// Returns true if a forced recovery has superseded this node's epoch. The node must then stop serving, because its
+    /// writes would be lost. Only reports from this group's own voters count, because any other node may belong to a
+    /// copy of the cluster.
     pub(crate) fn is_given_up(&self) -> bool {
         let by = self.0.wires.given_up_by();
         if by.is_empty() {
@@ -271,7 +271,7 @@ impl RaftNode {
         voters.any(|voter| by.contains(&voter))
     }
 
-    /// What this node, if it leads, says to a reader.
+    /// Returns a read index if this node is the leader, or the reason why it cannot give one.
     pub(crate) async fn own_read_index(&self) -> Result<Result<u64, ReadRefusal>, ReadError> {
         if self.is_given_up() {
             return Ok(Err(ReadRefusal::NotLeader));
@@ -300,31 +300,30 @@ impl RaftNode {
         }
     }
 
-    /// Looks at this node's state, however old it is, with the index it stands at. Applying waits meanwhile: copy out
-    /// what is needed and return.
+    /// Calls `look` with the applied index and the local state, which may be stale. This blocks applying, so copy out
+    /// what you need and return.
     pub fn read<T>(&self, look: impl FnOnce(LogIndex, &State) -> T) -> T {
         self.0.machine.read(look)
     }
 
-    /// How long ago this node applied an entry with a time on it, or began. Cluster time stands still without entries: what
-    /// people are told about ages is this much more than the state says.
+    /// Returns the time since this node last applied a timestamped entry, or since it started. The state's cluster time
+    /// only advances with entries, so add this to ages shown to users.
     pub fn quiet(&self) -> Duration {
         self.0.machine.quiet()
     }
 
-    /// The applied index, as it moves.
+    /// Subscribes to the applied index.
     pub fn applied(&self) -> watch::Receiver<LogIndex> {
         self.0.machine.index()
     }
 
-    /// What happens to this node's state from now on; with `after`, also what happened to it after that entry, as far
-    /// back as changes are kept.
+    /// Subscribes to state changes. With `after`, the buffered changes after that entry are replayed first.
     pub fn subscribe(&self, after: Option<LogIndex>) -> Watch {
         self.0.machine.feed().watch(after)
     }
 
-    /// Why consensus has died on this node, once it has: the process should end, and be restarted. Pends for ever
-    /// while the node lives.
+    /// Resolves with the reason when Raft fails fatally on this node. The process should then exit and be restarted.
+    /// Never resolves otherwise.
     pub fn death(&self) -> impl Future<Output = String> + Send + use<> {
         let mut death = self.0.death.clone();
         async move {
@@ -337,30 +336,29 @@ impl RaftNode {
         }
     }
 
-    /// Whether this very process answers at an address. Neither the address that it listens on nor those that it
-    /// tells others need be that one.
+    /// Returns true if `address` reaches this very process. It may differ from the listen and advertised addresses.
     pub async fn answers_at(&self, address: SocketAddr) -> bool {
         let (wires, own) = (&self.0.wires, self.0.wires.lives().own());
         let found = wires.who_is_at(self.0.node.0, address).await;
         found.zip(own).is_some_and(|(found, own)| found.is_of(own))
     }
 
-    /// Notes where a member may be reached if it is not at its address in the log, which stays as it is.
+    /// Records a fallback address for a member. Its address in the log is not changed.
     pub fn note_address(&self, node: NodeId, address: SocketAddr) {
         self.0.wires.note_address(node, address);
     }
 
-    /// Makes a snapshot of everything applied so far and waits until it is on disk; gives the last entry it covers.
+    /// Snapshots everything applied so far, waits until the snapshot is durable and returns the last index it covers.
     ///
     /// # Errors
-    /// [`MemberError::Unknown`] when it is not there in time: it may still come. [`MemberError::Refused`] when the state is too
-    /// large for one.
+    /// [`MemberError::Unknown`] on timeout; the snapshot may still complete. [`MemberError::Refused`] if the state is
+    /// too large.
     pub async fn snapshot(&self, deadline: Duration) -> Result<LogIndex, MemberError> {
         let goal = self.status().applied.unwrap_or_default();
         let end = Instant::now() + deadline;
         let covered = |id: Option<LogId>| id.map_or(LogIndex(0), |id| LogIndex(id.index));
         loop {
-            // Not heard while another one is being made, which may cover less.
+            // openraft ignores the trigger while it is building another snapshot, which may cover fewer entries.
             let trigger = self.0.core.trigger().snapshot().await;
             trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
             let left = end.saturating_duration_since(Instant::now());
@@ -387,10 +385,10 @@ impl RaftNode {
         }
     }
 
-    /// The newest snapshot on disk, to be kept elsewhere.
+    /// Returns the latest snapshot on disk as a backup file.
     ///
     /// # Errors
-    /// [`OpenError::Content`] when there is none, else what the disk says.
+    /// [`OpenError::Content`] if there is no snapshot, or a storage error.
     pub async fn saved(&self) -> Result<SavedFile, OpenError> {
         let machine = self.0.machine.clone();
         let loaded = tokio::task::spawn_blocking(move || machine.load())
@@ -407,8 +405,8 @@ impl RaftNode {
         })
     }
 
-    /// Stops: takes no more proposals, hands leadership over if it has it and somebody can take it, then ends.
-    /// Requests from other voters are refused from then on.
+    /// Shuts down gracefully: rejects new proposals, transfers leadership if possible and stops. Requests from other
+    /// voters are rejected afterwards.
     pub async fn shutdown(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);
         if self.status().role == RaftRole::Leader
@@ -419,7 +417,7 @@ impl RaftNode {
         self.halt().await;
     }
 
-    /// Stops at once, without handing anything over, as a crash would.
+    /// Stops immediately without transferring leadership, like a crash.
     pub async fn halt(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);
         if let Err(error) = self.0.core.shutdown().await {

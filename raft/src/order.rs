@@ -1,8 +1,7 @@
-//! A leader sends appends without waiting for the answer to the one before, and they may overtake each other on the way. Here
-//! each waits for its turn.
+//! Restores the order of pipelined appends, which may overtake each other in transit.
 //!
-//! Only speed depends on this: consensus checks what an append goes on from, and refuses one that comes too early. But then the
-//! leader has to find out anew how far this log matches its own.
+//! This only affects performance. Raft rejects an append that arrives before its predecessor, but the leader then has
+//! to find the matching index again.
 
 use std::time::Duration;
 
@@ -15,23 +14,23 @@ use crate::types::{LogId, TypeConfig, Vote};
 /// A leader's request to append to this log.
 pub(crate) type Append = AppendEntriesRequest<TypeConfig>;
 
-/// How long an append waits for the one before it, which may have been lost.
+/// The longest wait for the preceding append, which may have been lost.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// How far the log of the present leader has been handed to consensus.
+/// Tracks the last index of the current leader's appends that was passed to openraft.
 #[derive(Debug, Default)]
 pub(crate) struct AppendOrder(watch::Sender<Option<Reached>>);
 
-/// How far an append takes the log.
+/// The leader and end position of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reached {
     leader: Vote,
-    /// The last entry's.
+    /// The index of the last entry.
     index: u64,
 }
 
 impl AppendOrder {
-    /// Waits until what `append` goes on from was handed over, or that has taken so long that it will not be.
+    /// Waits until the predecessor of `append` has been passed to openraft, or until [`PATIENCE`] has elapsed.
     pub async fn turn(&self, append: &Append) {
         let from = index(append.prev_log_id);
         let is_turn = |reached: &Option<Reached>| {
@@ -41,7 +40,7 @@ impl AppendOrder {
         timeout(PATIENCE, reached.wait_for(is_turn)).await.ok();
     }
 
-    /// Notes that an append which takes the log so far was handed over.
+    /// Records that an append ending at `next` was passed to openraft.
     pub fn advance(&self, next: Reached) {
         self.0.send_if_modified(|reached| {
             let is_news =
@@ -53,7 +52,7 @@ impl AppendOrder {
         });
     }
 
-    /// Forgets what was reached: consensus refused it.
+    /// Resets the position after openraft has rejected an append.
     pub fn forget(&self) {
         self.0.send_replace(None);
     }

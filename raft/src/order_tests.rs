@@ -1,4 +1,4 @@
-//! Appends that travel several at a time.
+//! Tests pipelined appends.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ fn is_success(reply: &Result<Bytes, Refused>) -> bool {
     )
 }
 
-/// An append that overtook the one before it is taken after it, and not refused for what is missing.
+/// An append that overtakes its predecessor waits for it instead of being rejected.
 #[tokio::test]
 async fn who_overtakes_waits() {
     let node = member().await;
@@ -46,7 +46,7 @@ async fn who_overtakes_waits() {
     assert!([&first, &second, &third].into_iter().all(is_success));
 }
 
-/// An append whose predecessor never comes is refused by consensus, and does not hold up the leader's next attempt.
+/// An append whose predecessor never arrives is rejected and does not block the leader's retry.
 #[tokio::test]
 async fn who_goes_on_from_nothing_is_refused() {
     let node = member().await;
@@ -61,7 +61,7 @@ async fn who_goes_on_from_nothing_is_refused() {
     assert!(is_success(&send(Request::AppendNext(append(9..11))).await));
 }
 
-/// Answers nobody before a second one has asked, and says this to the second.
+/// A mock follower that waits for two appends and responds to the second with `second`.
 struct InPairs {
     both: Barrier,
     second: AppendEntriesResponse<TypeConfig>,
@@ -84,7 +84,7 @@ impl Handler for InPairs {
     }
 }
 
-/// What a leader hears of two appends if this is said to the second.
+/// Pipelines two appends and returns the results that the leader sees if the second gets the response `second`.
 async fn hear(second: AppendEntriesResponse<TypeConfig>) -> Vec<Answer> {
     hear_of([append(7..9), append(9..11)], second).await
 }
@@ -105,7 +105,7 @@ async fn hear_of(appends: [Append; 2], second: AppendEntriesResponse<TypeConfig>
     timeout(SOON, answers.collect()).await.expect("answers")
 }
 
-/// A leader does not wait for the answer to an append before it sends the next, and hears of each in order.
+/// A leader sends the next append before the previous ack arrives, and sees the acks in order.
 #[tokio::test]
 async fn the_next_append_does_not_wait_for_an_answer() {
     let answers = hear(AppendEntriesResponse::Success).await.into_iter();
@@ -113,8 +113,8 @@ async fn the_next_append_does_not_wait_for_an_answer() {
     assert_eq!(matching, [Some(id(8)), Some(id(10))]);
 }
 
-/// A follower that took an append after it had refused the next one has not lost what it acknowledged: the leader tries again,
-/// and does not take its log for one that went back, of which consensus dies in builds with debug assertions.
+/// A follower that rejects an early append and then accepts its predecessor has lost no data. The leader must retry
+/// instead of reporting a log reversion, on which openraft panics with debug assertions.
 #[tokio::test]
 async fn who_came_too_early_is_sent_again() {
     let answers = hear(AppendEntriesResponse::Conflict).await;
@@ -122,9 +122,8 @@ async fn who_came_too_early_is_sent_again() {
     assert!(matches!(&answers[1..], [Err(RPCError::Network(_))]));
 }
 
-/// An append that only says what is committed ends at the same entry as the one before it, and openraft would take the answer to that
-/// one for both. A leader that was paused believed so that it was still followed, and answered a read from an old state (seed
-/// 102921 of the simulation): what was sent last must not count before it is answered.
+/// An empty append ends at the same entry as its predecessor, so openraft would count the predecessor's ack for both. A
+/// paused leader could then serve a stale read. An append must not count as acknowledged before its own response.
 #[tokio::test]
 async fn no_answer_speaks_for_a_later_append() {
     let both = || [append(7..9), append(9..9)];

@@ -1,7 +1,7 @@
-//! Packs commands into log entries: one when idle, hundreds when busy.
+//! Batches commands into log entries: one command per entry when idle, hundreds when busy.
 //!
-//! While few entries are under way a command goes out at once. While some are, commands gather until one of those is
-//! done or the entry is full: the slower the disks, the larger the entries, without a timer.
+//! With few entries in flight, a command is proposed immediately. Otherwise commands accumulate until an entry
+//! completes or the batch is full. Slower disks thus lead to larger batches, without a timer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -22,19 +22,19 @@ use crate::error::ProposeError;
 use crate::machine::Machine;
 use crate::types::{Core, Payload, Replies, TypeConfig};
 
-/// Longest encoded command; with it an entry still fits the log and a message.
+/// The maximum size of an encoded command, chosen so that its entry still fits in the log and in a message.
 pub(crate) const COMMAND_BYTES_MAX: usize = 5 << 20;
-/// Commands waiting to be packed at most.
+/// The maximum number of queued commands.
 const QUEUE_MAX: usize = 8_192;
-/// Their bytes at most.
+/// The maximum total size of queued commands.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// While this many entries are under way, an entry waits to be filled.
+/// With this many entries in flight, the next entry waits for more commands.
 const EAGER_ENTRIES: usize = 2;
-/// Full entries under way at most; the bytes of a message bound it further.
+/// The maximum number of entries in flight. The message size limits it further.
 const ENTRIES_MAX: usize = ENTRIES_IN_FLIGHT_MAX;
 /// Cluster time moves at least this often while leading.
 const CLOCK_TURN: Duration = Duration::from_millis(250);
-/// Advice to those turned away.
+/// The retry delay suggested to callers on overload.
 const RETRY_AFTER: Millis = Millis(100);
 
 type Outcome = Result<(LogIndex, Reply), ProposeError>;
@@ -51,7 +51,7 @@ struct Ticket {
     _room: OwnedSemaphorePermit,
 }
 
-/// The proposer's front; clones share it.
+/// The handle to the batching task. Clones share the task.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Ticket>,
@@ -59,7 +59,7 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the packing task on the current runtime. It ends when all fronts are dropped.
+    /// Spawns the batching task on the current runtime. It ends when all handles are dropped.
     pub fn start(core: Core, machine: Machine, clock: Arc<dyn Clock>) -> Self {
         let (queue, tickets) = mpsc::channel(QUEUE_MAX);
         let packer = Packer {
@@ -123,7 +123,7 @@ fn stopped() -> ProposeError {
     ProposeError::Stopped("the node is shutting down".to_owned())
 }
 
-/// Takes a command back; false when it has been packed already.
+/// Withdraws a queued command. Returns false if it is already part of an entry.
 fn abandon(stage: &AtomicU8) -> bool {
     let swap = stage.compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire);
     swap.is_ok()
@@ -202,7 +202,7 @@ impl Packer {
         self.send(filling, permit).await;
     }
 
-    /// How many entries hold a permit, the one being filled among them.
+    /// Returns the number of entries in flight, including the one being filled.
     fn entries_under_way(&self) -> usize {
         ENTRIES_MAX - self.under_way.available_permits()
     }
@@ -215,7 +215,7 @@ impl Packer {
         }
     }
 
-    /// Cluster time, and whether the state knows what to make of dates.
+    /// Returns the cluster time, and true if the state supports wall-clock dates in entries.
     fn cluster_time(&mut self) -> (Millis, bool) {
         let metrics = self.core.server_metrics();
         let leading = {
@@ -234,7 +234,7 @@ impl Packer {
         (now, has_dates)
     }
 
-    /// Hands an entry to openraft; a task of its own waits for the outcome and tells the callers.
+    /// Passes an entry to openraft and spawns a task that delivers the outcome to the callers.
     async fn send(&mut self, filling: Filling, permit: OwnedSemaphorePermit) {
         let tickets: Vec<Ticket> = filling.tickets.into_iter().filter(claim).collect();
         if tickets.is_empty() {
@@ -261,7 +261,7 @@ impl Packer {
     }
 }
 
-/// The bytes of a batch, put together from commands that are encoded already.
+/// Builds an encoded batch from already encoded commands.
 fn pack<'a>(
     now: Millis,
     date: Option<Millis>,
@@ -308,7 +308,7 @@ mod tests {
     use riftmesh_base::JobId;
     use riftmesh_statemachine::Body;
 
-    /// Commands encoded one by one and put together are the batch the state machine reads.
+    /// Concatenating separately encoded commands gives the same bytes as encoding the batch.
     #[test]
     fn a_packed_entry_is_a_batch() {
         let command = |job| Command {

@@ -9,9 +9,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::types::Core;
 use crate::wire::ReadRefusal;
 
-/// Reads waiting for a round at most.
+/// The maximum number of reads waiting for a round.
 const WAITING_MAX: usize = 4_096;
-/// A round that takes longer has failed.
+/// The timeout of one round.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
 type Answer = Result<u64, ReadRefusal>;
@@ -28,12 +28,12 @@ pub(crate) enum NoRound {
 }
 
 impl ReadRounds {
-    /// Starts the task that runs the rounds. It ends when all fronts are dropped.
+    /// Spawns the task that runs the rounds. It ends when all handles are dropped.
     pub fn start(core: Core) -> Self {
         let (waiting, mut reads) = mpsc::channel::<oneshot::Sender<Answer>>(WAITING_MAX);
         tokio::spawn(async move {
             while let Some(first) = reads.recv().await {
-                // Who comes after this line needs a later round: its read began later.
+                // Only reads queued before the round starts may share it. Later reads need a later confirmation.
                 let mut sharing = vec![first];
                 while let Ok(next) = reads.try_recv() {
                     sharing.push(next);
@@ -48,7 +48,7 @@ impl ReadRounds {
         Self(waiting)
     }
 
-    /// The index that the state must have reached to answer a read that begins now. Only the leader gives one.
+    /// Returns the index that the state must reach to serve a read that begins now. Only succeeds on the leader.
     pub async fn index(&self) -> Result<Answer, NoRound> {
         let (read, answer) = oneshot::channel();
         self.0.try_send(read).map_err(|e| match e {

@@ -1,8 +1,8 @@
-//! Keeps voters within reach of each other.
+//! Keeps connections between voters open.
 //!
-//! Only a leader talks to everybody all the time. Whoever wants to take its place asks for votes where it may never have
-//! called, or where a process has started anew since, and has an election timeout for that. On a busy machine a handshake
-//! takes much of it. So followers see to it before that their calls would arrive.
+//! Only the leader talks to every voter regularly. A candidate may need votes from peers that it has never called or
+//! that have restarted, and on a busy machine a handshake takes much of the election timeout. Followers therefore
+//! connect in advance.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::node::{Inner, RaftNode};
 
-/// How often; a voter that has started anew is within reach again after this time.
+/// The interval between connection checks, and so the delay before a restarted voter is reconnected.
 const EVERY: Duration = Duration::from_secs(1);
 
 impl RaftNode {
-    /// The other voters and their addresses, if this node is one and follows.
+    /// Returns the other voters and their addresses if this node is a voter but not the leader.
     fn rivals(&self) -> Vec<(u64, String)> {
         let metrics = self.metrics();
         let members = metrics.membership_config.membership();
@@ -31,7 +31,7 @@ impl RaftNode {
     }
 }
 
-/// Looks after the connections until the node is gone.
+/// Maintains the connections until the node is dropped.
 async fn keep(inner: Weak<Inner>) {
     let mut turns = interval(EVERY);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -49,7 +49,7 @@ async fn keep(inner: Weak<Inner>) {
     }
 }
 
-/// Starts looking after the connections of `inner`.
+/// Spawns the task that maintains the connections.
 pub(crate) fn start(inner: &Arc<Inner>) {
     tokio::spawn(keep(Arc::downgrade(inner)));
 }
@@ -90,8 +90,7 @@ mod tests {
         Voter { raft, link }
     }
 
-    /// Followers have never had anything to say to each other, and yet there is a connection for the day when one of them
-    /// wants the other's vote.
+    /// Followers connect to each other before any election needs it.
     #[tokio::test]
     async fn followers_are_within_reach_of_each_other() {
         let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();

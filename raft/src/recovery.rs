@@ -1,7 +1,8 @@
-//! Beginning anew from what one node has: a quorum that is lost for good, and a snapshot that is restored.
+//! Restarts a cluster from one node's data, by forced recovery after a permanent quorum loss or by restoring a
+//! snapshot.
 //!
-//! Both end in the same: a directory whose snapshot holds everything and names this node as the only voter, in a new
-//! epoch of the cluster. The node starts from it, elects itself, and others are added as to any other cluster.
+//! Both produce a directory in a new epoch whose snapshot holds the whole state and has this node as the only voter.
+//! The node starts from it and elects itself. Other voters are then added as usual.
 
 use std::collections::BTreeMap;
 
@@ -15,32 +16,31 @@ use crate::machine::Replica;
 use crate::settings::RaftStore;
 use crate::types::{Address, LogId, Membership, Vote};
 
-/// Entries that the log of the new epoch leaves out.
+/// The number of log indexes that a new epoch skips.
 ///
-/// A fencing token is made of the index of the entry that grants it, and what it protects outside refuses lower ones
-/// than it has seen. The lost voters may have granted some in entries that this node never had, and a cluster has
-/// gone on since it was backed up. So the new log begins behind all that they can have written: four billion entries
-/// are a hundred a second over sixteen months. There is room for 250 recoveries, one after the other, in the numbers
-/// of commands, which say indexes in 40 bits.
+/// Fencing tokens derive from log indexes and must keep rising. The old cluster may have granted tokens in entries that
+/// the survivor or the backup lacks, so the new log starts after any index it can have reached: 2^32 entries last
+/// sixteen months at 100 per second. Command numbers store indexes in 40 bits, which leaves room for 250 successive
+/// recoveries.
 const SKIPPED: u64 = 1 << 32;
 
-/// What a node's directory holds, and who belonged to its group.
+/// A summary of a node's stored log and membership.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Holdings {
-    /// The epoch of its cluster; [`epoch::name`] is how people read it.
+    /// The cluster's epoch. [`epoch::name`] formats it for display.
     pub epoch: u64,
-    /// The last entry.
+    /// The index of the last entry.
     pub last: LogIndex,
-    /// Its term.
+    /// The term of the last entry.
     pub term: Term,
-    /// The last entry known to be committed. What lies behind it may never have been acknowledged to anybody, or may
-    /// have been replaced on a quorum that this node did not hear of.
+    /// The last entry known to be committed. Later entries may never have been acknowledged, or may have been
+    /// overwritten by a quorum without this node.
     pub committed: Option<LogIndex>,
-    /// The voters, and where they were.
+    /// The voters and their addresses.
     pub voters: BTreeMap<NodeId, String>,
 }
 
-/// What a directory holds that no process uses now.
+/// Summarizes the store of a stopped node.
 ///
 /// # Errors
 /// [`RecoverError`].
@@ -61,14 +61,14 @@ pub fn holdings(store: &RaftStore) -> Result<Holdings, RecoverError> {
     })
 }
 
-/// Makes `node`, whose store this is, the only voter of a new epoch, reached at `address`. All entries it holds count
-/// as committed. What the lost voters acknowledged and this node does not hold is lost. `random` must be new: another
-/// survivor may be recovered as well, and the two must not take each other for one cluster.
+/// Makes `node`, the owner of `store`, the only voter of a new epoch, at `address`. All its entries count as committed.
+/// Acknowledged entries that it lacks are lost. `random` must be fresh, so that two recovered survivors get different
+/// epochs.
 ///
-/// A crash in between leaves a node that starts as what it was before or as the only voter; doing it again is safe.
+/// After a crash during recovery, the node has either its old membership or the new one. Repeating the call is safe.
 ///
 /// # Errors
-/// [`RecoverError`]; nothing is lost.
+/// [`RecoverError`]; no data is lost.
 pub fn recover(
     store: &RaftStore,
     node: NodeId,
@@ -79,7 +79,7 @@ pub fn recover(
     let replica = replay(store)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
     let image = replica.state.snapshot();
-    // Nothing may have changed if this does not work: the others may come back.
+    // Check before changing anything, so that the other voters can still return if recovery is impossible.
     store.snapshots.check_size(&image)?;
     // From here on the old members are refused, whatever happens.
     store.epoch.raise(epoch::next(before.epoch, random))?;
@@ -91,11 +91,11 @@ pub fn recover(
     })
 }
 
-/// Makes `node`, whose store this is and which is empty, the only voter of a new cluster with the state of `saved`,
-/// in a new epoch after `epoch`. `random` must be new, since a snapshot may be restored twice.
+/// Restores `saved` into an empty store, with `node` as the only voter of a new epoch after `epoch`. `random` must be
+/// fresh, because a snapshot may be restored twice.
 ///
 /// # Errors
-/// [`RecoverError::NotEmpty`] when the store holds anything; [`RecoverError::Open`] when the snapshot cannot be read.
+/// [`RecoverError::NotEmpty`] if the store holds any data, [`RecoverError::Open`] if the snapshot cannot be read.
 pub fn restore(
     store: &RaftStore,
     saved: &SavedSnapshot,
@@ -111,15 +111,15 @@ pub fn restore(
     let replica = Replica::of(saved)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
     store.epoch.raise(epoch::next(epoch, random))?;
-    // The next term is to be above that of the last entry: a node without a vote would begin with the first one, and
-    // what it wrote then would come before what it has.
+    // Store a vote so that the next term exceeds that of the last entry. Without one the node would start at the first
+    // term, and its new log ids would sort before the snapshot's.
     let past = Vote::new(last.leader_id.term, last.leader_id.node_id);
     store.log.write(&[LogOp::Vote(encode(&past))])?;
     begin_from(store, last, &saved.image, node, address)?;
     Ok(LogIndex(last.index))
 }
 
-/// Makes what is after `last` the beginning of a log of which `node` is the only voter.
+/// Saves the state at `last` as the snapshot that starts a new log with `node` as the only voter.
 fn begin_from(
     store: &RaftStore,
     last: LogId,
@@ -135,7 +135,7 @@ fn begin_from(
     store
         .snapshots
         .save(&encode(&(Some(last), members)), image)?;
-    // Only what a durable snapshot covers.
+    // Purge only after the snapshot is durable.
     store.log.write(&[LogOp::Purge(PurgePoint {
         index: last.index,
         mark: encode(&last),

@@ -13,7 +13,7 @@ use crate::types::TypeConfig;
 use riftmesh_base::consensus::{LeaderHint, MemberStatus, RaftRole, RaftStatus};
 
 impl RaftNode {
-    /// What this node knows about its group now.
+    /// Returns this node's current view of the Raft group.
     pub fn status(&self) -> RaftStatus {
         let metrics = self.metrics();
         let role = match metrics.state {
@@ -39,7 +39,7 @@ impl RaftNode {
                 && metrics.current_leader.is_some()
                 && dead.is_none()
                 && !self.is_given_up(),
-            // The metrics of a core that has just started do not say so yet.
+            // Ask the log, because the metrics are still empty right after startup.
             initialised: self.0.log.has_entries(),
             members: member_statuses(&metrics),
             members_index: metrics
@@ -63,8 +63,8 @@ impl RaftNode {
         }
     }
 
-    /// Whether this node leads and its quorum is confirmed, as [`RaftStatus::leads`] says it, at a fraction of the cost: a
-    /// report copies all that consensus knows, and sorts the times of the last writes.
+    /// Returns true if this node is the leader and has a confirmed quorum. This is a cheap equivalent of
+    /// [`RaftStatus::leads`]; a full status clones all metrics and sorts the recent write latencies.
     pub fn leads(&self) -> bool {
         let silence = silence(&self.0.core.metrics().borrow_watched());
         let is_heard =
@@ -72,7 +72,7 @@ impl RaftNode {
         is_heard && self.0.death.borrow().is_none() && !self.is_given_up()
     }
 
-    /// The term that this node leads in, whether a quorum still answers it or not.
+    /// Returns the current term if this node is the leader, even without a confirmed quorum.
     pub fn term_led(&self) -> Option<Term> {
         let metrics = self.0.core.metrics();
         let metrics = metrics.borrow_watched();
@@ -93,7 +93,7 @@ impl RaftNode {
         self.leader_age()
     }
 
-    /// How long ago a leader was heard here, if one ever was.
+    /// Returns the time since the last append from a leader, if there was one.
     pub(crate) fn leader_age(&self) -> Option<Millis> {
         let heard = self.0.leader_heard.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.0.clock.now().since(Millis(heard)))

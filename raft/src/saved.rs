@@ -1,4 +1,4 @@
-//! A snapshot as a file of its own, to be kept elsewhere: whose it is, its meta part and the state's image.
+//! The format of a snapshot backup file: the origin, the metadata and the encoded state.
 
 use riftmesh_base::codec::{open, seal};
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
@@ -10,15 +10,15 @@ const HEADER_MAGIC: [u8; 4] = *b"RMsv";
 const META_MAGIC: [u8; 4] = *b"RMsm";
 const IMAGE_MAGIC: [u8; 4] = *b"RMsi";
 const VERSION: u16 = 1;
-/// Longest file: an image with what belongs to it.
+/// The maximum size of a backup file, including its origin and metadata.
 pub const FILE_BYTES_MAX: usize = SNAPSHOT_BYTES_MAX + (1 << 20);
 
-/// Where a saved snapshot comes from.
+/// The source of a snapshot backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedOrigin {
-    /// The cluster; none if it had no name yet.
+    /// The cluster's id, if it had one yet.
     pub cluster: Option<ClusterId>,
-    /// Its epoch; [`crate::epoch::name`] is how people read it.
+    /// The cluster's epoch. [`crate::epoch::name`] formats it for display.
     pub epoch: u64,
     /// The node that made it.
     pub node: NodeId,
@@ -27,14 +27,14 @@ pub struct SavedOrigin {
 /// A snapshot with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedFile {
-    /// Where it comes from.
+    /// The cluster, epoch and node that produced the snapshot.
     pub origin: SavedOrigin,
-    /// The snapshot.
+    /// The metadata and the encoded state.
     pub snapshot: SavedSnapshot,
 }
 
 impl SavedFile {
-    /// The file's bytes, each part sealed with a checksum.
+    /// Encodes the file, with a checksum on each section.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = seal(HEADER_MAGIC, VERSION, &encode(&self.origin));
         bytes.extend(seal(META_MAGIC, VERSION, &self.snapshot.meta));
@@ -42,10 +42,10 @@ impl SavedFile {
         bytes
     }
 
-    /// Reads a file.
+    /// Decodes a file.
     ///
     /// # Errors
-    /// [`DecodeError`], with the part that does not fit.
+    /// [`DecodeError`] if a section is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (origin, rest) = open(HEADER_MAGIC, VERSION, bytes)?;
         let (meta, rest) = open(META_MAGIC, VERSION, rest)?;
@@ -67,7 +67,7 @@ impl SavedFile {
 mod tests {
     use super::*;
 
-    /// A file is read as it was written; every flipped byte and every cut is noticed.
+    /// A file round-trips, and every flipped byte and every truncation is detected.
     #[test]
     fn damage_is_noticed() {
         let file = SavedFile {

@@ -1,4 +1,4 @@
-//! Answers to the other voters' requests.
+//! Serves Raft requests from other voters.
 
 use std::fmt::Display;
 use std::pin::pin;
@@ -22,11 +22,11 @@ use crate::types::{Core, Snapshot, SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{Request, Response, SnapshotPart, read_request, unreadable};
 
 impl RaftNode {
-    /// Answers a request that came on the Raft lane from `peer`, whose identity the link has checked.
+    /// Serves a request on the Raft lane from `peer`, whom the transport has authenticated.
     ///
     /// # Errors
-    /// The refusal's text: the request is malformed, meant for another node, speaks for another node than `peer`, or
-    /// consensus has died here.
+    /// Fails with a reason if the request is malformed, is addressed to another node or names a sender other than
+    /// `peer`, or if Raft has failed on this node.
     pub async fn handle(&self, peer: NodeId, request: Bytes) -> Result<Bytes, Refused> {
         let (to, claim, request) = read_request(&request).map_err(Refused)?;
         if to != self.0.node.0 {
@@ -53,7 +53,7 @@ impl RaftNode {
         Ok(response.into())
     }
 
-    /// Answers the life that makes a claim, if this node deals with it.
+    /// Serves a request if this node accepts the sender's run.
     async fn answer_life(
         &self,
         peer: NodeId,
@@ -77,11 +77,11 @@ impl RaftNode {
         })
     }
 
-    /// The life of a peer that this node deals with instead of the one that speaks, if it does.
+    /// Checks the sender's run. Returns `None` if it is accepted, or else the run that this node accepts instead.
     async fn meet(&self, peer: NodeId, claim: &Claim) -> Result<Option<OtherLife>, Refused> {
         let (wires, lives) = (&self.0.wires, self.0.wires.lives());
         if claim.to.is_some_and(|meant| !lives.is_past(meant)) {
-            // One sender's word ends nobody: this node asks the others itself.
+            // A single request must not stop this node, so it checks with the other voters itself.
             lives.doubt();
             let reason = format!("{peer} deals with another life of {}", self.0.node);
             return Err(Refused(reason));
@@ -101,7 +101,7 @@ impl RaftNode {
         }
     }
 
-    /// Answers a request, unless this process may not take part, or not yet.
+    /// Serves a request unless this process is a copy or is still sending its startup greetings.
     async fn answer_if_ready(&self, request: Request) -> Result<Response, Refused> {
         let is_greeting = matches!(request, Request::Greet | Request::WhichLife);
         match self.0.wires.lives().silence() {
@@ -112,7 +112,7 @@ impl RaftNode {
         }
     }
 
-    /// What a sender of epoch `theirs` is told instead of an answer, if it does not get one.
+    /// Checks the sender's epoch. Returns `None` to serve the request, or the response to send instead.
     fn check_epoch(&self, theirs: u64) -> Result<Option<Response>, Refused> {
         let own = self.0.epoch.get();
         if own == theirs {
@@ -180,7 +180,7 @@ impl RaftNode {
     async fn append(&self, rpc: Append) -> Result<Response, RaftError<TypeConfig>> {
         let reached = Reached::from(&rpc);
         let mut answer = pin!(self.0.core.append_entries(rpc));
-        // It is in the queue of consensus once it has been polled: the next one may go there while this one is being synced.
+        // The first poll queues the append in openraft, so the next one can follow while this one is being synced.
         let early = poll!(answer.as_mut());
         self.0.order.advance(reached);
         let response = match early {
@@ -198,7 +198,7 @@ impl RaftNode {
         Ok(Response::Append(response))
     }
 
-    /// Ends consensus here for good if this log lacks what it had acknowledged to its leader.
+    /// Stops Raft permanently if this log lacks an entry that it acknowledged to its leader.
     async fn search_memory(&self, known: Acknowledged) -> Result<Response, Refused> {
         let look = self
             .0
@@ -219,7 +219,7 @@ impl RaftNode {
 
     async fn take_part(&self, part: SnapshotPart) -> Result<Response, Refused> {
         let (core, vote) = (self.0.core.clone(), part.vote);
-        // What an old leader sends must not push out what the present one does, and it learns at once that it is an old one.
+        // Reject a stale leader immediately, so that its parts cannot displace the current leader's transfer.
         let known = self.metrics().vote;
         if known > vote {
             return Ok(Response::Installed(SnapshotResponse::new(known)));
@@ -228,7 +228,7 @@ impl RaftNode {
             last_log_id: part.last_log_id,
             last_membership: part.membership.clone(),
         };
-        // A task of its own: the installation goes on when the sender gives up waiting and asks again.
+        // Spawn a task, so that the installation continues if the sender times out and retries.
         let install = move |snapshot| {
             let snapshot = Snapshot { meta, snapshot };
             let task = tokio::spawn(async move { take_snapshot(&core, vote, snapshot).await });
@@ -255,8 +255,9 @@ impl RaftNode {
     }
 }
 
-/// Has consensus take a snapshot. One that ends within the log here brings no news but that its end is committed, and is told
-/// as an append that says so: openraft 0.10.0-alpha.37 counts its writes back to the snapshot's end there, which ends debug builds.
+/// Installs a snapshot. If the local log already has the snapshot's last entry, only commits that entry with an empty
+/// append. Installing such a snapshot would move openraft 0.10.0-alpha.37's write progress backwards, which panics in
+/// debug builds.
 async fn take_snapshot(
     core: &Core,
     vote: Vote,
@@ -276,7 +277,7 @@ async fn take_snapshot(
     }
 }
 
-/// A request that speaks for a node must come from that node.
+/// Checks that the sender named in a request is the authenticated `peer`.
 fn check_sender(peer: NodeId, request: &Request) -> Result<(), Refused> {
     let speaker = match request {
         Request::Append(rpc) | Request::AppendNext(rpc) => rpc.vote.leader_id().node_id,

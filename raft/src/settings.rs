@@ -1,4 +1,4 @@
-//! What a node is started with.
+//! The settings and stores needed to start a Raft node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,30 +14,30 @@ use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::lives::LifeRecord;
 
-/// The times and bounds of an election and of the log.
+/// Election timeouts and log limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftTimings {
-    /// Shortest silence of a leader after which a follower asks for votes.
+    /// The minimum election timeout.
     pub election_min: Millis,
-    /// Longest.
+    /// The maximum election timeout.
     pub election_max: Millis,
-    /// How often a leader speaks.
+    /// The leader's heartbeat interval.
     pub heartbeat: Millis,
-    /// A leader without a quorum falls silent and speaks again in phases of this length, so that a majority it
-    /// cannot hear is free to elect another. At least twice `election_max`.
+    /// A leader without a quorum alternately pauses and resumes its heartbeats for this long, so that a majority it
+    /// cannot hear from can elect another leader. Must be at least twice `election_max`.
     pub quorum_loss_probe: Millis,
     /// A snapshot is made after this many entries.
     pub snapshot_every: u64,
-    /// Entries kept behind the snapshot for followers that lag.
+    /// The number of entries before the snapshot that are kept for lagging followers.
     pub entries_kept: u64,
-    /// How long sending a snapshot may take.
+    /// The timeout for sending a snapshot.
     pub install_snapshot: Millis,
-    /// How long a learner stays close behind before it gets a vote.
+    /// The time for which a learner must stay caught up before it is promoted.
     pub learner_steady: Millis,
 }
 
 impl Default for RaftTimings {
-    /// For hosts with time to spare: a dead leader is replaced in 0.2 to 0.8 s.
+    /// Timings for machines with spare CPU. A dead leader is replaced in 0.2 to 0.8 s.
     fn default() -> Self {
         Self {
             election_min: Millis(200),
@@ -53,7 +53,7 @@ impl Default for RaftTimings {
 }
 
 impl RaftTimings {
-    /// For hosts whose cores are busy with something else.
+    /// Longer timeouts for machines whose cores are busy with other work.
     pub fn patient() -> Self {
         Self {
             election_min: Millis(300),
@@ -65,26 +65,26 @@ impl RaftTimings {
     }
 }
 
-/// Where the log and the snapshot live.
+/// A node's durable Raft data.
 #[derive(Clone)]
 pub struct RaftStore {
-    /// The log.
+    /// The log entries and the vote.
     pub log: Arc<dyn LogEngine>,
-    /// The snapshot.
+    /// The slot for the current snapshot.
     pub snapshots: Arc<dyn SnapshotSlot>,
-    /// Where their work is done.
+    /// The executor for disk work.
     pub disk: Disk,
     /// The epoch of the cluster it belongs to.
     pub epoch: Epoch,
-    /// Whether it is known to have forgotten.
+    /// The record of lost acknowledged writes, if any were detected.
     pub amnesia: Amnesia,
-    /// Which processes have used it, and which of other voters it deals with.
+    /// The run history used to detect copied directories.
     pub lives: LifeRecord,
 }
 
 impl RaftStore {
-    /// On disk below `directory`, created if needed. The caller holds the directory's lock. A log that another engine than
-    /// `log_engine` keeps is moved to that one; without it the log stays where it is, and a new one is on sled.
+    /// Opens the store in `directory`, creating it if needed. The caller must hold the directory's lock. An existing
+    /// log is migrated to `log_engine` if that is set. Otherwise it keeps its engine, and a new log uses sled.
     ///
     /// # Errors
     /// [`StorageError`].
@@ -99,7 +99,7 @@ impl RaftStore {
         })
     }
 
-    /// In memory, for tests. Clones share the content, so a clone kept aside survives a node's restart.
+    /// Creates an in-memory store for tests. Clones share the content, so a test can restart a node on a clone.
     pub fn in_memory() -> Self {
         Self {
             log: Arc::new(MemoryLog::default()),
@@ -112,13 +112,13 @@ impl RaftStore {
     }
 }
 
-/// What a node is started with.
+/// Everything needed to start a Raft node.
 #[derive(Clone)]
 pub struct RaftSettings {
-    /// This node. Never reused: a wiped disk is a new node.
+    /// This node's id. Ids are never reused: a node with a wiped disk gets a new one.
     pub node: NodeId,
     /// Its log and snapshot.
     pub store: RaftStore,
-    /// Times and bounds; the same on every voter.
+    /// Timeouts and limits, which must be the same on every voter.
     pub timings: RaftTimings,
 }

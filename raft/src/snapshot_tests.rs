@@ -1,4 +1,4 @@
-//! Snapshots that break off on their way, or come late.
+//! Tests interrupted, late and oversized snapshots.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,20 +22,20 @@ use crate::recovery;
 use crate::settings::{RaftSettings, RaftTimings};
 use crate::wire::{Request, Response, read_request};
 
-/// Where the link breaks: in the middle of the image.
+/// The snapshot offset at which the link breaks.
 const BREAK_AT: u64 = 3 * PART_BYTES as u64;
 
-/// A node whose link breaks once, when a part of a snapshot comes that begins at [`BREAK_AT`].
+/// A node whose link breaks once, on receiving the snapshot part at [`BREAK_AT`].
 struct Fragile {
     node: RaftNode,
     network: MemoryNetwork,
     broke: AtomicBool,
-    /// Where the other parts began, and whether the link had broken by then.
+    /// For each received part, true if it arrived after the break, and its offset.
     parts: Mutex<Vec<(bool, u64)>>,
 }
 
 impl Fragile {
-    /// Whether the link breaks now.
+    /// Returns true if this request breaks the link.
     fn breaks(&self, request: &Bytes) -> bool {
         let Ok((_, _, Request::Snapshot(part))) = read_request(request) else {
             return false;
@@ -48,7 +48,7 @@ impl Fragile {
         false
     }
 
-    /// Where the parts began that came after the link broke, or before.
+    /// Returns the offsets of the parts received after the break, or before it if `after` is false.
     fn parts(&self, after: bool) -> Vec<u64> {
         let parts = self.parts.lock().unwrap();
         let parts = parts.iter().filter(|(broke, _)| *broke == after);
@@ -73,7 +73,7 @@ impl Handler for Fragile {
 /// The next attempt sends only what is missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_goes_on_where_it_broke_off() {
-    // Nobody is elected meanwhile, so that it is one leader's snapshot all the time.
+    // Prevent elections, so that one leader sends the whole snapshot.
     let timings = RaftTimings {
         election_min: Millis::from_secs(60),
         election_max: Millis::from_secs(120),
@@ -130,8 +130,7 @@ async fn a_snapshot_goes_on_where_it_broke_off() {
     assert_eq!(hash(&node), hash(&leader));
 }
 
-/// The log was faster: what a snapshot ends with is here, with more behind it that nobody may lose. Found by seed 8459 of the
-/// simulation.
+/// A late snapshot whose last entry is already in the log must not discard the entries after it.
 #[tokio::test]
 async fn a_snapshot_that_ends_within_the_log_takes_nothing_from_it() {
     let node = member().await;
@@ -154,7 +153,7 @@ async fn a_snapshot_that_ends_within_the_log_takes_nothing_from_it() {
     );
 }
 
-/// A place for snapshots that takes images up to a size.
+/// A snapshot slot with an adjustable size limit.
 #[derive(Default)]
 struct Narrow {
     slot: MemorySnapshots,
@@ -184,8 +183,8 @@ impl SnapshotSlot for Narrow {
     }
 }
 
-/// All voters have the same state, so what ends one of them for its size ends the cluster, and again after every restart. The voter goes on
-/// with the snapshot that it has, or none, and the log has the rest; and makes a new one as soon as there is room.
+/// All voters have the same state, so stopping on an oversized snapshot would stop the whole cluster, even after
+/// restarts. The voter keeps its old snapshot and its log instead, and snapshots again once the state fits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_has_outgrown_its_snapshots_ends_no_voter() {
     let mut group = Group::of(1, RaftTimings::default()).await;
@@ -206,7 +205,7 @@ async fn a_state_that_has_outgrown_its_snapshots_ends_no_voter() {
         } else {
             covered = Some(made.unwrap());
         }
-        // It still takes commands, and has what it took before.
+        // The node still accepts commands and has kept the earlier ones.
         group.propose(submit(1, 10)).await;
         let node = group.node(1);
         let jobs = node.read(|_, state| state.jobs_in(JobPhase::Ready));
@@ -216,7 +215,7 @@ async fn a_state_that_has_outgrown_its_snapshots_ends_no_voter() {
     }
 }
 
-/// A recovery that cannot end well changes nothing: the lost voters may come back, and would be refused.
+/// A recovery that cannot succeed must not raise the epoch, because the lost voters could then never rejoin.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_without_room_for_the_state_gives_nobody_up() {
     let mut group = Group::of(1, RaftTimings::default()).await;

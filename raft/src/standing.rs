@@ -1,4 +1,5 @@
-//! Who may become a voter, who may be removed, who may lead next: pure rules over a leader's status.
+//! The rules for promoting and removing members and for choosing a new leader, as pure functions of the leader's
+//! status.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +11,30 @@ use crate::error::MemberError;
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftRole, RaftStatus};
 
-/// Leadership goes only to a voter at most this far behind.
+/// A leadership transfer target must lag by fewer entries than this.
 const TRANSFER_LAG_MAX: u64 = 100;
-/// A member further behind has not caught up.
+/// A member is caught up if it lags by fewer entries than this.
 const CAUGHT_UP_LAG_MAX: u64 = 1_000;
-/// A member that has not answered for this long is not there.
+/// A member is unresponsive after this long without a response.
 const SILENCE_MAX: Millis = Millis(10_000);
-/// One that has not answered for this long is not relied on when the quorum becomes another: every later entry would need it.
+/// The stricter silence limit for members that a changed quorum would rely on, because every later commit may need
+/// them.
 const PRESENT_SILENCE_MAX: Millis = Millis(1_500);
-/// A member that is to leave, and has not answered for this long, is not waited for.
+/// The silence after which a learner is removed without waiting for it to receive the latest membership.
 const DISMISSAL_SILENCE_MAX: Millis = Millis(3_000);
 
-/// What an order calls for now.
+/// The next step of an order.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nothing: things are as ordered.
+    /// The order is already satisfied.
     Done(String),
-    /// Patience.
+    /// No step is possible yet, for this reason.
     Wait(String),
-    /// The leader hands over before it is removed.
+    /// The leader must transfer leadership before it can be removed.
     HandOver,
-    /// Leadership moves.
+    /// Transfer leadership to this voter, or to any suitable one.
     Move(Option<NodeId>),
-    /// An entry.
+    /// Write a membership change.
     Change {
         change: Change,
         then: Then,
@@ -40,14 +42,14 @@ pub(crate) enum Verdict {
     },
 }
 
-/// What is left of an order once its entry is committed.
+/// The state of an order after its membership change is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Then {
     Done,
     Wait,
 }
 
-/// Since when something has been true of each member, as this leader saw it.
+/// Tracks how long a condition has held for each member, as observed by this leader.
 #[derive(Debug, Default)]
 pub(crate) struct Spells {
     term: Term,
@@ -55,8 +57,8 @@ pub(crate) struct Spells {
 }
 
 impl Spells {
-    /// Notes of whom it is true now. A new term starts everybody anew: time without a leader does not count, and what
-    /// another leader saw is not known here.
+    /// Records the members for which `holds` is true now. A new term resets all timers, because only this leader's own
+    /// observations count.
     pub fn note(&mut self, status: &RaftStatus, now: Instant, holds: fn(&MemberStatus) -> bool) {
         if status.role != RaftRole::Leader || status.term != self.term {
             self.since.clear();
@@ -73,19 +75,19 @@ impl Spells {
         }
     }
 
-    /// For how long it has been true of `node`.
+    /// Returns how long the condition has held for `node`.
     pub fn of(&self, node: NodeId, now: Instant) -> Option<Millis> {
         let since = self.since.get(&node)?;
         Some(now.saturating_duration_since(*since).into())
     }
 }
 
-/// Since when each learner has been close behind.
+/// Tracks how long each learner has been caught up.
 #[derive(Debug, Default)]
 pub(crate) struct Steadiness(Spells);
 
 impl Steadiness {
-    /// Notes how the learners do.
+    /// Records which learners are caught up now.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         let close = |member: &MemberStatus| !member.voter && caught_up(member);
         self.0.note(status, now, close);
@@ -109,7 +111,8 @@ pub(crate) fn caught_up(member: &MemberStatus) -> bool {
     answers(member) && member.lag.is_some_and(|lag| lag < CAUGHT_UP_LAG_MAX)
 }
 
-/// What `order` calls for, on the leader whose status this is. A learner gets its vote after `steady` close behind.
+/// Returns the next step of `order`, given the leader's `status`. A learner is promoted after being caught up for
+/// `steady`.
 pub(crate) fn judge(
     order: &MemberOrder,
     status: &RaftStatus,
@@ -177,7 +180,7 @@ fn no_learner(node: NodeId) -> MemberError {
     MemberError::Refused(format!("{node} is no member; add it as a learner first"))
 }
 
-/// The change in place of a promotion that is due.
+/// Turns a due promotion of `by` into a joint change that also demotes `gone`.
 fn replacement(
     status: &RaftStatus,
     gone: NodeId,
@@ -227,8 +230,7 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
     }
 }
 
-/// A voter leaves only if those that stay are a working quorum: the change itself needs one, and so does everything
-/// after it.
+/// Demotes a voter only if the remaining voters form a working quorum, which the change and all later entries need.
 fn removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
     let rest: Vec<&MemberStatus> = status
         .members
@@ -252,7 +254,8 @@ fn removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
             rest.len(),
             names.join(", ")
         );
-        // A leader that has just begun has not heard from anybody yet, and who was there a moment ago may only be slow.
+        // Wait instead of refusing: a new leader has had no responses yet, and a recently active voter may only be
+        // slow.
         let may_answer = |m: &&MemberStatus| m.contact_age.is_none() || answers(m);
         return match silent.iter().any(may_answer) {
             true => Ok(Verdict::Wait(words)),
@@ -269,8 +272,8 @@ fn removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
     })
 }
 
-/// A learner that is there and has caught up leaves once it has the members it is part of. It may have been a voter
-/// until now, and after this nobody tells it anything: one that believes to vote would ask for votes for ever.
+/// Removes a learner. A responsive, caught-up learner must first receive the latest membership, because a former voter
+/// that never learns of its demotion would campaign forever.
 fn dismissal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
     let node = learner.node;
     let listens = learner
@@ -335,7 +338,7 @@ mod tests {
         }
     }
 
-    /// Leader 1 of term 3.
+    /// Returns the status of node 1 as the leader in term 3.
     fn status(members: Vec<MemberStatus>) -> RaftStatus {
         RaftStatus {
             node: NodeId(1),
@@ -375,8 +378,7 @@ mod tests {
         }
     }
 
-    /// A node walks from stranger to voter: learner, behind, steady, voter; a stumble or a new leader starts the wait
-    /// anew.
+    /// A new node becomes a learner, catches up, stays caught up and is promoted. Lag or a new term restarts the wait.
     #[test]
     fn a_vote_is_given_after_a_steady_while() {
         let begin = Instant::now();
@@ -413,7 +415,7 @@ mod tests {
             };
             assert!(words.contains("steady"), "{words}");
         }
-        // A stumble.
+        // The learner falls behind briefly.
         steadiness.note(&with(2_000, 50), at(11));
         steadiness.note(&with(3, 50), at(12));
         assert!(matches!(
@@ -431,7 +433,7 @@ mod tests {
             ),
             "{ready:?}"
         );
-        // Silence is not steadiness, however long it was close before.
+        // An unresponsive learner is not promoted, however long it was caught up before.
         assert!(matches!(
             judge(&with(3, 10_000), &steadiness, 22),
             Verdict::Wait(_)
@@ -445,7 +447,7 @@ mod tests {
         assert!(matches!(judge(&voter, &steadiness, 0), Verdict::Done(_)));
     }
 
-    /// A voter is not removed when the rest could not go on, and the text says who is in the way.
+    /// A voter is not removed if the rest would lack a quorum, and the error names the unresponsive voters.
     #[test]
     fn a_removal_leaves_a_working_quorum() {
         let judge = |status: &RaftStatus, node| {
@@ -471,12 +473,12 @@ mod tests {
             error.contains("remove or restart 0000000000000003 first"),
             "{error}"
         );
-        // Who has just fallen silent may be needed by the very next entry.
+        // The very next commit would need the voter that has just gone silent.
         let shaky = judge(&status(trio(5_000)), 2);
         assert!(matches!(shaky, Ok(Verdict::Wait(_))), "{shaky:?}");
         assert!(heir(&status(trio(5_000)), Some(NodeId(3))).is_err());
         assert_eq!(heir(&status(trio(5_000)), None), Ok(NodeId(2)));
-        // A new leader has yet to hear from the others: that is no reason to refuse for good.
+        // A new leader that has had no responses yet waits instead of refusing.
         let mut young = trio(50);
         (young[1].contact_age, young[2].contact_age) = (None, None);
         assert!(matches!(judge(&status(young), 1), Ok(Verdict::Wait(_))));
@@ -494,7 +496,7 @@ mod tests {
         assert!(matches!(judge(&alone, 7), Ok(Verdict::Done(_))));
     }
 
-    /// A voter whose vote was taken hears of it before it leaves; one that does not listen is not waited for.
+    /// A demoted voter receives its demotion before it is removed, unless it is unresponsive or far behind.
     #[test]
     fn who_leaves_has_heard_of_it() {
         let judge = |lag, age| {

@@ -1,4 +1,4 @@
-//! openraft's own suite for stores, on every engine; and what a restart finds on disk.
+//! Runs openraft's storage suite on every engine and checks what survives a restart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ async fn openraft_accepts_the_store_in_segments() {
 
 type Opener = fn(&Path) -> Arc<dyn LogEngine>;
 
-/// Opens the same directory again and again, once per engine.
+/// Returns a temporary directory and an open function for each engine.
 fn engines() -> [(tempfile::TempDir, Opener); 2] {
     let dir = || tempfile::tempdir().unwrap();
     [
@@ -105,8 +105,7 @@ fn entry(index: u64, bytes: usize) -> Entry {
     }
 }
 
-/// Vote, entries, purge point and commit mark are found again by a new store over the same directory, and reading
-/// starts behind the purge point.
+/// The vote, entries, purge point and commit mark survive reopening, and reads start after the purge point.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_finds_everything() {
     for (dir, open) in engines() {
@@ -141,8 +140,8 @@ async fn restarts(open: &dyn Fn() -> Arc<dyn LogEngine>) {
     assert_eq!(entries, (5..20).map(|i| entry(i, 100)).collect::<Vec<_>>());
 }
 
-/// A follower's message holds what one bounded read gives, whether the entries come from disk, from memory, or both;
-/// reading on and on gives them all.
+/// A bounded read fits in one message, whether its entries come from disk, the cache or both. Repeated reads return all
+/// entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_reads_fit_a_message() {
     for (dir, open) in engines() {

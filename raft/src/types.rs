@@ -9,7 +9,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
-    /// What openraft is instantiated with.
+    /// The type configuration for openraft.
     pub(crate) TypeConfig:
         D = Payload,
         R = Replies,
@@ -75,14 +75,14 @@ impl<'de> Visitor<'de> for PayloadVisitor {
     }
 }
 
-/// The answers to an entry's commands, in order; none for entries without commands.
+/// The replies to an entry's commands, in order. Empty for entries without commands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replies(pub Vec<Reply>);
 
-/// Where a member can be reached: `host:port`.
+/// A member's address as `host:port`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Address(pub String);
 
-/// A state's encoded image.
+/// The encoded state in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Image(pub Arc<Vec<u8>>);

@@ -1,5 +1,5 @@
-//! What happens to the state, for those who want to know: ordered by log index, bounded, with gaps made visible. A watch
-//! that ended can be taken up again, on any voter, after the last entry that it told of.
+//! Subscriptions to state changes. Changes are ordered by log index, buffering is bounded, and lost changes show as a
+//! gap. A watch can be resumed on any voter after the last entry it delivered.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,32 +9,32 @@ use riftmesh_statemachine::Effect;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-/// Changes a slow watcher may be behind before it loses some, and that are kept for those who come back.
+/// The number of changes buffered for slow watchers and for resuming watches.
 const CHANGES_KEPT: usize = 1_024;
-/// Effects of the changes that are kept: an entry may have hundreds.
+/// The limit on the total effects in the resume buffer, because one entry may have hundreds.
 const EFFECTS_KEPT: usize = 32_768;
 
-/// One thing a watcher is told.
+/// An event delivered to a watcher.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The entry at `index` was applied and this happened. Entries without effects are not reported.
+    /// An entry was applied. Entries without effects are not reported.
     Applied {
-        /// The entry.
+        /// The entry's log index.
         index: LogIndex,
-        /// What happened, in order.
+        /// The entry's effects, in order.
         effects: Arc<[Effect]>,
     },
-    /// Changes were lost, because the watcher was slow or away for too long, or a snapshot was installed: read the state
-    /// afresh.
+    /// Changes were lost, because the watcher was slow or away for too long, or a snapshot was installed: read the
+    /// state afresh.
     Gap,
 }
 
-/// A watcher's end. Dropping it ends the watch.
+/// A subscription to state changes. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Watch {
-    /// What happened before it began, and was asked for.
+    /// Buffered changes to replay before the live ones.
     early: VecDeque<Change>,
-    /// Nothing up to this entry is told: the watcher knows it from a voter that was ahead of this one.
+    /// Changes up to this index are skipped, because the watcher got them from a voter that was ahead of this one.
     after: LogIndex,
     live: broadcast::Receiver<Change>,
 }
@@ -56,7 +56,7 @@ impl Watch {
     }
 }
 
-/// The state machine's end.
+/// The publishing side, used by the state machine.
 #[derive(Debug)]
 pub(crate) struct Feed {
     live: broadcast::Sender<Change>,
@@ -67,9 +67,9 @@ pub(crate) struct Feed {
 #[derive(Debug)]
 struct Kept {
     changes: VecDeque<(LogIndex, Arc<[Effect]>)>,
-    /// How many effects they have together.
+    /// The total number of effects in `changes`.
     effects: usize,
-    /// All changes after this entry are among them.
+    /// The buffer holds every change after this index.
     since: LogIndex,
 }
 
@@ -96,7 +96,7 @@ impl Kept {
 }
 
 impl Feed {
-    /// A feed of a state that stands at `index`.
+    /// Creates a feed for a state whose applied index is `index`.
     pub fn new(index: LogIndex) -> Self {
         Self {
             live: broadcast::Sender::new(CHANGES_KEPT),
@@ -104,10 +104,10 @@ impl Feed {
         }
     }
 
-    /// What happens from now on; with `after`, also what happened after that entry, behind a gap if some of it is not kept
-    /// any more.
+    /// Subscribes to changes. With `after`, first replays the changes after that entry, preceded by a gap if some were
+    /// evicted.
     pub fn watch(&self, after: Option<LogIndex>) -> Watch {
-        // Held while both ends are made, so that no change falls between them.
+        // Hold the lock while copying the buffer and subscribing, so that no change falls between the two.
         let kept = self.kept();
         let mut early = VecDeque::new();
         if let Some(after) = after {
@@ -135,7 +135,7 @@ impl Feed {
         self.tell(Change::Applied { index, effects });
     }
 
-    /// A snapshot that stands at `index` took the place of the state.
+    /// Reports that a snapshot at `index` has replaced the state.
     pub fn gap(&self, index: LogIndex) {
         let mut kept = self.kept();
         *kept = Kept::starting(index);
@@ -143,7 +143,7 @@ impl Feed {
     }
 
     fn tell(&self, change: Change) {
-        // Fails when nobody watches.
+        // Fails if there are no watchers.
         drop(self.live.send(change));
     }
 
@@ -175,8 +175,7 @@ mod tests {
         told
     }
 
-    /// A watch that is taken up again goes on after the entry it names, whether this voter is ahead of the one that it was
-    /// told by or behind it; nothing comes twice.
+    /// A resumed watch continues after the given entry without duplicates, whether this voter is ahead of or behind it.
     #[tokio::test]
     async fn a_watch_is_taken_up_again() {
         let feed = Feed::new(LogIndex(10));
@@ -194,8 +193,7 @@ mod tests {
         assert_eq!(told(&mut new, 2).await, [15, 18]);
     }
 
-    /// What is not kept any more is a gap, and what is kept follows: after a restart, an installed snapshot, or too long an
-    /// absence.
+    /// After a restart, a snapshot installation or eviction, a watch gets a gap followed by the buffered changes.
     #[tokio::test]
     async fn what_is_not_kept_is_a_gap() {
         let feed = Feed::new(LogIndex(10));

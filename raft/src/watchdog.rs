@@ -1,4 +1,4 @@
-//! Notices when consensus has died: openraft's core can panic or stop on a storage error without telling anyone.
+//! Detects a failure of openraft's core, which can panic or stop on a storage error without any notification.
 
 use std::time::Duration;
 
@@ -9,15 +9,16 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::types::Core;
 
-/// How often the core is asked for a sign of life.
+/// The interval between liveness checks.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A core silent for this long is dead.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A node whose state is further behind its log does not campaign: as a leader it would serve old answers and be slow
-/// to begin.
+/// A node with more unapplied entries than this does not campaign, because as the leader it would serve stale data and
+/// be slow to start.
 const CAMPAIGN_LAG_MAX: u64 = 2_000;
 
-/// Starts watching `core`; the reason of its death appears in `death`, once. Ends then, or when nobody listens.
+/// Spawns a task that monitors `core` and sends the reason for its failure to `death`. The task ends then, or when all
+/// receivers are dropped.
 pub(crate) fn start(core: Core, death: watch::Sender<Option<String>>) {
     tokio::spawn(async move {
         let mut ask = interval(ASK_EVERY);
@@ -30,7 +31,7 @@ pub(crate) fn start(core: Core, death: watch::Sender<Option<String>>) {
             }
             match timeout(SILENCE_MAX, core.with_raft_state(|_| ())).await {
                 Ok(Ok(())) => campaigns = keep_laggards_quiet(&core, campaigns),
-                // Shut down on purpose: nothing to tell.
+                // A deliberate shutdown is not a failure.
                 Ok(Err(Fatal::Stopped)) => return,
                 Ok(Err(fatal)) => return announce(&death, fatal.to_string()),
                 Err(_) => return announce(&death, format!("silent for {SILENCE_MAX:?}")),
@@ -44,7 +45,7 @@ fn announce(death: &watch::Sender<Option<String>>, reason: String) {
     death.send_replace(Some(reason));
 }
 
-/// Whether the state is close enough behind the log to lead.
+/// Returns true if the node has applied enough of its log to become the leader.
 pub(crate) fn may_campaign(core: &Core) -> bool {
     let metrics = core.metrics();
     let metrics = metrics.borrow_watched();
@@ -52,7 +53,7 @@ pub(crate) fn may_campaign(core: &Core) -> bool {
     metrics.last_log_index.unwrap_or(0).saturating_sub(applied) <= CAMPAIGN_LAG_MAX
 }
 
-/// Switches campaigning off while the state lags and on again when it has caught up; gives what it is now.
+/// Disables campaigning while applying lags and enables it again afterwards. Returns the new setting.
 fn keep_laggards_quiet(core: &Core, campaigns: bool) -> bool {
     let may = may_campaign(core);
     if may != campaigns {

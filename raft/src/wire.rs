@@ -1,4 +1,4 @@
-//! What travels between voters on the Raft lane.
+//! The messages that voters exchange on the Raft lane.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -12,7 +12,7 @@ use crate::amnesia::Acknowledged;
 use crate::lives::{Claim, Life, OtherLife};
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
 
-/// A request and whom it is for: a node that took over an address must not answer for the one before.
+/// A request with its target node id, so that a node that took over an address does not respond for the previous owner.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Envelope {
     pub to: u64,
@@ -28,48 +28,46 @@ pub(crate) enum Request {
     Snapshot(SnapshotPart),
     /// Asks the leader for an index that a linearizable read has to wait for.
     ReadIndex,
-    /// A request within an epoch other than the first, encoded; never one of these again. Builds that do not know it
-    /// refuse it.
+    /// Wraps an encoded request sent in an epoch other than 0. Must not be nested.
     InEpoch {
         epoch: u64,
         request: Payload,
     },
-    /// An append that goes on from one that was sent just before and may not have been answered yet.
+    /// A pipelined append whose predecessor may not have been acknowledged yet.
     AppendNext(AppendEntriesRequest<TypeConfig>),
-    /// What the receiver acknowledged to this leader, and denies to have now.
+    /// Notifies the receiver that it rejected an entry that it had acknowledged to this leader.
     Remind(Acknowledged),
-    /// Asks how much of an image has arrived, so that an attempt goes on where one before it broke off. Builds that do not know it refuse it.
+    /// Asks how much of a snapshot has arrived, to resume an interrupted transfer.
     SnapshotHeld {
         vote: Vote,
-        /// Hash of the whole image.
+        /// The hash of the whole snapshot.
         image: BlobHash,
     },
-    /// Says that a voter misses its leader, and asks whether the receiver does too. Builds that do not know it refuse it.
+    /// Asks the receiver to confirm that the leader is gone, for fast failover.
     Missed {
         by: u64,
-        /// What the leader was elected with.
+        /// The vote with which the leader was elected.
         leader: Vote,
     },
-    /// Says which life of the sender speaks. The request itself follows behind the envelope. Builds that do not know
-    /// it refuse it.
+    /// Identifies the sender's run. The actual request follows the envelope. The first release rejects this variant.
     Claimed(Claim),
-    /// Asks for nothing but to be dealt with: the sender has just started, or is still there.
+    /// Announces the sender's run, at startup and periodically.
     Greet,
-    /// Asks which life of the receiver's id answers at an address.
+    /// Asks for the receiver's current run.
     WhichLife,
 }
 
-/// How a request that cannot be read is refused. Builds that know nothing of lives say so of every
-/// [`Request::Claimed`].
+/// The prefix of the rejection of a malformed request. Builds without run headers respond with it to every
+/// [`Request::Claimed`], so it must not change.
 const UNREADABLE: &str = "malformed raft request: ";
 
-/// Whether a request was refused because the receiver's build knows nothing of lives.
+/// Returns true if a request with a run header was rejected because the receiver's build does not support it.
 pub(crate) fn is_of_older_build(refusal: &str) -> bool {
     refusal.starts_with(UNREADABLE)
 }
 
-/// How to refuse a request that makes no sense. A sender that made a claim must not take the receiver for an older
-/// build.
+/// Returns the rejection message for a malformed request. It differs after a valid run header, so that the sender does
+/// not mistake this node for an older build.
 pub(crate) fn unreadable(claim: Option<&Claim>, reason: impl std::fmt::Display) -> String {
     match claim {
         None => format!("{UNREADABLE}{reason}"),
@@ -77,7 +75,7 @@ pub(crate) fn unreadable(claim: Option<&Claim>, reason: impl std::fmt::Display) 
     }
 }
 
-/// A request for node `to`, behind the sender's claim if it makes one.
+/// Encodes a request for node `to`, preceded by `claim` if there is one.
 pub(crate) fn write_request(to: u64, claim: Option<Claim>, request: &Request) -> Vec<u8> {
     match claim {
         None => encode(&(to, request)),
@@ -85,10 +83,10 @@ pub(crate) fn write_request(to: u64, claim: Option<Claim>, request: &Request) ->
     }
 }
 
-/// Reads what [`write_request`] wrote: for whom it is, the claim, and the request.
+/// Decodes the output of [`write_request`] into the target node, the run header and the request.
 ///
 /// # Errors
-/// The text of the refusal.
+/// Returns the rejection message for a malformed request.
 pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<Claim>, Request), String> {
     let (envelope, rest) = decode_first::<Envelope>(bytes).map_err(|e| unreadable(None, e))?;
     match envelope.request {
@@ -101,14 +99,14 @@ pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<Claim>, Request)
     }
 }
 
-/// Terms and indexes stay below this for ever; counting on from a larger one could overflow.
+/// The limit on terms and indexes. No real cluster reaches it, and incrementing larger values could overflow.
 const NUMBER_MAX: u64 = 1 << 56;
 
 impl Request {
-    /// Whether its numbers can be true: consensus takes them at their word, and dies of some that cannot.
+    /// Validates the request's terms and indexes, because openraft trusts them and panics on some impossible values.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Returns a description of the invalid value.
     pub fn check_numbers(&self) -> Result<(), String> {
         match self {
             Self::Append(rpc) | Self::AppendNext(rpc) => {
@@ -150,7 +148,7 @@ impl Request {
         }
     }
 
-    /// The request as it travels within `epoch`: as it is in the first one.
+    /// Wraps the request with `epoch`. Requests in epoch 0 are not wrapped.
     pub fn within(self, epoch: u64) -> Self {
         match epoch {
             0 => self,
@@ -161,7 +159,7 @@ impl Request {
         }
     }
 
-    /// The epoch it was sent within, and what was asked.
+    /// Returns the request's epoch and the unwrapped request.
     pub fn unwrap_epoch(self) -> Result<(u64, Self), DecodeError> {
         match self {
             Self::InEpoch { epoch, request } => Ok((epoch, decode(&request.0)?)),
@@ -190,29 +188,29 @@ pub(crate) enum Response {
     Append(AppendEntriesResponse<TypeConfig>),
     Vote(VoteResponse<TypeConfig>),
     Transfer(TransferLeaderResponse<TypeConfig>),
-    /// The part was taken; send the next.
+    /// The snapshot part was accepted; send the next.
     PartTaken,
     Installed(SnapshotResponse<TypeConfig>),
     ReadIndex(Result<u64, ReadRefusal>),
-    /// It is so: the receiver's disk has forgotten, and it never votes again.
+    /// Confirms that the receiver's disk lost acknowledged entries. It never votes again.
     Forgotten,
-    /// The image's first bytes are here.
+    /// The receiver has the first `bytes` bytes of the snapshot.
     Held {
         bytes: u64,
-        /// What they hash to.
+        /// The hash of those bytes.
         hash: BlobHash,
     },
-    /// The sender belongs to an epoch of the cluster that was given up for this one.
+    /// The sender's epoch has been superseded by `epoch`.
     GivenUp {
         epoch: u64,
     },
-    /// Whether the receiver misses the leader that it was asked about, or knows of a later one.
+    /// True if the receiver confirms that the leader is gone, or knows a newer vote.
     Missed(bool),
-    /// The life that answers. To a request with a claim the response itself follows.
+    /// The responder's run. If the request had a run header, the actual response follows.
     OfLife(Life),
-    /// The receiver deals with another life of the sender's id. Nothing was done.
+    /// The receiver accepts another run of the sender's node id. The request was not executed.
     OtherLife(OtherLife),
-    /// The answer to [`Request::Greet`].
+    /// The response to [`Request::Greet`].
     Greeted,
 }
 
@@ -223,18 +221,18 @@ pub(crate) enum ReadRefusal {
     NoQuorum(String),
 }
 
-/// A piece of a snapshot, so that one larger than a message can travel. Parts come in order, from offset 0 or from where
-/// [`Response::Held`] ends. One that is not answered is sent again.
+/// One chunk of a snapshot. Parts are sent in order, from offset 0 or from the offset in [`Response::Held`], and are
+/// resent on timeout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SnapshotPart {
     pub vote: Vote,
     pub last_log_id: Option<LogId>,
     pub membership: Membership,
-    /// Length of the whole image.
+    /// The length of the whole snapshot.
     pub total: u64,
-    /// Hash of the whole image.
+    /// The hash of the whole snapshot.
     pub hash: BlobHash,
-    /// Where `bytes` belong.
+    /// The offset of `bytes` in the snapshot.
     pub offset: u64,
     pub bytes: Payload,
 }

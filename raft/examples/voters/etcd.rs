@@ -1,8 +1,8 @@
-//! The same calls to three etcd processes on the same disk, over gRPC.
+//! Runs the same workload against three etcd processes on the same disk, over gRPC.
 //!
-//! How this client differs: plain HTTP/2 over TCP instead of QUIC with both sides authenticated, and etcd's key-value
-//! `Put` and `Range` instead of a setting of the replicated state. As with the voters, callers share a few connections
-//! and talk to the leader. The three messages that are needed are encoded by hand.
+//! This client uses plain HTTP/2 over TCP instead of mutually authenticated QUIC, and etcd's `Put` and `Range` instead
+//! of a setting in the replicated state. As with the voters, callers share a few connections to the leader. The three
+//! protobuf messages are encoded by hand.
 
 use std::error::Error;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -72,12 +72,12 @@ impl Etcd {
         Ok(Some(etcd))
     }
 
-    /// The members' processes.
+    /// Returns the members' process ids.
     pub fn processes(&self) -> Vec<u32> {
         self.members.iter().map(Child::id).collect()
     }
 
-    /// One caller's end.
+    /// Returns the client for caller number `caller`.
     pub fn caller(&self, caller: usize) -> Caller {
         Caller(self.connections[caller % self.connections.len()].clone())
     }
@@ -92,7 +92,7 @@ impl Drop for Etcd {
     }
 }
 
-/// Makes calls on a connection that it shares.
+/// A client on a shared connection.
 #[derive(Clone)]
 pub struct Caller(SendRequest<Bytes>);
 
@@ -172,7 +172,7 @@ async fn connect(address: SocketAddr) -> Result<SendRequest<Bytes>, Box<dyn Erro
     Ok(sender)
 }
 
-/// Asks every member who it is and who leads, until one says that it leads itself.
+/// Polls the members' status until one reports itself as the leader, and returns its address.
 async fn leader(ports: &[u16]) -> Result<SocketAddr, Box<dyn Error>> {
     let deadline = Instant::now() + READY_MAX;
     while Instant::now() < deadline {
@@ -192,7 +192,7 @@ async fn leader(ports: &[u16]) -> Result<SocketAddr, Box<dyn Error>> {
     Err("etcd has no leader".into())
 }
 
-/// Whether a `StatusResponse` (1: header with 2: member id; 4: leader) comes from the leader.
+/// Returns true if a `StatusResponse` comes from the leader. Field 1.2 is the member's id and field 4 the leader's.
 fn leads(reply: &[u8]) -> Option<bool> {
     let header = field_of(reply, 1)?;
     let member = field_of(header.bytes()?, 2)?.number()?;
@@ -254,7 +254,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// A field of bytes shorter than 128.
+/// Appends a protobuf bytes field, which must be shorter than 128 bytes.
 fn field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
     message.put_u8(number << 3 | 2);
     message.put_u8(bytes.len() as u8);

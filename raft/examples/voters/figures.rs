@@ -1,10 +1,10 @@
-//! Prints figures, one JSON object a line.
+//! Prints measurements as one JSON object per line.
 
 use std::io::{self, Write};
 
 use serde_json::{Map, Value};
 
-/// Where figures go, with what is said about all of them.
+/// Prints measurements, adding an optional note to each.
 pub struct Figures {
     note: Option<String>,
 }
@@ -30,7 +30,7 @@ impl Figures {
     }
 }
 
-/// Three digits after the point are more than any figure here means.
+/// Rounds to three decimals, which exceeds the precision of any measurement here.
 pub fn number(value: f64) -> Value {
     ((value * 1e3).round() / 1e3).into()
 }

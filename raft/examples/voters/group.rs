@@ -33,7 +33,7 @@ pub struct Group {
     pub clients: Arc<Clients>,
 }
 
-/// The callers' ends.
+/// The client connections that all callers share.
 pub struct Clients {
     links: Vec<Arc<QuicLink>>,
     targets: Vec<Target>,
@@ -101,7 +101,7 @@ impl Group {
         self.directory.join(number.to_string())
     }
 
-    /// Signal 9, and waits until the process is gone.
+    /// Sends SIGKILL to a voter and waits for it to exit.
     pub fn kill(&mut self, number: usize) -> io::Result<()> {
         if let Some(mut voter) = self.voters[number].take() {
             voter.kill()?;
@@ -110,7 +110,7 @@ impl Group {
         Ok(())
     }
 
-    /// Signal 9 to all, before any of them is waited for.
+    /// Sends SIGKILL to all voters before waiting for any of them.
     pub fn kill_all(&mut self) -> io::Result<()> {
         for voter in self.voters.iter_mut().flatten() {
             voter.kill()?;
@@ -118,7 +118,7 @@ impl Group {
         (0..VOTERS).try_for_each(|number| self.kill(number))
     }
 
-    /// The confirmed leader.
+    /// Waits for a leader with a confirmed quorum.
     pub async fn leader(&self) -> Result<usize, Box<dyn Error>> {
         let deadline = Instant::now() + READY_MAX;
         while Instant::now() < deadline {
@@ -153,7 +153,7 @@ impl Group {
         Ok(leader)
     }
 
-    /// The voters' processes.
+    /// Returns the voters' process ids.
     pub fn processes(&self) -> Vec<u32> {
         self.voters.iter().flatten().map(Child::id).collect()
     }
@@ -176,7 +176,7 @@ impl Clients {
         decode(&answer).map_err(|e| e.to_string())
     }
 
-    /// Has `body` carried out by voter `to`.
+    /// Proposes `body` on voter `to` and returns the reply.
     pub async fn order(&self, caller: usize, to: usize, body: Body) -> Result<Reply, String> {
         let ask = Ask::Propose(Order { origin: None, body });
         match self.ask(caller, to, &ask).await? {
@@ -186,7 +186,8 @@ impl Clients {
         }
     }
 
-    /// What voter `of` says of itself, once every link reaches it: a connection to its former life breaks when it is used.
+    /// Returns the status of voter `of` if every link reaches it. Trying all links also clears stale connections to a
+    /// restarted voter.
     pub async fn status(&self, of: usize) -> Option<RaftStatus> {
         let ask = encode(&Ask::Status);
         let short = Duration::from_millis(200);
@@ -211,7 +212,7 @@ fn free_addresses() -> io::Result<Vec<SocketAddr>> {
     sockets?.iter().map(UdpSocket::local_addr).collect()
 }
 
-/// Bytes of all files below a directory, as they take up the disk.
+/// Returns the disk space allocated to all files under `directory`.
 pub fn bytes_below(directory: &Path) -> io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut bytes = 0;

@@ -16,7 +16,7 @@ use crate::figures::{Figures, number};
 use crate::group::{Clients, Group};
 use crate::load::{self, Seen};
 
-/// Commands with jobs at once.
+/// The number of concurrent submit commands.
 const SUBMITTERS: usize = 16;
 /// Workers, and the jobs that each claims at a time.
 const WORKERS: [(usize, u16); 3] = [(1, 1), (64, 1), (64, 16)];
@@ -33,7 +33,7 @@ fn job(configuration: &ConfigurationName) -> JobSpec {
     }
 }
 
-/// Submits `jobs` jobs in full batches and gives their number.
+/// Submits at least `jobs` jobs in full batches and returns the actual number.
 pub async fn fill(group: &Group, leader: usize, jobs: usize) -> Result<usize, Box<dyn Error>> {
     let left = Arc::new(AtomicUsize::new(jobs.div_ceil(SUBMIT_JOBS_MAX)));
     let job = job(&"hex8_2p".parse()?);
@@ -88,7 +88,7 @@ pub async fn measure(plan: &Plan, figures: &Figures, group: &Group) -> Result<()
                 async move { cycle(&clients, leader, worker, session, at_a_time).await }
             });
             seen.add(round.await);
-            // The next round finds as many jobs as this one.
+            // Refill the queue, so that every round starts with about as many jobs.
             fill(
                 group,
                 leader,
@@ -151,7 +151,7 @@ pub async fn open(
     Ok(sessions.into())
 }
 
-/// Enters one job.
+/// Submits one job.
 pub async fn enter(clients: &Clients, voter: usize, caller: usize) -> Result<(), String> {
     let configuration = "hex8_2p".parse().map_err(|e| format!("{e}"))?;
     let jobs = vec![job(&configuration)];

@@ -1,14 +1,14 @@
-//! Callers that each do one thing after the other, and what they saw.
+//! A closed-loop load generator and its statistics.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// What the callers of one or more runs saw.
+/// The latencies and failures of one or more runs.
 #[derive(Debug, Default, Clone)]
 pub struct Seen {
     times: Vec<Duration>,
     seconds: f64,
-    /// Processor seconds that the processes called took meanwhile.
+    /// The CPU seconds that the server processes used.
     pub processor_seconds: f64,
     pub failures: usize,
     pub last_failure: Option<String>,
@@ -31,19 +31,19 @@ impl Seen {
         self.times.len() as f64 / self.seconds.max(1e-9)
     }
 
-    /// Microseconds of processor that a call cost those called; on a busy machine the one figure that means something.
+    /// Returns the servers' CPU microseconds per call, the only reliable figure on a busy machine.
     pub fn processor_micros(&self) -> f64 {
         self.processor_seconds * 1e6 / (self.times.len() as f64).max(1.0)
     }
 
-    /// Milliseconds within which this share of the calls was answered.
+    /// Returns the latency in milliseconds at the quantile `share`.
     pub fn at(&mut self, share: f64) -> f64 {
         self.times.sort_unstable();
         quantile(&self.times, share)
     }
 }
 
-/// Of sorted times, in milliseconds.
+/// Returns a quantile of sorted durations in milliseconds.
 pub fn quantile(sorted: &[Duration], share: f64) -> f64 {
     let index = ((sorted.len() as f64 * share) as usize).min(sorted.len().saturating_sub(1));
     sorted
@@ -51,7 +51,7 @@ pub fn quantile(sorted: &[Duration], share: f64) -> f64 {
         .map_or(0.0, |time| time.as_secs_f64() * 1e3)
 }
 
-/// `callers` callers for `length`, each calling `act(caller)` again as soon as it is answered.
+/// Runs `callers` tasks for `length`. Each calls `act(caller)` again as soon as the previous call completes.
 pub async fn run<F>(
     callers: usize,
     length: Duration,

@@ -1,13 +1,13 @@
-//! What three voters can do: processes of their own, QUIC on loopback, logs synced to the disk below the current
-//! directory. Prints one JSON object per figure; run by `cargo xtask bench raft`.
+//! Benchmarks three voter processes with QUIC on loopback and logs synced to disk under the current directory. Prints
+//! one JSON object per measurement. `cargo xtask bench raft` runs it.
 //!
-//! A voter here is consensus, state machine, log and QUIC endpoint, as in a node; gossip, HTTP and workers are left out.
-//! The callers are tasks of this process, on the same cores. If `etcd` is on the PATH, three members of it get the same
-//! pattern of calls, in turns with the voters and on the same disk; see `etcd.rs` for how its client differs.
+//! Each voter has Raft, the state machine, the log and a QUIC endpoint, but no gossip, HTTP or workers. The callers are
+//! tasks of this process on the same cores. If `etcd` is on the PATH, three etcd members get the same workload on the
+//! same disk, alternating with the voters; see `etcd.rs` for how its client differs.
 //!
 //! `cargo run --release -p riftmesh-raft --example voters -- [--seconds S] [--rounds N] [--kills N] [--jobs N]
-//! [--commands N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `jobs`, `kill`, `restart` and
-//! `disk`. `--engine` is the `--log-engine` of a node.
+//! [--commands N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `jobs`, `kill`, `restart`
+//! and `disk`. `--engine` is the `--log-engine` of a node.
 
 mod etcd;
 mod figures;
@@ -26,19 +26,19 @@ use figures::Figures;
 use group::Group;
 use riftmesh_storage::LogKind;
 
-/// What is measured, and for how long.
+/// The benchmark's options.
 pub struct Plan {
-    /// Of one run of one load.
+    /// The duration of one run of a workload.
     pub seconds: Duration,
-    /// Runs of each load, in turns with etcd.
+    /// The number of runs per workload, alternating with etcd.
     pub rounds: usize,
-    /// Leaders killed.
+    /// The number of leader kills.
     pub kills: usize,
     /// Jobs in the state when everything is restarted.
     pub jobs: usize,
-    /// Commands after which the disk is looked at.
+    /// The number of commands written before disk usage is measured.
     pub commands: usize,
-    /// What the voters' logs are kept in.
+    /// The voters' log engine.
     pub engine: LogKind,
     only: Option<String>,
     note: Option<String>,
@@ -110,7 +110,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Commits and reads, in turns with etcd, each on fresh members.
+/// Measures commits and reads on a fresh group, alternating with a fresh etcd cluster.
 async fn commits(plan: &Plan, figures: &Figures, directory: &Path) -> Result<(), Box<dyn Error>> {
     let group = Group::start(&directory.join("voters"), plan.engine).await?;
     let etcd = etcd::Etcd::start(&directory.join("etcd")).await?;

@@ -1,4 +1,4 @@
-//! Commits and reads against etcd, leaders killed, everything restarted, the disk after many commands.
+//! The benchmark's parts: commits and reads compared with etcd, leader failover, full restart and disk usage.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::load::{self, Seen, quantile};
 use crate::voter::{Answer, Ask};
 use crate::{Plan, jobs, process};
 
-/// Callers at once; the first stands for an idle group.
+/// The numbers of concurrent writers. One writer represents an idle group.
 const CALLERS: [usize; 4] = [1, 8, 64, 512];
-/// Callers of the reads.
+/// The numbers of concurrent readers.
 const READERS: [usize; 2] = [1, 64];
 /// Workers at each voter while leaders are killed.
 const WORKERS: usize = 4;
-/// Pause of a worker whose voter does not lead.
+/// The retry delay of a worker whose voter is not the leader.
 const ASIDE: Duration = Duration::from_millis(5);
-/// Commands at once while the disk is filled.
+/// The number of concurrent commands while filling the disk.
 const FILLERS: usize = 512;
 const VALUE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
@@ -66,7 +66,7 @@ async fn reads(clients: &Arc<Clients>, leader: usize, callers: usize, plan: &Pla
     .await
 }
 
-/// One 64-byte value per command, each caller its own key; then the same keys are read.
+/// Writes one 64-byte value per command, with one key per caller, then reads the same keys.
 pub async fn commits_and_reads(
     plan: &Plan,
     figures: &Figures,
@@ -117,7 +117,7 @@ pub async fn commits_and_reads(
     Ok(())
 }
 
-/// Runs a load, and notes what it cost these processes.
+/// Runs a workload and records the CPU time that `processes` used.
 async fn costed(processes: &[u32], run: impl Future<Output = Seen>) -> Seen {
     let before = process::seconds(processes);
     let mut seen = run.await;
@@ -165,8 +165,8 @@ fn say_load(
     Ok(())
 }
 
-/// Kills the leader while workers at every voter enter, claim and complete jobs; the time until the first command that was sent
-/// afterwards is committed.
+/// Kills the leader while workers on every voter submit, claim and complete jobs. Measures the time until a command
+/// sent after the kill is committed.
 pub async fn kill_leaders(
     plan: &Plan,
     figures: &Figures,
@@ -189,9 +189,10 @@ pub async fn kill_leaders(
                         tokio::time::sleep(ASIDE).await;
                         continue;
                     }
-                    // Fails when nobody listens any more, or not fast enough: there are others.
+                    // A full or closed channel is harmless, because other workers report too.
                     committed.try_send((sent, Instant::now())).ok();
-                    // A job whose claim or end is lost with a leader stays where it is; there is room for more than one a kill.
+                    // A job may stay leased if its claim or completion is lost with the leader. Sessions have more than
+                    // one slot per kill.
                     jobs::cycle(&clients, voter, worker, session, 1).await.ok();
                 }
             })
@@ -265,7 +266,7 @@ pub async fn restart(
     say_size(figures, group, "size with jobs").await
 }
 
-/// Writes many commands and looks at the disk and the memory they left behind.
+/// Writes many commands, then reports disk and memory usage.
 pub async fn disk(plan: &Plan, figures: &Figures, group: &Group) -> Result<(), Box<dyn Error>> {
     let leader = group.settled().await?;
     let left = Arc::new(AtomicUsize::new(plan.commands));

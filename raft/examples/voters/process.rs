@@ -1,11 +1,11 @@
-//! What processes took, from `/proc`.
+//! Reads the memory and CPU usage of processes from `/proc`.
 
 use std::fs::read_to_string;
 
 /// Kernel time is counted in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Resident memory in MB: now and at most so far. Zero for a process that is gone.
+/// Returns the current and peak resident memory in MB, or zeros if the process has exited.
 pub fn memory(process: u32) -> (f64, f64) {
     let text = read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let field = |name: &str| {
@@ -19,14 +19,14 @@ pub fn memory(process: u32) -> (f64, f64) {
     )
 }
 
-/// Processor seconds that these took so far, in user and kernel mode.
+/// Returns the total user and kernel CPU seconds of `processes`.
 pub fn seconds(processes: &[u32]) -> f64 {
     processes.iter().copied().map(seconds_of).sum()
 }
 
 fn seconds_of(process: u32) -> f64 {
     let text = read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    // The name is in parentheses and may hold anything; the 12th and 13th field behind it are the times.
+    // The name is in parentheses and may contain anything. The 12th and 13th fields after it are the CPU times.
     let fields = text.rsplit_once(')').map_or("", |(_, rest)| rest);
     let ticks = fields.split_whitespace().skip(11).take(2);
     let ticks: f64 = ticks.filter_map(|field| field.parse::<f64>().ok()).sum();

@@ -1,4 +1,4 @@
-//! One voter as a process: consensus on disk behind a QUIC endpoint, and nothing else of a node.
+//! A minimal voter process: Raft with a log on disk and a QUIC endpoint.
 
 use std::error::Error;
 use std::io::Read;
@@ -26,35 +26,35 @@ use serde::{Deserialize, Serialize};
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 const READ_MAX: Duration = Duration::from_secs(1);
 
-/// A call to a voter.
+/// A request to a voter.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Ask {
     Propose(Command),
     /// A linearizable read of a setting.
     Read(String),
     Status,
-    /// How much it holds.
+    /// Asks for the sizes of the state and the log.
     Held,
-    /// The payloads of all jobs that begin like this, and the hash of the state they were found in.
+    /// Asks for all job payloads with this prefix, and the hash of the state.
     Payloads(String),
 }
 
-/// Its answer.
+/// A voter's response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
     Applied(LogIndex, Reply),
     Value(Option<String>),
     Status(Box<RaftStatus>),
-    /// Bytes of the state's image, and of the log's entries.
+    /// The sizes in bytes of the encoded state and of the log's entries.
     Held(u64, u64),
     Payloads(LogIndex, BlobHash, Vec<String>),
-    /// Surely not done; somebody else leads, or nobody.
+    /// Not executed, because this voter is not the leader or knows no leader.
     NotHere,
-    /// Anything else.
+    /// Any other error.
     Failed(String),
 }
 
-/// How a voter process is told who it is.
+/// The configuration of a voter process, passed as command-line arguments.
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub number: usize,
@@ -119,8 +119,8 @@ pub async fn run(identity: Identity) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The voter's credential, kept beside its data as a node's is: only who restarts with the same key can tell others that their
-/// connections to its former life are gone.
+/// Loads or creates the voter's credential. It is stored, as a node's is, because a restarted voter needs the same key
+/// to reset its peers' stale connections.
 fn credential(identity: &Identity) -> Result<NodeCredential, Box<dyn Error>> {
     let kept = identity.directory.with_extension("credential");
     if !kept.exists() {
@@ -133,7 +133,7 @@ fn credential(identity: &Identity) -> Result<NodeCredential, Box<dyn Error>> {
     Ok(NodeCredential::read(&kept, wall_clock())?)
 }
 
-/// A thread of its own reads stdin, because tokio's would keep the process from ending.
+/// Waits until stdin closes. Uses a plain thread, because tokio's stdin would keep the process from exiting.
 async fn stdin_closed() {
     let (closed, told) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
