@@ -132,7 +132,7 @@ impl StoppedNode {
     /// opened there, because sled writes when it opens.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
+    /// [`StorageError::Foreign`] for an unsupported layout, [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn log(&self) -> Result<Option<StoppedLog>, StorageError> {
         let path = self.path.join(format::RAFT).join(format::LOG);
         let Some(place) = replacement::resting_place(&path) else {
@@ -291,6 +291,10 @@ fn at_original(error: StorageError, copy: &Path, original: &Path) -> StorageErro
                 Ok(rest) => original.join(rest),
                 Err(_) => path,
             },
+            reason,
+        },
+        StorageError::Foreign { reason, .. } => StorageError::Foreign {
+            path: original.to_owned(),
             reason,
         },
         other => other,

@@ -14,7 +14,6 @@
 
 mod directory;
 mod known;
-mod older;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -33,6 +32,8 @@ pub(crate) use directory::{is_here, let_go, size_on_disk};
 use known::{Known, Place};
 use writes::{key, pack, parts};
 
+/// A key that only pre-release builds wrote.
+const PRERELEASE_KEY: &str = "h/writes";
 /// The number of obsolete keys that one write removes, so that no write waits for a large purge.
 const SWEEP_KEYS: usize = 128;
 /// A log directory is rewritten when it is larger than this and than [`REWRITE_RATIO`] times its content.
@@ -80,19 +81,11 @@ impl SledLog {
     pub(crate) fn open_as_is(path: &Path) -> Result<Self, StorageError> {
         let (sled, known) = caught(path, || {
             let sled = OpenSled::open(path)?;
-            let older = older::writes(&sled.tree, path)?;
-            let known = match older {
-                Some(_) => None,
-                None => Some(Known::read(&sled.tree, path)?),
-            };
-            let writes = known.as_ref().map(Known::last_write);
-            sled.check(writes.or(older).unwrap_or(0))?;
+            reject_prerelease_layout(&sled.tree, path)?;
+            let known = Known::read(&sled.tree, path)?;
+            sled.check(known.last_write())?;
             Ok((sled, known))
         })?;
-        let Some(known) = known else {
-            move_older(sled, path)?;
-            return Self::open_as_is(path);
-        };
         Ok(Self {
             known: Mutex::new(known),
             path: path.to_owned(),
@@ -265,14 +258,18 @@ fn batch(added: &[([u8; 11], &[u8])], garbage: &[(u64, u16)]) -> sled::Batch {
     batch
 }
 
-/// Puts a log that lies in `sled` as it did in older builds in its own place, as this one has it.
-fn move_older(sled: OpenSled, path: &Path) -> Result<(), StorageError> {
-    tracing::info!(path = %path.display(), "moving the log to the present layout");
-    let fresh = replacement::begin(path)?;
-    older::copy(&sled.tree, path, &SledLog::open_as_is(&fresh)?)?;
-    let_go(&fresh)?;
-    sled.close()?;
-    replacement::put(&fresh, path)
+/// Fails if `tree` has the layout of pre-release builds, which would otherwise be reported as damage.
+fn reject_prerelease_layout(tree: &sled::Db, path: &Path) -> Result<(), StorageError> {
+    let found = tree.contains_key(PRERELEASE_KEY);
+    if !found.map_err(|e| engine_error("read", path, &e))? {
+        return Ok(());
+    }
+    Err(StorageError::Foreign {
+        path: path.to_owned(),
+        reason: "its log has a pre-release layout that this build cannot read; start the node once with the first \
+                 release of riftmesh, which converts it"
+            .to_owned(),
+    })
 }
 
 fn half_way() -> StorageError {

@@ -4,7 +4,6 @@ use std::fs;
 
 use super::*;
 use crate::log::PurgePoint;
-use crate::log_suite::Model;
 
 fn append(index: u64, bytes: Vec<u8>) -> LogOp {
     LogOp::Append { index, bytes }
@@ -86,70 +85,21 @@ fn a_gap_is_refused_at_open() {
     }
 }
 
-/// A log as builds up to December 2026 left it: a value for each entry and each part of the head.
-fn write_as_before(path: &Path, model: &SledLog) {
-    let head = model.head().unwrap();
-    let sled = OpenSled::open(path).unwrap();
-    let purged = head.purged.unwrap();
-    let purged = [&purged.index.to_be_bytes()[..], &purged.mark].concat();
-    let values = [
-        ("h/vote", head.vote.unwrap()),
-        ("h/committed", head.committed.unwrap()),
-        ("h/purged", purged),
-        ("h/writes", 7_u64.to_be_bytes().to_vec()),
-    ];
-    for (key, value) in values {
-        sled.tree.insert(key, value).unwrap();
-    }
-    for (index, bytes) in model.read(0, u64::MAX, usize::MAX).unwrap() {
-        let length = (bytes.len() as u32).to_be_bytes();
-        let crc = crc32fast::hash(&bytes).to_be_bytes();
-        let sealed = [&length[..], &crc, &bytes].concat();
-        for (part, value) in (0_u16..).zip(sealed.chunks(16 << 10)) {
-            let key = [b"e", &index.to_be_bytes()[..], &part.to_be_bytes()].concat();
-            sled.tree.insert(key, value).unwrap();
-        }
-    }
+#[test]
+fn prerelease_layout_is_rejected_and_left_intact() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let sled = OpenSled::open(&path).unwrap();
+    sled.tree.insert("h/vote", "term 2").unwrap();
+    sled.tree.insert("h/writes", &7_u64.to_be_bytes()).unwrap();
     sled.sync().unwrap();
     sled.note(7).unwrap();
     sled.close().unwrap();
-}
 
-/// A log of an older build is moved whole when it is opened, and one of which something is gone stays where it is.
-#[test]
-fn a_log_of_an_older_build_is_moved() {
-    let dir = tempfile::tempdir().unwrap();
-    let model = SledLog::open(&dir.path().join("model")).unwrap();
-    let mark = b"three".to_vec();
-    let mut ops: Vec<LogOp> = (1..=300)
-        .map(|i| append(i, vec![i as u8; 30_000]))
-        .collect();
-    ops.push(append(301, Vec::new()));
-    ops.push(LogOp::Vote(b"term 2".to_vec()));
-    ops.push(LogOp::Committed(b"nine".to_vec()));
-    ops.push(LogOp::Purge(PurgePoint { index: 3, mark }));
-    model.write(&ops).unwrap();
-
-    let path = dir.path().join("log");
-    write_as_before(&path, &model);
-    for _ in 0..2 {
-        let log = SledLog::open(&path).unwrap();
-        assert_eq!(Model::of(&log), Model::of(&model));
-        log.write(&[LogOp::Vote(b"term 3".to_vec())]).unwrap();
-        log.write(&[LogOp::Vote(b"term 2".to_vec())]).unwrap();
-    }
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
-
-    let path = dir.path().join("gap");
-    write_as_before(&path, &model);
-    let sled = OpenSled::open(&path).unwrap();
-    let lost = [b"e", &9_u64.to_be_bytes()[..], &[0, 1]].concat();
-    sled.tree.remove(lost).unwrap().unwrap();
-    sled.close().unwrap();
-    for _ in 0..2 {
-        let error = SledLog::open(&path).unwrap_err().to_string();
-        assert!(error.contains("gap is damaged: entry 9"), "{error}");
-    }
+    let error = SledLog::open(&path).unwrap_err();
+    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert!(error.to_string().contains("pre-release layout"), "{error}");
+    assert_eq!(OpenSled::open(&path).unwrap().tree.len(), 2);
 }
 
 /// Rewriting keeps everything, and a crash between its two renames is repaired at the next open.
