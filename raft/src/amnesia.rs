@@ -13,7 +13,7 @@ use riftmesh_base::NodeId;
 use riftmesh_storage::StorageError;
 use serde::{Deserialize, Serialize};
 
-use crate::kept::Kept;
+use crate::durable_value::Kept;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// The last entry that a follower acknowledged to a given leader.

@@ -8,7 +8,7 @@
 use riftmesh_base::{Millis, NodeId};
 use tokio::time::Instant;
 
-use crate::standing::{Spells, answers, caught_up};
+use crate::membership_rules::{Spells, answers, caught_up};
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftStatus};
 

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use riftmesh_storage::StorageError;
 
-use crate::kept::Kept;
+use crate::durable_value::Kept;
 
 /// The number of random bits. An epoch stays exact as a JSON number for the first 8,000 recoveries.
 const DRAWN_BITS: u32 = 40;

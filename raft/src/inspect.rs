@@ -8,9 +8,9 @@ use riftmesh_statemachine::{Batch, State};
 use riftmesh_storage::{LogHead, MemorySnapshots, SavedSnapshot, SnapshotSlot, StorageError};
 use serde::{Deserialize, Serialize};
 
+use crate::applier::{Machine, Replica};
 use crate::disk::Disk;
 use crate::error::{OpenError, RecoverError};
-use crate::machine::{Machine, Replica};
 use crate::types::{Entry, LogId, Membership, Vote};
 
 /// Bytes of entries read at once.

@@ -5,40 +5,40 @@
 //! cluster is first formed. This crate does not know what jobs mean.
 
 pub mod amnesia;
+mod append_ordering;
+mod applier;
 pub mod autopilot;
 pub mod bootstrap;
 mod calls;
-mod change;
 mod clock;
 mod config;
 pub mod disk;
+mod durable_value;
 pub mod epoch;
 pub mod error;
+mod fast_failover;
 mod greeting;
-mod hearing;
-mod heir;
-mod inbox;
 pub mod inspect;
-mod kept;
 pub mod lines;
 pub mod lives;
 mod log_store;
-mod machine;
 pub mod members;
+mod membership_rules;
+mod membership_write;
 pub mod mutants;
 mod network;
 pub mod node;
-mod order;
 mod proposer;
+mod quorum_liveness;
 mod reads;
-mod ready;
 pub mod recovery;
-mod report;
 pub mod saved;
 mod serve;
 pub mod settings;
-mod standing;
+mod snapshot_inbox;
+mod status;
 mod types;
+mod warm_connections;
 pub mod watch;
 mod watchdog;
 mod wire;
@@ -56,22 +56,4 @@ pub use settings::{RaftSettings, RaftStore, RaftTimings};
 pub use watch::{Change, Watch};
 
 #[cfg(test)]
-mod amnesia_tests;
-#[cfg(test)]
-mod autopilot_tests;
-#[cfg(test)]
-mod bootstrap_tests;
-#[cfg(test)]
-mod cluster_tests;
-#[cfg(test)]
-mod garbage_tests;
-#[cfg(test)]
-mod lives_tests;
-#[cfg(test)]
-mod member_tests;
-#[cfg(test)]
-mod order_tests;
-#[cfg(test)]
-mod snapshot_tests;
-#[cfg(test)]
-mod store_tests;
+mod tests;

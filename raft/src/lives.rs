@@ -26,7 +26,7 @@ use riftmesh_storage::StorageError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
-use crate::kept::Kept;
+use crate::durable_value::Kept;
 use crate::mutants::{Mutant, is_planted};
 
 /// The number of runs in a directory's history. Any run older than these is assumed to be its own.

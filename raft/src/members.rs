@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-use crate::change;
 use crate::error::MemberError;
+use crate::membership_rules::{self, Steadiness, Verdict};
+use crate::membership_write;
 use crate::node::{Inner, RaftNode};
 use crate::reads::NoRound;
-use crate::standing::{self, Steadiness, Verdict};
 use crate::wire::ReadRefusal;
 use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 
@@ -89,7 +89,7 @@ impl RaftNode {
             let hint = status.hint();
             return Err(MemberError::NotLeader { hint });
         }
-        let heir = standing::heir(&status, to)?;
+        let heir = membership_rules::heir(&status, to)?;
         let trigger = self.0.core.trigger().transfer_leader(heir.0).await;
         trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
         let own = self.0.node.0;
@@ -173,7 +173,7 @@ impl Actor {
             return;
         }
         tracing::warn!(members = ?status.members_index, "finishing a change of the members that was left half done");
-        if let Err(error) = self.apply(node, change::finish()).await {
+        if let Err(error) = self.apply(node, membership_write::finish()).await {
             tracing::warn!(%error, "finishing a change of the members");
         }
     }
@@ -195,7 +195,8 @@ impl Actor {
             return Ok(MemberProgress::Waiting(words));
         }
         let steady = Millis(node.0.timings.learner_steady.0);
-        let verdict = standing::judge(&order, &status, &self.steadiness, steady, Instant::now())?;
+        let verdict =
+            membership_rules::judge(&order, &status, &self.steadiness, steady, Instant::now())?;
         if let Verdict::Done(words) = verdict {
             return Ok(MemberProgress::Done(words));
         }
@@ -219,21 +220,25 @@ impl Actor {
             } => {
                 self.apply(node, change).await?;
                 Ok(match then {
-                    standing::Then::Done => MemberProgress::Done(words),
-                    standing::Then::Wait => MemberProgress::Waiting(words),
+                    membership_rules::Then::Done => MemberProgress::Done(words),
+                    membership_rules::Then::Wait => MemberProgress::Waiting(words),
                 })
             }
         }
     }
 
     /// Writes a change on condition that the membership is still the one that this node currently sees.
-    async fn apply(&self, node: &RaftNode, change: change::Change) -> Result<(), MemberError> {
+    async fn apply(
+        &self,
+        node: &RaftNode,
+        change: membership_write::Change,
+    ) -> Result<(), MemberError> {
         let seen = {
             let metrics = node.0.core.metrics();
             let metrics = metrics.borrow_watched();
             *metrics.membership_config.log_id()
         };
-        let outcome = change::write(&node.0.core, change, seen).await;
+        let outcome = membership_write::write(&node.0.core, change, seen).await;
         outcome.map_err(|error| match error {
             MemberError::NotLeader { .. } => MemberError::NotLeader { hint: node.hint() },
             other => other,

@@ -23,11 +23,11 @@ use riftmesh_transport::{CallError, Lane, SharedLink, Target};
 use tokio::time::Instant;
 
 use crate::amnesia::{Acknowledged, Acknowledgements};
+use crate::append_ordering::Append;
 use crate::disk::Disk;
 use crate::epoch::{self, Epoch};
-use crate::hearing::Hearing;
 use crate::lives::Lives;
-use crate::order::Append;
+use crate::quorum_liveness::Hearing;
 use crate::types::{Address, Image, Payload, Snapshot, TypeConfig, Vote};
 use crate::wire::{Request, Response, SnapshotPart};
 

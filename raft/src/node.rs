@@ -15,26 +15,26 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::amnesia::Amnesia;
+use crate::append_ordering::AppendOrder;
+use crate::applier::Machine;
 use crate::config;
 use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::error::{MemberError, OpenError, ProposeError, ReadError};
+use crate::fast_failover;
 use crate::greeting;
-use crate::heir;
-use crate::inbox::SnapshotInbox;
 use crate::lives::Lives;
 use crate::log_store::LogStore;
-use crate::machine::Machine;
 use crate::members::Members;
 use crate::mutants::{Mutant, is_planted};
 use crate::network::Wires;
-use crate::order::AppendOrder;
 use crate::proposer::Proposer;
 use crate::reads::{NoRound, ReadRounds};
-use crate::ready;
 use crate::saved::{SavedFile, SavedOrigin};
 use crate::settings::{RaftSettings, RaftTimings};
+use crate::snapshot_inbox::SnapshotInbox;
 use crate::types::{Address, Core, LogId};
+use crate::warm_connections;
 use crate::watch::Watch;
 use crate::watchdog;
 use crate::wire::{ReadRefusal, Request, Response};
@@ -151,8 +151,8 @@ impl RaftNode {
         });
         tokio::spawn(membership_actor.run(Arc::downgrade(&inner)));
         greeting::start(&inner);
-        heir::start(&inner);
-        ready::start(&inner);
+        fast_failover::start(&inner);
+        warm_connections::start(&inner);
         Ok(Self(inner))
     }
 

@@ -17,9 +17,9 @@ use riftmesh_statemachine::{Batch, Command, Reply};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use crate::applier::Machine;
 use crate::clock::ClusterClock;
 use crate::error::ProposeError;
-use crate::machine::Machine;
 use crate::types::{Core, Payload, Replies, TypeConfig};
 
 /// The maximum size of an encoded command, chosen so that its entry still fits in the log and in a message.

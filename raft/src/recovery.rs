@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use riftmesh_base::{LogIndex, NodeId, Term, decode, encode};
 use riftmesh_storage::{LogOp, PurgePoint, SavedSnapshot};
 
+use crate::applier::Replica;
 use crate::epoch;
 use crate::error::RecoverError;
 use crate::inspect;
-use crate::machine::Replica;
 use crate::settings::RaftStore;
 use crate::types::{Address, LogId, Membership, Vote};
 

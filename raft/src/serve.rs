@@ -13,11 +13,11 @@ use riftmesh_base::{NodeId, encode};
 use riftmesh_transport::Refused;
 
 use crate::amnesia::Acknowledged;
+use crate::append_ordering::{Append, Reached};
 use crate::epoch::{self, Admission, admit};
-use crate::inbox::Taken;
 use crate::lives::{Claim, OtherLife, Standing, judge};
 use crate::node::RaftNode;
-use crate::order::{Append, Reached};
+use crate::snapshot_inbox::Taken;
 use crate::types::{Core, Snapshot, SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{Request, Response, SnapshotPart, read_request, unreadable};
 

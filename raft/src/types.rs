@@ -23,7 +23,7 @@ pub(crate) type Entry = EntryOf<TypeConfig>;
 pub(crate) type Membership = StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Image>;
-pub(crate) type Core = openraft::Raft<TypeConfig, crate::machine::Machine>;
+pub(crate) type Core = openraft::Raft<TypeConfig, crate::applier::Machine>;
 
 /// An entry's content: an encoded batch of commands. It is encoded once, by the proposer, and travels as bytes.
 #[derive(Clone, PartialEq, Eq)]

@@ -64,8 +64,8 @@ mod tests {
     use riftmesh_transport::{ClusterAuthority, Link as _, QuicLink, QuicSettings};
 
     use super::*;
-    use crate::cluster_tests::{Serve, until};
     use crate::settings::{RaftSettings, RaftStore, RaftTimings};
+    use crate::tests::cluster::{Serve, until};
 
     const HOUR: Millis = Millis::from_secs(3_600);
 

@@ -164,8 +164,8 @@ mod tests {
     use riftmesh_base::Millis;
 
     use super::*;
-    use crate::cluster_tests::{Group, SOON, submit, until};
     use crate::settings::RaftTimings;
+    use crate::tests::cluster::{Group, SOON, submit, until};
 
     /// Timings with election timeouts that never fire, even on a busy machine.
     fn without_timeouts(heartbeat: Millis) -> RaftTimings {

@@ -7,8 +7,8 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, RaftMetrics};
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 
-use crate::hearing::silence;
 use crate::node::RaftNode;
+use crate::quorum_liveness::silence;
 use crate::types::TypeConfig;
 use riftmesh_base::consensus::{LeaderHint, MemberStatus, RaftRole, RaftStatus};
 

@@ -8,10 +8,10 @@ use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 use tokio::time::timeout;
 
-use crate::cluster_tests::{Group, SOON, address, submit, until};
 use crate::error::OpenError;
 use crate::node::RaftNode;
 use crate::settings::{RaftStore, RaftTimings};
+use crate::tests::cluster::{Group, SOON, address, submit, until};
 use crate::wire::{Request, read_request};
 
 /// A directory restored from a backup lacks the later votes and acks. The other voters know a later run, so the

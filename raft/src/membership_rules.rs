@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use riftmesh_base::{Millis, NodeId, Term};
 use tokio::time::Instant;
 
-use crate::change::{self, Change};
 use crate::error::MemberError;
+use crate::membership_write::{self, Change};
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftRole, RaftStatus};
 
@@ -125,7 +125,7 @@ pub(crate) fn judge(
         MemberOrder::AddLearner { node, address } => match member(node) {
             Some(_) => Verdict::Done(format!("{node} is a member already")),
             None => Verdict::Change {
-                change: change::add_learner(*node, address.clone()),
+                change: membership_write::add_learner(*node, address.clone()),
                 then: Then::Done,
                 words: format!("{node} follows as a learner"),
             },
@@ -134,7 +134,7 @@ pub(crate) fn judge(
             Some(member) if member.voter => Verdict::Done(format!("{node} votes")),
             Some(learner) => promotion(learner, steadiness.of(*node, now), steady),
             None => Verdict::Change {
-                change: change::add_learner(*node, address.clone()),
+                change: membership_write::add_learner(*node, address.clone()),
                 then: Then::Wait,
                 words: format!(
                     "{node} follows as a learner; it gets its vote when it has caught up"
@@ -201,7 +201,7 @@ fn replacement(
         )));
     }
     Ok(Verdict::Change {
-        change: change::replace(gone, by),
+        change: membership_write::replace(gone, by),
         then,
         words: format!("{by} votes in place of {gone}"),
     })
@@ -214,7 +214,7 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
     }
     match been {
         Some(been) if been >= steady => Verdict::Change {
-            change: change::promote(node),
+            change: membership_write::promote(node),
             then: Then::Done,
             words: format!("{node} votes"),
         },
@@ -266,7 +266,7 @@ fn removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
         return Ok(Verdict::HandOver);
     }
     Ok(Verdict::Change {
-        change: change::take_vote(node),
+        change: membership_write::take_vote(node),
         then: Then::Wait,
         words: format!("{node} votes no more, and leaves when it has heard so"),
     })
@@ -283,7 +283,7 @@ fn dismissal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
         return Verdict::Wait(format!("{node} has not heard yet that it votes no more"));
     }
     Verdict::Change {
-        change: change::remove_learner(node),
+        change: membership_write::remove_learner(node),
         then: Then::Done,
         words: format!("{node} is no member any more"),
     }

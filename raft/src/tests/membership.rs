@@ -11,13 +11,13 @@ use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::{Body, Command, Reply};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster_tests::{Group, SOON, address, submit, until};
 use crate::epoch;
 use crate::error::{MemberError, ProposeError, ReadError, RecoverError};
 use crate::inspect;
 use crate::members::MemberProgress;
 use crate::recovery;
 use crate::settings::{RaftStore, RaftTimings};
+use crate::tests::cluster::{Group, SOON, address, submit, until};
 use crate::types::Address;
 use crate::wire::{Envelope, Request};
 use riftmesh_base::consensus::{MemberOrder, RaftRole};

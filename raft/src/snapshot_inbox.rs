@@ -307,7 +307,7 @@ mod tests {
     fn a_beginning_goes_when_the_state_is_past_it() {
         let (desk, image) = (Desk::default(), b"abcdefgh");
         let mut part = part(image, 0, 3);
-        part.last_log_id = Some(crate::garbage_tests::id(9));
+        part.last_log_id = Some(crate::tests::malformed_requests::id(9));
         desk.take(&part).unwrap();
         for (applied, left) in [(8, 3), (9, 0)] {
             desk.inbox.drop_older(|| LogIndex(applied));

@@ -13,13 +13,13 @@ use riftmesh_storage::{MemorySnapshots, SavedSnapshot, SnapshotSlot, StorageErro
 use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 
-use crate::cluster_tests::{Group, SOON, address, snapshots_often, submit, until};
 use crate::error::MemberError;
-use crate::garbage_tests::{answer, append, member, message, request};
 use crate::network::PART_BYTES;
 use crate::node::RaftNode;
 use crate::recovery;
 use crate::settings::{RaftSettings, RaftTimings};
+use crate::tests::cluster::{Group, SOON, address, snapshots_often, submit, until};
+use crate::tests::malformed_requests::{answer, append, member, message, request};
 use crate::wire::{Request, Response, read_request};
 
 /// The snapshot offset at which the link breaks.

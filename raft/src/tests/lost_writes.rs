@@ -4,9 +4,9 @@ use riftmesh_base::Millis;
 use riftmesh_storage::{LogHead, LogOp};
 use tokio::time::timeout;
 
-use crate::cluster_tests::{Group, SOON, submit};
 use crate::error::OpenError;
 use crate::settings::{RaftStore, RaftTimings};
+use crate::tests::cluster::{Group, SOON, submit};
 
 /// Rolls a log back to an earlier head without its voter knowing.
 fn take_back(store: &RaftStore, to: LogHead) {

@@ -15,13 +15,13 @@ use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 use tokio::sync::Barrier;
 use tokio::time::timeout;
 
-use crate::cluster_tests::{SOON, address};
+use crate::append_ordering::Append;
 use crate::disk::Disk;
 use crate::epoch::Epoch;
-use crate::garbage_tests::{answer, append, id, member, message};
 use crate::lives::{LifeRecord, Lives};
 use crate::network::{Answer, Wires};
-use crate::order::Append;
+use crate::tests::cluster::{SOON, address};
+use crate::tests::malformed_requests::{answer, append, id, member, message};
 use crate::types::{Address, TypeConfig, Vote};
 use crate::wire::{Envelope, Request, Response};
 

@@ -8,9 +8,9 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, LogId, StorageError};
 use riftmesh_storage::{LogEngine, SegmentLog, SledLog};
 
+use crate::applier::Machine;
 use crate::disk::Disk;
 use crate::log_store::LogStore;
-use crate::machine::Machine;
 use crate::settings::RaftStore;
 use crate::types::{Entry, Payload, TypeConfig, Vote};
 

@@ -18,9 +18,9 @@ use riftmesh_transport::memory::MemoryNetwork;
 use tokio::time::timeout;
 
 use crate::amnesia::Acknowledged;
-use crate::cluster_tests::{Group, address, submit};
 use crate::node::RaftNode;
 use crate::settings::{RaftSettings, RaftStore, RaftTimings};
+use crate::tests::cluster::{Group, address, submit};
 use crate::types::{Address, Entry, LogId, Membership, Payload, TypeConfig, Vote};
 use crate::wire::{Envelope, Request, SnapshotPart};
 

@@ -1,0 +1,12 @@
+//! Tests that span several modules, and the fixtures that unit tests share.
+
+mod append_ordering;
+mod autopilot;
+mod bootstrap;
+pub(crate) mod cluster;
+mod copy_detection;
+mod log_store;
+mod lost_writes;
+pub(crate) mod malformed_requests;
+mod membership;
+mod snapshots;
