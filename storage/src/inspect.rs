@@ -21,13 +21,13 @@ use riftmesh_base::{BlobHash, ClusterId, NodeId};
 use tempfile::TempDir;
 
 use crate::blobs;
+use crate::directory_swap;
 use crate::disk::HostDisk;
 use crate::durable;
+use crate::engine_choice::LogKind;
 use crate::error::StorageError;
 use crate::format::{self, Marker};
-use crate::kind::LogKind;
 use crate::log::{LogEngine, LogHead, each_batch};
-use crate::replacement;
 use crate::segments::{self, SegmentLog};
 use crate::sled_log::{self, SledLog};
 use crate::snapshots::{DiskSnapshots, SavedSnapshot};
@@ -135,7 +135,7 @@ impl StoppedNode {
     /// [`StorageError::Foreign`] for an unsupported layout, [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn log(&self) -> Result<Option<StoppedLog>, StorageError> {
         let path = self.path.join(format::RAFT).join(format::LOG);
-        let Some(place) = replacement::resting_place(&path) else {
+        let Some(place) = directory_swap::resting_place(&path) else {
             return Ok(None);
         };
         let disk_bytes = sled_log::size_on_disk(&place)?;

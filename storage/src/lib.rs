@@ -5,15 +5,15 @@
 
 pub mod blobs;
 pub mod caught;
+mod directory_swap;
 pub mod disk;
 pub mod durable;
+pub mod engine_choice;
 pub mod error;
 pub mod format;
 pub mod inspect;
-pub mod kind;
 pub mod log;
 pub mod memory_log;
-mod replacement;
 pub mod segments;
 pub mod sled_log;
 pub mod snapshots;
@@ -31,10 +31,10 @@ mod log_suite;
 mod power_tests;
 
 pub use blobs::BlobStore;
+pub use engine_choice::{LogKind, open_log};
 pub use error::StorageError;
 pub use format::DataDir;
 pub use inspect::{LogReport, SnapshotReport, StoppedLog, StoppedNode, StoppedSnapshot};
-pub use kind::{LogKind, open_log};
 pub use log::{LogEngine, LogHead, LogOp, PurgePoint};
 pub use memory_log::MemoryLog;
 pub use segments::SegmentLog;

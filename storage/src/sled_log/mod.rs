@@ -13,7 +13,7 @@
 //! - The directory hardly shrinks, so we rewrite it online when it is far larger than its content.
 
 mod directory;
-mod known;
+mod index;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -23,13 +23,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
 use crate::caught::caught;
+use crate::directory_swap;
 use crate::error::StorageError;
 use crate::log::{LogEngine, LogHead, LogOp};
-use crate::replacement;
 
 use directory::{OpenSled, engine_error};
 pub(crate) use directory::{is_here, let_go, size_on_disk};
-use known::{Known, Place};
+use index::{Known, Place};
 use writes::{key, pack, parts};
 
 /// A key that only pre-release builds wrote.
@@ -70,7 +70,7 @@ impl SledLog {
 
     /// Like [`Self::open`], with a custom size threshold for rewriting the directory.
     pub(crate) fn open_bounded(path: &Path, rewrite_bytes: u64) -> Result<Self, StorageError> {
-        replacement::finish(path)?;
+        directory_swap::finish(path)?;
         let mut log = Self::open_as_is(path)?;
         log.rewrite_bytes = rewrite_bytes;
         log.shrink()?;
@@ -135,12 +135,12 @@ impl SledLog {
                 tracing::warn!(%error, "the log directory stays as large as it is until the node starts again");
                 self.rewrite_failed.store(true, Ordering::Relaxed);
                 // Remove the partial copy to free space. If that fails, the next start removes it.
-                replacement::begin(&self.path).ok();
+                directory_swap::begin(&self.path).ok();
                 return Ok(());
             }
         };
         sled.take().ok_or_else(half_way)?.close()?;
-        replacement::put(&fresh, &self.path)?;
+        directory_swap::put(&fresh, &self.path)?;
         *sled = Some(OpenSled::open(&self.path)?);
         let mut known = self.known();
         let first = known.first_needed();
@@ -150,7 +150,7 @@ impl SledLog {
 
     /// Copies the writes of `old` that are still needed into a new directory and returns its path.
     fn smaller_copy(&self, old: &OpenSled) -> Result<PathBuf, StorageError> {
-        let fresh = replacement::begin(&self.path)?;
+        let fresh = directory_swap::begin(&self.path)?;
         let copy = OpenSled::open(&fresh)?;
         let (first, last) = {
             let known = self.known();

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::directory_swap;
 use crate::error::StorageError;
 use crate::log::{LogEngine, LogOp, each_batch};
-use crate::replacement;
 use crate::segments::{self, SegmentLog};
 use crate::sled_log::{self, SledLog};
 
@@ -65,7 +65,7 @@ impl LogKind {
 /// # Errors
 /// As [`SledLog::open`] and [`SegmentLog::open`]. A failed migration leaves the original log in place.
 pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngine>, StorageError> {
-    replacement::finish(path)?;
+    directory_swap::finish(path)?;
     let found = LogKind::found(path);
     let kind = wanted.or(found).unwrap_or(LogKind::Sled);
     if let Some(found) = found.filter(|found| *found != kind) {
@@ -76,11 +76,11 @@ pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngin
 }
 
 fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<(), StorageError> {
-    let fresh = replacement::begin(path)?;
+    let fresh = directory_swap::begin(path)?;
     copy(&*from.open(path)?, path, &*to.open(&fresh)?)?;
     from.let_go(path)?;
     to.let_go(&fresh)?;
-    replacement::put(&fresh, path)
+    directory_swap::put(&fresh, path)
 }
 
 /// Copies the log `from`, which is stored at `path`, into the empty log `to`.
@@ -149,7 +149,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("log");
             let content = filled(&path, from);
-            drop(to.open(&replacement::begin(&path).unwrap()).unwrap());
+            drop(to.open(&directory_swap::begin(&path).unwrap()).unwrap());
             assert_eq!(Model::of(&*open_log(&path, None).unwrap()), content);
             from.let_go(&path).unwrap();
             fs::rename(&path, path.with_extension("old")).unwrap();
