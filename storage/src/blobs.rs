@@ -53,15 +53,15 @@ impl BlobStore {
             next: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         };
-        let aside = store.aside();
-        for directory in store.shards().chain([aside.clone()]) {
+        let temp = store.temp_directory();
+        for directory in store.shards().chain([temp.clone()]) {
             if !store.disk.is_directory(&directory) {
                 store
                     .disk
                     .create_directory(&directory)
                     .map_err(|e| StorageError::io("create", &directory, &e))?;
             }
-            let whole = |name: &str| directory != aside && name.parse::<BlobHash>().is_ok();
+            let whole = |name: &str| directory != temp && name.parse::<BlobHash>().is_ok();
             for name in store.names(&directory)? {
                 if !whole(&name) {
                     durable::remove_if_present(&*store.disk, &directory.join(name))?;
@@ -97,7 +97,7 @@ impl BlobStore {
         self.touch(&hash)?;
         // An earlier writer may have crashed between the rename and the directory sync.
         let shard = self.root.join(&hash.to_string()[..2]);
-        self.synced(durable::sync_directory(&*self.disk, &shard))?;
+        self.stop_on_error(durable::sync_directory(&*self.disk, &shard))?;
         Ok(hash)
     }
 
@@ -117,13 +117,15 @@ impl BlobStore {
     pub fn put_reader(&self, reader: impl Read) -> Result<(BlobHash, u64), StorageError> {
         self.check_running()?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let aside = self.aside().join(number.to_string());
-        let written = self.write_aside(reader, &aside).and_then(|(hash, bytes)| {
-            self.synced(durable::rename(&*self.disk, &aside, &self.path(&hash)))?;
-            Ok((hash, bytes))
-        });
+        let temp = self.temp_directory().join(number.to_string());
+        let written = self
+            .write_temp_file(reader, &temp)
+            .and_then(|(hash, bytes)| {
+                self.stop_on_error(durable::rename(&*self.disk, &temp, &self.path(&hash)))?;
+                Ok((hash, bytes))
+            });
         if written.is_err() {
-            durable::remove_if_present(&*self.disk, &aside)?;
+            durable::remove_if_present(&*self.disk, &temp)?;
         }
         written
     }
@@ -151,7 +153,7 @@ impl BlobStore {
             .open(&path, true)
             .map_err(|e| StorageError::io("open", &path, &e))?;
         let mut hasher = blake3::Hasher::new();
-        copy(InOrder(&*file, 0), &path, |bytes| {
+        copy(SequentialReader(&*file, 0), &path, |bytes| {
             hasher.update(bytes);
             Ok(())
         })?;
@@ -225,7 +227,7 @@ impl BlobStore {
         durable::remove_if_present(&*self.disk, &self.path(hash))
     }
 
-    fn aside(&self) -> PathBuf {
+    fn temp_directory(&self) -> PathBuf {
         self.root.join("tmp")
     }
 
@@ -249,12 +251,16 @@ impl BlobStore {
     }
 
     /// Passes through the result of an operation that ends in an fsync, and stops the store if it failed.
-    fn synced(&self, outcome: Result<(), StorageError>) -> Result<(), StorageError> {
+    fn stop_on_error(&self, outcome: Result<(), StorageError>) -> Result<(), StorageError> {
         outcome.inspect_err(|_| self.stopped.store(true, Ordering::Relaxed))
     }
 
     /// Writes and syncs a file. Returns its hash and length.
-    fn write_aside(&self, reader: impl Read, path: &Path) -> Result<(BlobHash, u64), StorageError> {
+    fn write_temp_file(
+        &self,
+        reader: impl Read,
+        path: &Path,
+    ) -> Result<(BlobHash, u64), StorageError> {
         let file = self
             .disk
             .create(path)
@@ -268,15 +274,15 @@ impl BlobStore {
             offset += bytes.len() as u64;
             Ok(())
         })?;
-        self.synced(file.sync().map_err(|e| StorageError::io("sync", path, &e)))?;
+        self.stop_on_error(file.sync().map_err(|e| StorageError::io("sync", path, &e)))?;
         Ok((BlobHash(*hasher.finalize().as_bytes()), bytes))
     }
 }
 
 /// Reads a file sequentially, starting at the given offset.
-struct InOrder<'a>(&'a dyn DiskFile, u64);
+struct SequentialReader<'a>(&'a dyn DiskFile, u64);
 
-impl Read for InOrder<'_> {
+impl Read for SequentialReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let read = self.0.read_at(buffer, self.1)?;
         self.1 += read as u64;
@@ -329,7 +335,7 @@ mod tests {
 
     /// A blob is found by its hash however it was stored, and storing it twice is harmless.
     #[test]
-    fn blobs_come_back() {
+    fn blobs_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         let store = BlobStore::open(&dir.path().join("blobs")).unwrap();
         let bytes: Vec<u8> = (0..600_000u32).map(|i| (i % 251) as u8).collect();
@@ -367,12 +373,12 @@ mod tests {
         let error = store.put_reader(Broken(0)).unwrap_err();
         assert!(error.to_string().contains("unplugged"), "{error}");
         assert!(store.list().unwrap().is_empty());
-        assert!(store.names(&store.aside()).unwrap().is_empty());
+        assert!(store.names(&store.temp_directory()).unwrap().is_empty());
     }
 
     /// Opening removes partial files left by a crash and keeps complete blobs.
     #[test]
-    fn remains_are_cleaned_at_open() {
+    fn partial_files_are_removed_at_open() {
         let dir = tempfile::tempdir().unwrap();
         let store = BlobStore::open(dir.path()).unwrap();
         let hash = store.put(b"whole").unwrap();

@@ -19,18 +19,18 @@ pub fn is_caught() -> bool {
 }
 
 /// Runs `open` and reports a panic as damage to `path`. No state that `open` touched is used after a panic.
-pub(crate) fn caught<T>(
+pub(crate) fn catch_panic<T>(
     path: &Path,
     open: impl FnOnce() -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
     CAUGHT.set(true);
     let outcome = catch_unwind(AssertUnwindSafe(open));
     CAUGHT.set(false);
-    outcome.unwrap_or_else(|panic| Err(StorageError::damaged(path, words(&*panic))))
+    outcome.unwrap_or_else(|panic| Err(StorageError::damaged(path, panic_message(&*panic))))
 }
 
 /// Builds the error text from a panic payload.
-fn words(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
     format!(
@@ -48,11 +48,11 @@ mod tests {
     #[test]
     fn panics_become_errors() {
         let number = 7;
-        let outcome: Result<(), _> = caught(Path::new("log"), || panic!("page {number}"));
+        let outcome: Result<(), _> = catch_panic(Path::new("log"), || panic!("page {number}"));
         let error = outcome.unwrap_err().to_string();
         let begin = "log is damaged: sled cannot make sense of it (page 7). Remove this node";
         assert!(error.starts_with(begin), "{error}");
         assert!(!is_caught());
-        assert!(caught(Path::new("log"), || Ok(is_caught())).unwrap());
+        assert!(catch_panic(Path::new("log"), || Ok(is_caught())).unwrap());
     }
 }

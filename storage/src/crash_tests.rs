@@ -129,11 +129,11 @@ fn child_that_writes_until_it_is_killed() {
 #[test]
 fn a_killed_writer_loses_nothing_it_acknowledged() {
     for (name, open) in ENGINES {
-        kill_and_look(name, open);
+        kill_and_verify(name, open);
     }
 }
 
-fn kill_and_look(name: &str, open: Open) {
+fn kill_and_verify(name: &str, open: Open) {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     for round in 0..6 {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::crash_tests::copy_directory;
 use crate::error::StorageError;
-use crate::faulty_disk::Draw;
+use crate::faulty_disk::TestRng;
 use crate::log::{LogEngine, LogOp, PurgePoint};
 use crate::log_suite::Model;
 use crate::segments::SegmentLog;
@@ -85,11 +85,11 @@ fn main_file(path: &Path) -> PathBuf {
 }
 
 /// Applies `damage` to `count` copies of a closed log and returns the number of each [`Outcome`].
-fn tries(
+fn count_outcomes(
     open: fn(&Path) -> Opened,
     count: u64,
     prepare: fn(&Path),
-    damage: fn(&mut [u8], &mut Draw),
+    damage: fn(&mut [u8], &mut TestRng),
 ) -> [usize; 3] {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("live");
@@ -101,7 +101,7 @@ fn tries(
         prepare(&image);
         let file = main_file(&image);
         let mut bytes = fs::read(&file).unwrap();
-        damage(&mut bytes, &mut Draw(seed));
+        damage(&mut bytes, &mut TestRng(seed));
         fs::write(&file, bytes).unwrap();
         counts[outcome(&image, open, &expected) as usize] += 1;
         fs::remove_dir_all(&image).unwrap();
@@ -110,18 +110,18 @@ fn tries(
 }
 
 /// Flips a bit in a byte that is not zero; the rest of a file may never have been used.
-fn flip(bytes: &mut [u8], draw: &mut Draw) {
+fn flip(bytes: &mut [u8], rng: &mut TestRng) {
     let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-    bytes[used[draw.below(used.len())]] ^= 1 << draw.below(8);
+    bytes[used[rng.below(used.len())]] ^= 1 << rng.below(8);
 }
 
 fn nothing(_: &Path) {}
 
 #[test]
-fn a_flipped_bit_never_loses_anything_in_silence() {
-    let [refused, whole, less] = tries(segments, 100, nothing, flip);
+fn flipped_bit_never_loses_data_silently() {
+    let [refused, whole, less] = count_outcomes(segments, 100, nothing, flip);
     assert_eq!((refused, whole, less), (100, 0, 0), "segments");
-    let [refused, whole, less] = tries(sled, 60, nothing, flip);
+    let [refused, whole, less] = count_outcomes(sled, 60, nothing, flip);
     println!("sled: {refused} refused, {whole} harmless");
     assert_eq!(
         less, 0,
@@ -133,7 +133,7 @@ fn a_flipped_bit_never_loses_anything_in_silence() {
 /// Flips many bits in a log that spans several sled segments. sled panics on some of these logs, and the caller must
 /// get an error instead.
 #[test]
-fn decay_is_told_in_words() {
+fn sled_panic_on_corruption_becomes_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("live");
     let log = sled(&live).unwrap();
@@ -153,9 +153,9 @@ fn decay_is_told_in_words() {
     for seed in 0..10 {
         let image = dir.path().join(format!("image{seed}"));
         copy_directory(&live, &image);
-        let (mut bytes, draw) = (whole.clone(), &mut Draw(seed));
+        let (mut bytes, rng) = (whole.clone(), &mut TestRng(seed));
         for _ in 0..64 {
-            bytes[used[draw.below(used.len())]] ^= 1 << draw.below(8);
+            bytes[used[rng.below(used.len())]] ^= 1 << rng.below(8);
         }
         fs::write(main_file(&image), bytes).unwrap();
         let refused = sled(&image).err().map(|error| error.to_string());
@@ -169,9 +169,9 @@ fn decay_is_told_in_words() {
 /// Shows why the watermark file is needed. If this test fails because sled detects the damage itself, the watermark can
 /// be removed.
 #[test]
-fn sled_alone_loses_in_silence() {
+fn sled_without_watermark_loses_data_silently() {
     let without = |path: &Path| fs::remove_file(path.join("watermark")).unwrap();
-    let [refused, whole, less] = tries(sled, 60, without, flip);
+    let [refused, whole, less] = count_outcomes(sled, 60, without, flip);
     println!(
         "sled without its watermark: {refused} refused, {whole} harmless, {less} lost in silence"
     );
@@ -181,17 +181,17 @@ fn sled_alone_loses_in_silence() {
 /// Simulates a stray write over the end of the log.
 #[test]
 fn an_overwritten_tail_is_refused() {
-    let overwrite = |bytes: &mut [u8], draw: &mut Draw| {
+    let overwrite = |bytes: &mut [u8], rng: &mut TestRng| {
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-        let begin = end - 200 - draw.below(2_000);
+        let begin = end - 200 - rng.below(2_000);
         bytes[begin..=end].fill(0xEE);
     };
     assert_eq!(
-        tries(segments, 20, nothing, overwrite),
+        count_outcomes(segments, 20, nothing, overwrite),
         [20, 0, 0],
         "segments"
     );
-    let [_, _, less] = tries(sled, 20, nothing, overwrite);
+    let [_, _, less] = count_outcomes(sled, 20, nothing, overwrite);
     assert_eq!(less, 0, "sled lost something in silence");
 }
 

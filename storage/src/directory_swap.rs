@@ -9,8 +9,8 @@ use crate::error::StorageError;
 
 /// Returns the current location of the log for `path`, if it exists. After a crash between the two renames of a swap,
 /// the log is in the `.old` directory.
-pub fn resting_place(path: &Path) -> Option<PathBuf> {
-    [path.to_owned(), aside(path)]
+pub fn current_location(path: &Path) -> Option<PathBuf> {
+    [path.to_owned(), old_path(path)]
         .into_iter()
         .find(|place| place.exists())
 }
@@ -25,21 +25,21 @@ pub fn begin(path: &Path) -> Result<PathBuf, StorageError> {
 /// Replaces `path` with the directory `fresh`, which must be durable. A crash between the two renames leaves the
 /// original in the `.old` directory, from which [`finish`] restores it.
 pub fn put(fresh: &Path, path: &Path) -> Result<(), StorageError> {
-    durable::rename(&HostDisk, path, &aside(path))?;
+    durable::rename(&HostDisk, path, &old_path(path))?;
     durable::rename(&HostDisk, fresh, path)?;
-    remove(&aside(path))
+    remove(&old_path(path))
 }
 
 /// Completes or undoes a replacement that a crash interrupted.
 pub fn finish(path: &Path) -> Result<(), StorageError> {
-    if !path.exists() && aside(path).exists() {
-        durable::rename(&HostDisk, &aside(path), path)?;
+    if !path.exists() && old_path(path).exists() {
+        durable::rename(&HostDisk, &old_path(path), path)?;
     }
     begin(path)?;
-    remove(&aside(path))
+    remove(&old_path(path))
 }
 
-fn aside(path: &Path) -> PathBuf {
+fn old_path(path: &Path) -> PathBuf {
     path.with_extension("old")
 }
 

@@ -92,7 +92,7 @@ impl dyn DiskFile {
 }
 
 /// The longest wait for a free file descriptor. Running out of descriptors is usually brief and is not a disk failure.
-const FREE_FILE_WITHIN: Duration = Duration::from_secs(10);
+const DESCRIPTOR_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const TRY_EVERY: Duration = Duration::from_millis(20);
 /// `EMFILE`: too many open files in this process; and `ENFILE`: on this machine.
@@ -100,13 +100,13 @@ const TOO_MANY_OPEN_FILES: [i32; 2] = [24, 23];
 
 /// Retries `open` until a file descriptor is free. This is safe because an `open` that fails for lack of one has no
 /// effect.
-fn with_free_file<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+fn retry_until_descriptor_free<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let begin = Instant::now();
     loop {
         let opened = open();
         let code = opened.as_ref().err().and_then(io::Error::raw_os_error);
         let is_busy = code.is_some_and(|code| TOO_MANY_OPEN_FILES.contains(&code));
-        if !is_busy || begin.elapsed() >= FREE_FILE_WITHIN {
+        if !is_busy || begin.elapsed() >= DESCRIPTOR_WAIT_MAX {
             return opened;
         }
         thread::park_timeout(TRY_EVERY);
@@ -121,13 +121,17 @@ impl FileSystem for HostDisk {
     fn open(&self, path: &Path, read_only: bool) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(!read_only);
-        Ok(Arc::new(with_free_file(|| options.open(path))?))
+        Ok(Arc::new(retry_until_descriptor_free(|| {
+            options.open(path)
+        })?))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true);
-        Ok(Arc::new(with_free_file(|| options.open(path))?))
+        Ok(Arc::new(retry_until_descriptor_free(|| {
+            options.open(path)
+        })?))
     }
 
     fn create_directory(&self, path: &Path) -> io::Result<()> {
@@ -143,7 +147,7 @@ impl FileSystem for HostDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        with_free_file(|| fs::read_dir(path))?
+        retry_until_descriptor_free(|| fs::read_dir(path))?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
     }
@@ -157,7 +161,7 @@ impl FileSystem for HostDisk {
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        with_free_file(|| File::open(path))?.sync_all()
+        retry_until_descriptor_free(|| File::open(path))?.sync_all()
     }
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
@@ -170,7 +174,8 @@ impl FileSystem for HostDisk {
     }
 
     fn touch(&self, path: &Path) -> io::Result<()> {
-        with_free_file(|| File::open(path))?.set_modified(UNIX_EPOCH + wall_clock().duration())
+        retry_until_descriptor_free(|| File::open(path))?
+            .set_modified(UNIX_EPOCH + wall_clock().duration())
     }
 }
 
@@ -204,10 +209,10 @@ mod tests {
 
     /// Running out of file descriptors must not look like a disk failure, which would stop a voter.
     #[test]
-    fn too_many_open_files_are_waited_out() {
+    fn open_retries_when_out_of_descriptors() {
         for code in TOO_MANY_OPEN_FILES {
             let tries = Cell::new(0);
-            let opened = with_free_file(|| {
+            let opened = retry_until_descriptor_free(|| {
                 tries.set(tries.get() + 1);
                 match tries.get() {
                     1..=3 => Err(io::Error::from_raw_os_error(code)),
@@ -216,7 +221,8 @@ mod tests {
             });
             assert_eq!(opened.unwrap(), 4);
         }
-        let full = with_free_file(|| Err::<(), _>(io::Error::from(ErrorKind::StorageFull)));
+        let full =
+            retry_until_descriptor_free(|| Err::<(), _>(io::Error::from(ErrorKind::StorageFull)));
         assert_eq!(full.unwrap_err().kind(), ErrorKind::StorageFull);
     }
 }

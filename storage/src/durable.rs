@@ -7,14 +7,14 @@ use crate::disk::FileSystem;
 use crate::error::StorageError;
 
 /// Returns the temporary path that [`replace_file`] uses for `path`: the full name with `.tmp` appended.
-pub fn aside(path: &Path) -> PathBuf {
+pub fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");
     name.into()
 }
 
 /// Atomically and durably replaces the file at `path` with `content`. Writes and syncs a temporary file (see
-/// [`aside`]), renames it to `path` and syncs the directory.
+/// [`temp_path`]), renames it to `path` and syncs the directory.
 ///
 /// # Errors
 /// [`StorageError::Io`]. `path` then holds either the old or the new content. A partly written temporary file is
@@ -24,14 +24,14 @@ pub fn replace_file(
     path: &Path,
     content: &[&[u8]],
 ) -> Result<(), StorageError> {
-    let aside = aside(path);
-    let written = write_file(disk, &aside, content);
+    let temp = temp_path(path);
+    let written = write_file(disk, &temp, content);
     if written.is_err() {
         // A partial file would keep a full disk full. If removing it fails too, report the first error.
-        disk.remove_file(&aside).ok();
+        disk.remove_file(&temp).ok();
     }
     written?;
-    rename(disk, &aside, path)
+    rename(disk, &temp, path)
 }
 
 /// Writes and syncs a new file; its name is not durable yet.
@@ -150,7 +150,7 @@ mod tests {
     /// Directories in `/proc` reject fsync, as an automounter's directories do.
     #[cfg(target_os = "linux")]
     #[test]
-    fn directories_above_that_cannot_be_synced_are_forgiven() {
+    fn unsyncable_parent_directories_are_ignored() {
         let above = Path::new("/proc/self");
         let refused = HostDisk.sync_directory(above).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::InvalidInput);

@@ -36,8 +36,8 @@ impl LogKind {
     /// Detects the engine of the log in `path`.
     fn found(path: &Path) -> Option<Self> {
         let mut kinds = [
-            (segments::is_here(path), Self::Segments),
-            (sled_log::is_here(path), Self::Sled),
+            (segments::exists_in(path), Self::Segments),
+            (sled_log::exists_in(path), Self::Sled),
         ]
         .into_iter();
         kinds.find_map(|(is_here, kind)| is_here.then_some(kind))
@@ -51,9 +51,9 @@ impl LogKind {
     }
 
     /// Waits until the background threads of a dropped engine have released `path`.
-    fn let_go(self, path: &Path) -> Result<(), StorageError> {
+    fn wait_for_release(self, path: &Path) -> Result<(), StorageError> {
         match self {
-            Self::Sled => sled_log::let_go(path),
+            Self::Sled => sled_log::wait_for_release(path),
             Self::Segments => Ok(()),
         }
     }
@@ -78,8 +78,8 @@ pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngin
 fn move_log(path: &Path, from: LogKind, to: LogKind) -> Result<(), StorageError> {
     let fresh = directory_swap::begin(path)?;
     copy(&*from.open(path)?, path, &*to.open(&fresh)?)?;
-    from.let_go(path)?;
-    to.let_go(&fresh)?;
+    from.wait_for_release(path)?;
+    to.wait_for_release(&fresh)?;
     directory_swap::put(&fresh, path)
 }
 
@@ -144,14 +144,14 @@ mod tests {
 
     /// A crash during migration leaves the old log, and the next open migrates it again.
     #[test]
-    fn an_interrupted_move_is_begun_anew() {
+    fn interrupted_migration_restarts() {
         for (from, to) in [KINDS, [KINDS[1], KINDS[0]]].map(Into::into) {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("log");
             let content = filled(&path, from);
             drop(to.open(&directory_swap::begin(&path).unwrap()).unwrap());
             assert_eq!(Model::of(&*open_log(&path, None).unwrap()), content);
-            from.let_go(&path).unwrap();
+            from.wait_for_release(&path).unwrap();
             fs::rename(&path, path.with_extension("old")).unwrap();
             assert_eq!(Model::of(&*open_log(&path, Some(to)).unwrap()), content);
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);

@@ -108,9 +108,9 @@ pub struct FaultyDisk(Arc<Mutex<World>>);
 
 /// A small seeded random number generator (SplitMix64).
 #[derive(Debug, Clone)]
-pub struct Draw(pub u64);
+pub struct TestRng(pub u64);
 
-impl Draw {
+impl TestRng {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -193,14 +193,14 @@ impl Content {
     }
 
     /// Applies a random subset of a write's sectors, some of them only partly.
-    fn apply_some(&mut self, effect: &Effect, draw: &mut Draw) {
+    fn apply_some(&mut self, effect: &Effect, rng: &mut TestRng) {
         let Effect::Write {
             inode,
             offset,
             bytes,
         } = effect
         else {
-            if draw.below(2) == 0 {
+            if rng.below(2) == 0 {
                 self.apply(effect);
             }
             return;
@@ -208,9 +208,9 @@ impl Content {
         let mut at = 0;
         while at < bytes.len() {
             let end = bytes.len().min(at + SECTOR - (offset + at) % SECTOR);
-            match draw.below(8) {
+            match rng.below(8) {
                 0..4 => self.write(*inode, offset + at, &bytes[at..end]),
-                4 => self.write(*inode, offset + at, &bytes[at..at + draw.below(end - at)]),
+                4 => self.write(*inode, offset + at, &bytes[at..at + rng.below(end - at)]),
                 _ => {}
             }
             at = end;
@@ -281,7 +281,7 @@ impl FaultyDisk {
         let trace = &world.trace[..steps];
         let durable = durable(trace);
         let mut content = world.before.clone();
-        let mut draw = Draw(match loss {
+        let mut rng = TestRng(match loss {
             PowerLoss::Some(seed) => seed,
             _ => 0,
         });
@@ -295,7 +295,7 @@ impl FaultyDisk {
             match (loss, effect) {
                 _ if durable[at] => content.apply(effect),
                 (PowerLoss::Unsynced, _) => {}
-                (PowerLoss::Some(_), _) => content.apply_some(effect, &mut draw),
+                (PowerLoss::Some(_), _) => content.apply_some(effect, &mut rng),
                 (
                     PowerLoss::Torn(cut),
                     Effect::Write {

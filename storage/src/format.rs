@@ -51,7 +51,7 @@ impl DataDir {
     /// # Errors
     /// [`StorageError::InUse`] when another process holds it, [`StorageError::Foreign`] when it holds other files or
     /// was written by another format version, [`StorageError::Damaged`] for a damaged marker.
-    pub fn open(path: &Path, newborn: impl FnOnce() -> NodeId) -> Result<Self, StorageError> {
+    pub fn open(path: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
         refuse_foreign_files(path)?;
         let lock = lock(path)?;
@@ -65,7 +65,7 @@ impl DataDir {
             Some(marker) => marker,
             None => {
                 let marker = Marker {
-                    node: newborn(),
+                    node: new_id(),
                     cluster: None,
                 };
                 write_marker(path, &marker)?;
@@ -183,7 +183,7 @@ fn remove(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Files that operating systems and file servers create automatically, such as `lost+found` on a new disk.
-const MADE_BY_SYSTEMS: [&str; 13] = [
+const SYSTEM_FILES: [&str; 13] = [
     "lost+found",
     ".DS_Store",
     ".Spotlight-V100",
@@ -199,14 +199,14 @@ const MADE_BY_SYSTEMS: [&str; 13] = [
     "desktop.ini",
 ];
 /// Name prefixes of other automatically created files.
-const MADE_BY_SYSTEMS_BEGIN: [&str; 4] = [".Trash", ".nfs", ".fuse_hidden", "._"];
+const SYSTEM_FILE_PREFIXES: [&str; 4] = [".Trash", ".nfs", ".fuse_hidden", "._"];
 
 /// Returns false for names that the operating system creates automatically. A directory that holds only such names
 /// counts as empty.
 pub fn is_content(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
-    let mut beginnings = MADE_BY_SYSTEMS_BEGIN.iter();
-    !MADE_BY_SYSTEMS.contains(&&*name) && !beginnings.any(|begin| name.starts_with(begin))
+    let mut beginnings = SYSTEM_FILE_PREFIXES.iter();
+    !SYSTEM_FILES.contains(&&*name) && !beginnings.any(|begin| name.starts_with(begin))
 }
 
 /// A directory without a marker must be empty, so that a mistyped path never mixes our files with others'.
@@ -230,7 +230,7 @@ fn refuse_others(path: &Path, known: &[&str]) -> Result<(), StorageError> {
             || name == LOCK
             || name == UNFINISHED
             || known.contains(&&*name)
-            || durable::aside(Path::new(MARKER)).as_os_str() == &*name;
+            || durable::temp_path(Path::new(MARKER)).as_os_str() == &*name;
         if !ours {
             return Err(StorageError::Foreign {
                 path: path.to_owned(),
@@ -291,7 +291,7 @@ mod tests {
 
     /// The node id is created once and persists. A second open fails while the first holds the lock.
     #[test]
-    fn one_node_one_process() {
+    fn directory_is_locked_and_keeps_its_node_id() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
         let first = DataDir::open(&path, || NodeId(7)).unwrap();
@@ -334,7 +334,7 @@ mod tests {
 
     /// Foreign files, damage and newer formats each get their own error, and the directory is left unchanged.
     #[test]
-    fn strange_directories_are_refused_with_a_reason() {
+    fn unusable_directories_are_rejected_with_a_reason() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("thesis.tex"), b"").unwrap();
         let error = DataDir::open(dir.path(), || NodeId(7)).unwrap_err();
@@ -355,7 +355,7 @@ mod tests {
 
     /// An interrupted restore cannot be opened and has to start over.
     #[test]
-    fn a_restore_is_whole_or_repeated() {
+    fn interrupted_restore_must_be_repeated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
         drop(DataDir::begin(&path, NodeId(7)).unwrap());

@@ -135,20 +135,20 @@ impl StoppedNode {
     /// [`StorageError::Foreign`] for an unsupported layout, [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn log(&self) -> Result<Option<StoppedLog>, StorageError> {
         let path = self.path.join(format::RAFT).join(format::LOG);
-        let Some(place) = directory_swap::resting_place(&path) else {
+        let Some(place) = directory_swap::current_location(&path) else {
             return Ok(None);
         };
         let disk_bytes = sled_log::size_on_disk(&place)?;
-        if segments::is_here(&place) {
-            let engine = SegmentLog::look(&place)?;
-            let report = sum_up(&engine, &place, LogKind::Segments, disk_bytes)?;
+        if segments::exists_in(&place) {
+            let engine = SegmentLog::open_read_only(&place)?;
+            let report = summarize(&engine, &place, LogKind::Segments, disk_bytes)?;
             return Ok(Some(StoppedLog {
                 report,
                 engine: Box::new(engine),
                 _copy: None,
             }));
         }
-        look_at_sled(&place, disk_bytes).map(Some)
+        inspect_sled_copy(&place, disk_bytes).map(Some)
     }
 
     /// Reads the snapshot, or returns `None` if the node has none.
@@ -226,14 +226,14 @@ fn lock_shared(path: &Path) -> Result<Option<File>, StorageError> {
     }
 }
 
-fn look_at_sled(place: &Path, disk_bytes: u64) -> Result<StoppedLog, StorageError> {
+fn inspect_sled_copy(place: &Path, disk_bytes: u64) -> Result<StoppedLog, StorageError> {
     let copy = tempfile::tempdir()
         .map_err(|e| StorageError::io("create a directory in", &std::env::temp_dir(), &e))?;
     let target = copy.path().join(format::LOG);
     copy_directory(place, &target)?;
-    let told = |error| at_original(error, &target, place);
-    let engine = SledLog::open_as_is(&target).map_err(told)?;
-    let report = sum_up(&engine, place, LogKind::Sled, disk_bytes).map_err(told)?;
+    let fix_path = |error| with_original_path(error, &target, place);
+    let engine = SledLog::open_as_is(&target).map_err(fix_path)?;
+    let report = summarize(&engine, place, LogKind::Sled, disk_bytes).map_err(fix_path)?;
     Ok(StoppedLog {
         report,
         engine: Box::new(engine),
@@ -241,7 +241,7 @@ fn look_at_sled(place: &Path, disk_bytes: u64) -> Result<StoppedLog, StorageErro
     })
 }
 
-fn sum_up(
+fn summarize(
     engine: &dyn LogEngine,
     path: &Path,
     kind: LogKind,
@@ -283,7 +283,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<(), StorageError> {
 }
 
 /// Rewrites an error about the temporary copy to name the original path, which the operator can act on.
-fn at_original(error: StorageError, copy: &Path, original: &Path) -> StorageError {
+fn with_original_path(error: StorageError, copy: &Path, original: &Path) -> StorageError {
     match error {
         StorageError::Damaged { path, reason } => StorageError::Damaged {
             path: match path.strip_prefix(copy) {
@@ -355,12 +355,12 @@ mod tests {
 
     /// Inspection returns the log and snapshot as they were written and modifies no file.
     #[test]
-    fn looking_tells_everything_and_changes_nothing() {
-        tells_everything(sled, LogKind::Sled);
-        tells_everything(segments, LogKind::Segments);
+    fn inspection_is_complete_and_read_only() {
+        check_inspection(sled, LogKind::Sled);
+        check_inspection(segments, LogKind::Segments);
     }
 
-    fn tells_everything(open: fn(&Path) -> Box<dyn LogEngine>, kind: LogKind) {
+    fn check_inspection(open: fn(&Path) -> Box<dyn LogEngine>, kind: LogKind) {
         let dir = tempfile::tempdir().unwrap();
         let head = node_with_data(dir.path(), open);
         let before = files(dir.path());
@@ -399,7 +399,7 @@ mod tests {
 
     /// A running node and an inspection exclude each other, but two inspections can run together.
     #[test]
-    fn a_running_node_is_left_alone() {
+    fn inspection_and_running_node_exclude_each_other() {
         let dir = tempfile::tempdir().unwrap();
         let running = DataDir::open(dir.path(), || NodeId(7)).unwrap();
         assert!(matches!(
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_of_the_original() {
+    fn damage_error_names_the_original_file() {
         let dir = tempfile::tempdir().unwrap();
         node_with_data(dir.path(), segments);
         let snapshot = dir.path().join("raft/snapshots/snapshot");

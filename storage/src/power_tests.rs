@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::blobs::BlobStore;
 use crate::disk::FileSystem as _;
 use crate::error::StorageError;
-use crate::faulty_disk::{DiskFault, Draw, FaultyDisk, Image, PowerLoss};
+use crate::faulty_disk::{DiskFault, FaultyDisk, Image, PowerLoss, TestRng};
 use crate::log::{LogEngine, LogOp, PurgePoint};
 use crate::log_suite::Model;
 use crate::segments::SegmentLog;
@@ -23,28 +23,28 @@ fn open(disk: &FaultyDisk) -> Result<SegmentLog, StorageError> {
 }
 
 /// Generates one random write. It consists mostly of appends, from a few bytes to several sectors long, some all zeros.
-fn draw_write(draw: &mut Draw, model: &mut Model) -> Vec<LogOp> {
+fn random_write(rng: &mut TestRng, model: &mut Model) -> Vec<LogOp> {
     let mut ops = Vec::new();
-    for _ in 0..=draw.below(4) {
+    for _ in 0..=rng.below(4) {
         let next = model.next();
-        let op = match draw.below(12) {
-            0 => LogOp::Vote(draw.next().to_be_bytes().to_vec()),
-            1 => LogOp::Committed(draw.next().to_be_bytes().to_vec()),
-            2 => LogOp::TruncateFrom(next.saturating_sub(draw.below(3) as u64)),
+        let op = match rng.below(12) {
+            0 => LogOp::Vote(rng.next().to_be_bytes().to_vec()),
+            1 => LogOp::Committed(rng.next().to_be_bytes().to_vec()),
+            2 => LogOp::TruncateFrom(next.saturating_sub(rng.below(3) as u64)),
             3 => LogOp::Purge(PurgePoint {
-                index: next.saturating_sub(draw.below(6) as u64).max(1),
-                mark: vec![7; draw.below(30)],
+                index: next.saturating_sub(rng.below(6) as u64).max(1),
+                mark: vec![7; rng.below(30)],
             }),
             _ => {
-                let len = if draw.below(3) == 0 {
-                    draw.below(2_500)
+                let len = if rng.below(3) == 0 {
+                    rng.below(2_500)
                 } else {
-                    draw.below(60)
+                    rng.below(60)
                 };
-                let byte = if draw.below(4) == 0 {
+                let byte = if rng.below(4) == 0 {
                     0
                 } else {
-                    draw.next() as u8
+                    rng.next() as u8
                 };
                 LogOp::Append {
                     index: next,
@@ -68,10 +68,10 @@ struct Run {
 fn run(seed: u64, writes: usize) -> Run {
     let disk = FaultyDisk::default();
     let log = open(&disk).unwrap();
-    let (mut draw, mut model) = (Draw(seed), Model::default());
+    let (mut rng, mut model) = (TestRng(seed), Model::default());
     let mut acked = vec![(0, model.clone())];
     for _ in 0..writes {
-        let ops = draw_write(&mut draw, &mut model);
+        let ops = random_write(&mut rng, &mut model);
         log.write(&ops).unwrap();
         acked.push((disk.steps(), model.clone()));
     }
@@ -89,9 +89,9 @@ impl Run {
 }
 
 /// Returns the data losses to try at `step`, including writes torn at payload, checksum and sector boundaries.
-fn losses(disk: &FaultyDisk, step: usize, draw: &mut Draw) -> Vec<PowerLoss> {
+fn losses(disk: &FaultyDisk, step: usize, rng: &mut TestRng) -> Vec<PowerLoss> {
     let mut losses = vec![PowerLoss::Nothing, PowerLoss::Unsynced];
-    losses.extend((0..3).map(|_| PowerLoss::Some(draw.next())));
+    losses.extend((0..3).map(|_| PowerLoss::Some(rng.next())));
     if let Some(len) = disk.written_before(step) {
         let cuts = [
             0,
@@ -115,30 +115,30 @@ fn losses(disk: &FaultyDisk, step: usize, draw: &mut Draw) -> Vec<PowerLoss> {
 }
 
 /// Recovers from a crash and checks the log. Also checks a second crash during recovery, and a further write.
-fn survives(run: &Run, step: usize, loss: PowerLoss, draw: &mut Draw, told: &str) {
+fn survives(run: &Run, step: usize, loss: PowerLoss, rng: &mut TestRng, context: &str) {
     let allowed = run.allowed(step);
     let fits = |log: &SegmentLog| {
         let found = Model::of(log);
         assert!(
             allowed.iter().any(|(_, model)| *model == found),
-            "{told}: found {found:?}"
+            "{context}: found {found:?}"
         );
         found
     };
     let disk = FaultyDisk::of(&run.disk.crash(step, loss));
-    let log = open(&disk).unwrap_or_else(|e| panic!("{told}: {e}"));
+    let log = open(&disk).unwrap_or_else(|e| panic!("{context}: {e}"));
     let mut model = fits(&log);
 
-    let again = disk.crash(draw.below(disk.steps() + 1), PowerLoss::Some(draw.next()));
+    let again = disk.crash(rng.below(disk.steps() + 1), PowerLoss::Some(rng.next()));
     let again =
-        open(&FaultyDisk::of(&again)).unwrap_or_else(|e| panic!("{told}, opened twice: {e}"));
+        open(&FaultyDisk::of(&again)).unwrap_or_else(|e| panic!("{context}, opened twice: {e}"));
     fits(&again);
 
-    let ops = draw_write(draw, &mut model);
+    let ops = random_write(rng, &mut model);
     log.write(&ops).unwrap();
     let last = FaultyDisk::of(&disk.crash(disk.steps(), PowerLoss::Unsynced));
-    let log = open(&last).unwrap_or_else(|e| panic!("{told}, written on: {e}"));
-    assert_eq!(Model::of(&log), model, "{told}, written on");
+    let log = open(&last).unwrap_or_else(|e| panic!("{context}, written on: {e}"));
+    assert_eq!(Model::of(&log), model, "{context}, written on");
 }
 
 /// Crashes after every step of random runs, with every kind of data loss. The log must open, hold all acknowledged
@@ -148,11 +148,11 @@ fn the_log_survives_a_crash_at_every_step() {
     let mut crashes = 0;
     for seed in 0..12 {
         let run = run(seed, 24);
-        let mut draw = Draw(!seed);
+        let mut rng = TestRng(!seed);
         for step in 0..=run.disk.steps() {
-            for loss in losses(&run.disk, step, &mut draw) {
-                let told = format!("seed {seed}, step {step}, {loss:?}");
-                survives(&run, step, loss, &mut draw, &told);
+            for loss in losses(&run.disk, step, &mut rng) {
+                let context = format!("seed {seed}, step {step}, {loss:?}");
+                survives(&run, step, loss, &mut rng, &context);
                 crashes += 1;
             }
         }
@@ -177,24 +177,24 @@ fn the_log_refuses_a_flipped_bit() {
     for seed in 0..6 {
         let run = run(seed, 24);
         let image = run.disk.image();
-        let mut draw = Draw(!seed);
+        let mut rng = TestRng(!seed);
         for (path, bytes) in &image.files {
             for _ in 0..400 {
-                let bit = draw.below(bytes.len() * 8);
+                let bit = rng.below(bytes.len() * 8);
                 let mut damaged = image.clone();
                 damaged.files.get_mut(path).unwrap()[bit / 8] ^= 1 << (bit % 8);
-                let told = format!("seed {seed}, {} bit {bit}", path.display());
+                let context = format!("seed {seed}, {} bit {bit}", path.display());
                 let error = open(&FaultyDisk::of(&damaged))
-                    .map(|_| told.clone())
+                    .map(|_| context.clone())
                     .unwrap_err();
                 assert!(
                     error.to_string().contains(path.to_str().unwrap()),
-                    "{told}: {error}"
+                    "{context}: {error}"
                 );
                 assert_eq!(
                     offset_named(&error),
                     Some((bit / 8 / 512 * 512) as u64),
-                    "{told}: {error}"
+                    "{context}: {error}"
                 );
             }
         }
@@ -249,47 +249,50 @@ fn the_log_refuses_other_files() {
 /// acknowledged writes. Its own writes survive a power cut, because it does not rely on data that a failed fsync left
 /// in the page cache.
 #[test]
-fn an_error_is_the_end_of_the_engine() {
+fn write_error_stops_the_engine() {
     for seed in 0..4 {
         let steps = run(seed, 16).disk.steps();
         for (fault, step) in [DiskFault::NoSpace, DiskFault::SyncFails]
             .into_iter()
             .flat_map(|fault| (0..steps).map(move |step| (fault, step)))
         {
-            let told = format!("seed {seed}, {fault:?} at step {step}");
+            let context = format!("seed {seed}, {fault:?} at step {step}");
             let disk = FaultyDisk::default();
             disk.fail_after(step, fault);
-            let (mut draw, mut model) = (Draw(seed), Model::default());
+            let (mut rng, mut model) = (TestRng(seed), Model::default());
             let mut before = model.clone();
             if let Ok(log) = open(&disk) {
                 let failed = loop {
                     before = model.clone();
-                    let ops = draw_write(&mut draw, &mut model);
+                    let ops = random_write(&mut rng, &mut model);
                     if let Err(error) = log.write(&ops) {
                         break error;
                     }
                 };
                 assert!(
                     matches!(failed, StorageError::Io { .. }),
-                    "{told}: {failed}"
+                    "{context}: {failed}"
                 );
-                assert!(disk.repair(), "{told} did not happen");
+                assert!(disk.repair(), "{context} did not happen");
                 let refused = log.write(&[LogOp::Vote(vec![1])]).unwrap_err();
                 assert!(
                     matches!(refused, StorageError::Stopped(_)),
-                    "{told}: {refused}"
+                    "{context}: {refused}"
                 );
             }
             disk.repair();
-            let log = open(&disk).unwrap_or_else(|e| panic!("{told}: {e}"));
+            let log = open(&disk).unwrap_or_else(|e| panic!("{context}: {e}"));
             let mut found = Model::of(&log);
-            assert!(found == before || found == model, "{told}: found {found:?}");
+            assert!(
+                found == before || found == model,
+                "{context}: found {found:?}"
+            );
             for _ in 0..2 {
-                log.write(&draw_write(&mut draw, &mut found)).unwrap();
+                log.write(&random_write(&mut rng, &mut found)).unwrap();
             }
             let cut = FaultyDisk::of(&disk.crash(disk.steps(), PowerLoss::Unsynced));
-            let log = open(&cut).unwrap_or_else(|e| panic!("{told}, power cut: {e}"));
-            assert_eq!(Model::of(&log), found, "{told}, power cut");
+            let log = open(&cut).unwrap_or_else(|e| panic!("{context}, power cut: {e}"));
+            assert_eq!(Model::of(&log), found, "{context}, power cut");
         }
     }
 }
@@ -300,9 +303,9 @@ fn short_writes_are_continued() {
         let disk = FaultyDisk::default();
         disk.fail_after(step, DiskFault::Short);
         let log = open(&disk).unwrap();
-        let (mut draw, mut model) = (Draw(2), Model::default());
+        let (mut rng, mut model) = (TestRng(2), Model::default());
         for _ in 0..8 {
-            log.write(&draw_write(&mut draw, &mut model)).unwrap();
+            log.write(&random_write(&mut rng, &mut model)).unwrap();
         }
         let cut = FaultyDisk::of(&disk.crash(disk.steps(), PowerLoss::Unsynced));
         assert_eq!(Model::of(&open(&cut).unwrap()), model);
@@ -327,10 +330,10 @@ fn a_snapshot_survives_a_crash_at_every_step() {
         saving.save(b"meta", &image_of(number)).unwrap();
         acked.push(disk.steps());
     }
-    let mut draw = Draw(5);
+    let mut rng = TestRng(5);
     for step in 0..=disk.steps() {
         let done = acked.iter().take_while(|at| **at <= step).count() - 1;
-        for loss in losses(&disk, step, &mut draw) {
+        for loss in losses(&disk, step, &mut rng) {
             let left = FaultyDisk::of(&disk.crash(step, loss));
             let found = slot(&left)
                 .unwrap()
@@ -348,7 +351,7 @@ fn a_snapshot_survives_a_crash_at_every_step() {
 
 /// After a failed save the slot rejects further saves. A new process finds the old or the new snapshot.
 #[test]
-fn an_error_is_the_end_of_the_slot() {
+fn save_error_stops_the_snapshot_slot() {
     for fault in [DiskFault::NoSpace, DiskFault::SyncFails] {
         let disk = FaultyDisk::default();
         let saving = slot(&disk).unwrap();
@@ -392,9 +395,9 @@ fn blobs_survive_a_crash_at_every_step() {
         let hash = store.put(&image_of(number)).unwrap();
         acked.push((disk.steps(), hash));
     }
-    let mut draw = Draw(6);
+    let mut rng = TestRng(6);
     for step in begin..=disk.steps() {
-        for loss in losses(&disk, step, &mut draw) {
+        for loss in losses(&disk, step, &mut rng) {
             let store = blobs(&FaultyDisk::of(&disk.crash(step, loss)));
             for (_, hash) in acked.iter().filter(|(at, _)| *at <= step) {
                 store
@@ -444,7 +447,7 @@ fn stop_at(begin: usize, step: usize) -> FaultyDisk {
 
 /// Tests the simulated disk that the other tests rely on: synced data survives and unsynced data is lost as requested.
 #[test]
-fn the_disk_forgets_what_is_not_synced() {
+fn simulated_disk_loses_unsynced_data() {
     use crate::disk::FileSystem as _;
     let disk = FaultyDisk::default();
     disk.create_directory(Path::new("/d")).unwrap();

@@ -81,7 +81,7 @@ impl DiskSnapshots {
     ) -> Result<Self, StorageError> {
         durable::create_directory(&*disk, directory)?;
         let file = Self::file(directory);
-        durable::remove_if_present(&*disk, &durable::aside(&file))?;
+        durable::remove_if_present(&*disk, &durable::temp_path(&file))?;
         Ok(Self {
             disk,
             file,
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn both_slots_keep_the_last() {
+    fn slots_return_the_latest_snapshot() {
         let dir = tempfile::tempdir().unwrap();
         keeps_the_last(&MemorySnapshots::default());
         keeps_the_last(&DiskSnapshots::open(dir.path()).unwrap());

@@ -132,7 +132,7 @@ fn run(engine: &dyn LogEngine, requests: &Receiver<Request>, times: &Mutex<Times
         let (ops, acks) = gather(first, requests);
         let began = Instant::now();
         let result = engine.write(&ops);
-        note(times, began.elapsed(), acks.len());
+        record_latency(times, began.elapsed(), acks.len());
         if let Err(error) = &result {
             tracing::error!(%error, "writing the log failed");
         }
@@ -165,7 +165,7 @@ fn size(ops: &[LogOp]) -> usize {
         .sum()
 }
 
-fn note(times: &Mutex<Times>, took: Duration, requests: usize) {
+fn record_latency(times: &Mutex<Times>, took: Duration, requests: usize) {
     let mut times = times.lock().unwrap_or_else(PoisonError::into_inner);
     if times.last.len() == TIMES_KEPT {
         times.last.pop_front();
@@ -183,7 +183,7 @@ mod tests {
 
     /// An engine whose writes block until the test lets them succeed or fail.
     struct Gate {
-        leave: Mutex<Receiver<bool>>,
+        permit: Mutex<Receiver<bool>>,
         writes: Mutex<Vec<usize>>,
     }
 
@@ -192,7 +192,7 @@ mod tests {
             Ok(LogHead::default())
         }
         fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
-            let good = self.leave.lock().unwrap().recv().unwrap();
+            let good = self.permit.lock().unwrap().recv().unwrap();
             self.writes.lock().unwrap().push(ops.len());
             if good {
                 Ok(())
@@ -206,19 +206,19 @@ mod tests {
     }
 
     fn gated(queue: usize) -> (Arc<Gate>, std::sync::mpsc::Sender<bool>, LogWriter) {
-        let (leave, wait) = channel();
+        let (permit, wait) = channel();
         let gate = Arc::new(Gate {
-            leave: Mutex::new(wait),
+            permit: Mutex::new(wait),
             writes: Mutex::new(Vec::new()),
         });
         let writer = LogWriter::start(gate.clone(), queue).unwrap();
-        (gate, leave, writer)
+        (gate, permit, writer)
     }
 
     /// Requests queued while the disk is busy share the next write. Each is acknowledged once, in order.
     #[test]
     fn waiting_requests_share_one_write() {
-        let (gate, leave, writer) = gated(16);
+        let (gate, permit, writer) = gated(16);
         let (acked, acks) = channel();
         for i in 0..10 {
             let acked = acked.clone();
@@ -226,7 +226,7 @@ mod tests {
             writer.submit(vec![LogOp::Vote(vec![i])], ack);
         }
         for _ in 0..10 {
-            leave.send(true).unwrap();
+            permit.send(true).unwrap();
         }
         let order: Vec<u8> = acks
             .iter()
@@ -244,8 +244,8 @@ mod tests {
 
     /// A failed write fails every request in its batch. A full queue fails a request immediately instead of blocking.
     #[test]
-    fn failures_and_fullness_are_answers() {
-        let (_gate, leave, writer) = gated(1);
+    fn failed_write_and_full_queue_are_acked_with_errors() {
+        let (_gate, permit, writer) = gated(1);
         let (acked, acks) = channel();
         for _ in 0..4 {
             let acked = acked.clone();
@@ -258,7 +258,7 @@ mod tests {
             matches!(acks.recv().unwrap(), Err(StorageError::Stopped(reason)) if reason.contains("waiting"))
         );
         for _ in 0..4 {
-            leave.send(false).unwrap();
+            permit.send(false).unwrap();
         }
         drop(writer);
         drop(acked);

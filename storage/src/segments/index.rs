@@ -22,7 +22,7 @@ pub struct SegmentFile {
 
 /// The location of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BatchPlace {
+pub struct BatchLocation {
     /// Number of the file.
     pub segment: u64,
     /// Offset in the file.
@@ -33,8 +33,8 @@ pub struct BatchPlace {
 
 /// The location of an entry within the payload of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EntryPlace {
-    pub batch: BatchPlace,
+pub struct EntryLocation {
+    pub batch: BatchLocation,
     /// The entry's offset in the payload.
     pub skip: usize,
     /// The entry's length in bytes.
@@ -47,7 +47,7 @@ pub struct Index {
     /// Vote, commit mark, purge point and range.
     pub head: LogHead,
     /// The entries held, by their index.
-    pub entries: BTreeMap<u64, EntryPlace>,
+    pub entries: BTreeMap<u64, EntryLocation>,
     /// The files, by their number.
     pub segments: BTreeMap<u64, SegmentFile>,
 }
@@ -57,7 +57,7 @@ impl Index {
     ///
     /// # Errors
     /// As [`LogHead::apply`].
-    pub fn append(&mut self, index: u64, place: EntryPlace) -> Result<(), StorageError> {
+    pub fn append(&mut self, index: u64, place: EntryLocation) -> Result<(), StorageError> {
         self.head.append(index, place.len)?;
         self.entries.insert(index, place);
         if let Some(segment) = self.segments.get_mut(&place.batch.segment) {
@@ -93,7 +93,7 @@ impl Index {
 ///
 /// # Errors
 /// [`StorageError::Damaged`] with file and offset, or [`StorageError::Io`].
-pub fn read_entry(segment: &SegmentFile, place: &EntryPlace) -> Result<Vec<u8>, StorageError> {
+pub fn read_entry(segment: &SegmentFile, place: &EntryLocation) -> Result<Vec<u8>, StorageError> {
     let (first, count, within) = sector::locate(place.skip, place.len);
     let start = place.batch.start + (first * SECTOR_BYTES) as u64;
     let mut sectors = vec![0; count * SECTOR_BYTES];
@@ -109,7 +109,12 @@ pub fn read_entry(segment: &SegmentFile, place: &EntryPlace) -> Result<Vec<u8>, 
             }
             other => {
                 let offset = start + (number * SECTOR_BYTES) as u64;
-                return Err(misfit(segment, offset, &other, place.batch.batch));
+                return Err(unexpected_sector(
+                    segment,
+                    offset,
+                    &other,
+                    place.batch.batch,
+                ));
             }
         }
     }
@@ -126,7 +131,7 @@ pub fn read_entry(segment: &SegmentFile, place: &EntryPlace) -> Result<Vec<u8>, 
 }
 
 /// Builds the error for an unexpected sector at `offset`.
-pub fn misfit(
+pub fn unexpected_sector(
     segment: &SegmentFile,
     offset: u64,
     found: &Sector<'_>,

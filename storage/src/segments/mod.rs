@@ -28,8 +28,8 @@ use crate::durable;
 use crate::error::StorageError;
 use crate::log::{LogEngine, LogHead, LogOp};
 
-use index::{BatchPlace, EntryPlace, Index, SegmentFile, read_entry};
-use replay::{Found, LastBatch, replay};
+use index::{BatchLocation, EntryLocation, Index, SegmentFile, read_entry};
+use replay::{LastBatch, Replayed, replay};
 
 /// The file size at which a new file is started. Purging frees whole files.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -78,7 +78,7 @@ impl SegmentLog {
         durable::create_directory(&*disk, directory)?;
         let numbers = segment_numbers(&*disk, directory)?;
         let found = replay(&*disk, directory, &numbers, false)?;
-        if let Some(number) = found.stillborn {
+        if let Some(number) = found.unfinished_file {
             let path = segment_path(directory, number);
             tracing::warn!(file = %path.display(), "removing a log file that a crash left unfinished");
             durable::remove_if_present(&*disk, &path)?;
@@ -86,9 +86,9 @@ impl SegmentLog {
         // Always sync, because the previous process may have created a file without syncing the directory.
         durable::sync_directory(&*disk, directory)?;
         let last = found.last;
-        let log = Self::over(disk, directory, segment_bytes, found);
+        let log = Self::from_replay(disk, directory, segment_bytes, found);
         match last {
-            Some(last) => log.mend(&last)?,
+            Some(last) => log.repair_tail(&last)?,
             None => log.roll(&mut lock(&log.writer))?,
         }
         Ok(log)
@@ -98,16 +98,21 @@ impl SegmentLog {
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub(crate) fn look(directory: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn open_read_only(directory: &Path) -> Result<Self, StorageError> {
         let disk = Arc::new(HostDisk);
         let numbers = segment_numbers(&*disk, directory)?;
         let found = replay(&*disk, directory, &numbers, true)?;
-        let log = Self::over(disk, directory, SEGMENT_BYTES, found);
+        let log = Self::from_replay(disk, directory, SEGMENT_BYTES, found);
         lock(&log.writer).stopped = Some("it was opened for looking only".to_owned());
         Ok(log)
     }
 
-    fn over(disk: Arc<dyn FileSystem>, directory: &Path, segment_bytes: u64, found: Found) -> Self {
+    fn from_replay(
+        disk: Arc<dyn FileSystem>,
+        directory: &Path,
+        segment_bytes: u64,
+        found: Replayed,
+    ) -> Self {
         let last = found.last;
         Self {
             disk,
@@ -124,7 +129,7 @@ impl SegmentLog {
     }
 
     /// Truncates a torn write after the last complete batch, then rewrites and syncs that batch.
-    fn mend(&self, last: &LastBatch) -> Result<(), StorageError> {
+    fn repair_tail(&self, last: &LastBatch) -> Result<(), StorageError> {
         let segment = self.segment(last.place.segment)?;
         let path = &segment.path;
         let failed = |doing| move |e: io::Error| StorageError::io(doing, path, &e);
@@ -200,25 +205,30 @@ impl SegmentLog {
             .file
             .sync()
             .map_err(|e| StorageError::io("sync", &segment.path, &e))?;
-        let place = BatchPlace {
+        let place = BatchLocation {
             segment: writer.segment,
             start: writer.end,
             batch: writer.batch,
         };
-        self.note(ops, place, &skips)?;
+        self.index_batch(ops, place, &skips)?;
         writer.end += sectors.len() as u64;
         writer.batch += 1;
         self.remove_purged(writer.segment)
     }
 
     /// Makes a written batch visible.
-    fn note(&self, ops: &[LogOp], batch: BatchPlace, skips: &[usize]) -> Result<(), StorageError> {
+    fn index_batch(
+        &self,
+        ops: &[LogOp],
+        batch: BatchLocation,
+        skips: &[usize],
+    ) -> Result<(), StorageError> {
         let mut index = lock(&self.index);
         let mut skips = skips.iter();
         for op in ops {
             match (op, skips.as_slice()) {
                 (LogOp::Append { index: at, bytes }, [skip, ..]) => {
-                    let place = EntryPlace {
+                    let place = EntryLocation {
                         batch,
                         skip: *skip,
                         len: bytes.len(),
@@ -325,7 +335,7 @@ fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>, 
 }
 
 /// Returns true if `directory` holds a segmented log.
-pub(crate) fn is_here(directory: &Path) -> bool {
+pub(crate) fn exists_in(directory: &Path) -> bool {
     HostDisk
         .list(directory)
         .is_ok_and(|names| names.iter().any(|name| name.ends_with(SUFFIX)))

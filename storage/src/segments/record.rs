@@ -37,7 +37,7 @@ pub enum Record {
 }
 
 /// A description of a decoding failure. The caller adds the file name.
-pub type Misfit = String;
+pub type DecodeFailure = String;
 
 /// Encodes `ops`. Returns the payload and the offset of each appended entry in it.
 pub fn payload(ops: &[LogOp]) -> (Vec<u8>, Vec<usize>) {
@@ -83,7 +83,7 @@ pub fn opening(number: u64, head: &LogHead) -> Vec<u8> {
 }
 
 /// Decodes an [`opening`] into the file number and the head.
-pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), Misfit> {
+pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), DecodeFailure> {
     let mut rest = Reader { payload, at: 0 };
     if rest.take(4)? != MAGIC {
         return Err("it is no file of a log".to_owned());
@@ -103,7 +103,7 @@ pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), Misfit> {
 }
 
 /// Decodes a [`payload`].
-pub fn read(payload: &[u8]) -> Result<Vec<Record>, Misfit> {
+pub fn read(payload: &[u8]) -> Result<Vec<Record>, DecodeFailure> {
     let mut rest = Reader { payload, at: 0 };
     let mut records = Vec::new();
     while rest.at < payload.len() {
@@ -141,7 +141,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], Misfit> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeFailure> {
         let piece = self
             .payload
             .get(self.at..)
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
         Ok(piece)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Misfit> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeFailure> {
         let piece = self.take(N)?;
         piece
             .try_into()
@@ -159,19 +159,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips a length-prefixed value and returns its offset and length.
-    fn piece(&mut self) -> Result<(usize, usize), Misfit> {
+    fn piece(&mut self) -> Result<(usize, usize), DecodeFailure> {
         let len = u32::from_le_bytes(self.array()?) as usize;
         let skip = self.at;
         self.take(len)?;
         Ok((skip, len))
     }
 
-    fn bytes(&mut self) -> Result<Vec<u8>, Misfit> {
+    fn bytes(&mut self) -> Result<Vec<u8>, DecodeFailure> {
         let (skip, len) = self.piece()?;
         Ok(self.payload[skip..skip + len].to_vec())
     }
 
-    fn finish(&self) -> Result<(), Misfit> {
+    fn finish(&self) -> Result<(), DecodeFailure> {
         match self.payload.len() - self.at {
             0 => Ok(()),
             left => Err(format!("{left} bytes left over behind the log's head")),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_back() {
+    fn changes_round_trip() {
         let ops = all_kinds();
         let records = read(&payload(&ops).0).unwrap();
         let entry = Record::Entry {
@@ -241,7 +241,7 @@ mod tests {
 
     /// Decoding never panics on truncated or corrupt input, and a truncated change is an error.
     #[test]
-    fn strange_payloads_are_errors() {
+    fn malformed_payloads_are_errors() {
         let (bytes, _) = payload(&all_kinds()[..1]);
         for cut in 1..bytes.len() {
             read(&bytes[..cut]).unwrap_err();

@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::disk::FileSystem;
 use crate::error::StorageError;
 
-use super::index::{BatchPlace, EntryPlace, Index, SegmentFile, misfit};
+use super::index::{BatchLocation, EntryLocation, Index, SegmentFile, unexpected_sector};
 use super::record::{self, Record};
 use super::sector::{self, SECTOR_BYTES, Sector};
 use super::segment_path;
@@ -18,19 +18,19 @@ const READ_SECTORS: usize = 512;
 
 /// The result of replaying the files.
 #[derive(Debug)]
-pub struct Found {
+pub struct Replayed {
     /// The index of all complete batches.
     pub index: Index,
     /// The last batch; none in a log without files.
     pub last: Option<LastBatch>,
     /// The number of a file whose first batch is incomplete because a crash interrupted its creation.
-    pub stillborn: Option<u64>,
+    pub unfinished_file: Option<u64>,
 }
 
 /// The last complete batch of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastBatch {
-    pub place: BatchPlace,
+    pub place: BatchLocation,
     /// The file offset just past the batch.
     pub end: u64,
     /// The length of the file. Any bytes after `end` belong to an incomplete batch.
@@ -46,11 +46,11 @@ pub fn replay(
     directory: &Path,
     numbers: &[u64],
     read_only: bool,
-) -> Result<Found, StorageError> {
-    let mut found = Found {
+) -> Result<Replayed, StorageError> {
+    let mut found = Replayed {
         index: Index::default(),
         last: None,
-        stillborn: None,
+        unfinished_file: None,
     };
     for (at, number) in numbers.iter().enumerate() {
         let path = segment_path(directory, *number);
@@ -76,7 +76,7 @@ pub fn replay(
     Ok(found)
 }
 
-impl Found {
+impl Replayed {
     fn read_segment(
         &mut self,
         number: u64,
@@ -119,7 +119,7 @@ impl Found {
         }
         if torn == 0 {
             self.index.segments.remove(&number);
-            self.stillborn = Some(number);
+            self.unfinished_file = Some(number);
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl Found {
     fn batch(
         &mut self,
         segment: &SegmentFile,
-        place: BatchPlace,
+        place: BatchLocation,
         payload: &[u8],
     ) -> Result<(), StorageError> {
         let damaged = |reason: String| {
@@ -141,7 +141,7 @@ impl Found {
         for record in record::read(payload).map_err(damaged)? {
             let taken = match record {
                 Record::Entry { index, skip, len } => {
-                    let place = EntryPlace {
+                    let place = EntryLocation {
                         batch: place,
                         skip,
                         len,
@@ -156,7 +156,11 @@ impl Found {
     }
 
     /// The first batch of a file repeats the head, so that the files before it can be removed.
-    fn opening(&mut self, place: BatchPlace, payload: &[u8]) -> Result<(), record::Misfit> {
+    fn opening(
+        &mut self,
+        place: BatchLocation,
+        payload: &[u8],
+    ) -> Result<(), record::DecodeFailure> {
         let (number, head) = record::read_opening(payload)?;
         if number != place.segment {
             return Err(format!("it was written as file {number}"));
@@ -217,7 +221,7 @@ impl<'a> Scan<'a> {
         &mut self,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Option<(BatchPlace, Vec<u8>)>, StorageError> {
+    ) -> Result<Option<(BatchLocation, Vec<u8>)>, StorageError> {
         let sector = sector::read(bytes);
         let Sector::Whole {
             batch,
@@ -227,7 +231,7 @@ impl<'a> Scan<'a> {
         } = sector
         else {
             if sector == Sector::Damaged {
-                return Err(self.misfit(offset, &sector));
+                return Err(self.unexpected_sector(offset, &sector));
             }
             let begin = self.open.as_ref().map_or(offset, |(start, _)| *start);
             self.hole.get_or_insert(begin);
@@ -244,7 +248,7 @@ impl<'a> Scan<'a> {
             return Err(StorageError::damaged(&self.segment.path, reason));
         }
         if batch != next || first != self.open.is_none() {
-            return Err(self.misfit(offset, &sector));
+            return Err(self.unexpected_sector(offset, &sector));
         }
         let (start, whole) = self.open.get_or_insert_with(|| (offset, Vec::new()));
         whole.extend_from_slice(payload);
@@ -253,7 +257,7 @@ impl<'a> Scan<'a> {
             return Ok(None);
         }
         self.next = Some(next + 1);
-        let place = BatchPlace {
+        let place = BatchLocation {
             segment: self.number,
             start,
             batch,
@@ -267,7 +271,7 @@ impl<'a> Scan<'a> {
         self.hole.or(open).or((len == 0).then_some(0))
     }
 
-    fn misfit(&self, offset: u64, found: &Sector<'_>) -> StorageError {
-        misfit(self.segment, offset, found, self.next.unwrap_or_default())
+    fn unexpected_sector(&self, offset: u64, found: &Sector<'_>) -> StorageError {
+        unexpected_sector(self.segment, offset, found, self.next.unwrap_or_default())
     }
 }

@@ -132,7 +132,7 @@ mod tests {
 
     /// Batches of any length survive framing, and `locate` finds ranges of their payload.
     #[test]
-    fn batches_come_back() {
+    fn batches_round_trip() {
         for len in [0, 1, 495, 496, 497, 992, 5_000] {
             let payload = bytes(len);
             let framed = frame(7, &payload);
@@ -179,7 +179,7 @@ mod tests {
 
     /// Any prefix of a sector parses as missing, whether zeros or the end of the file follow.
     #[test]
-    fn a_beginning_is_missing() {
+    fn torn_sector_reads_as_missing() {
         let framed = frame(7, &bytes(496));
         for cut in 0..SECTOR_BYTES {
             assert_eq!(read(&framed[..cut]), Sector::Missing);

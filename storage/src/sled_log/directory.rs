@@ -81,14 +81,14 @@ impl OpenSled {
     /// Opens `path`, creating it if needed.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
-        if segments::is_here(path) {
+        if segments::exists_in(path) {
             return Err(StorageError::Foreign {
                 path: path.to_owned(),
                 reason: "it holds a segmented log; this build uses sled here".to_owned(),
             });
         }
         remove_partial_snapshots(path)?;
-        write_again(path)?;
+        rewrite_in_place(path)?;
         let tree = open_tree(path)?;
         // sled writes this file once and never syncs it, but fails to open if its content is wrong.
         let conf = path.join("conf");
@@ -108,12 +108,12 @@ impl OpenSled {
     }
 
     /// Updates the watermark to `writes` durable writes.
-    pub fn note(&self, writes: u64) -> Result<(), StorageError> {
+    pub fn set_watermark(&self, writes: u64) -> Result<(), StorageError> {
         self.watermark.write(writes)
     }
 
     /// Fails if `writes`, the number of the last write found in sled, is below the watermark.
-    pub fn check(&self, writes: u64) -> Result<(), StorageError> {
+    pub fn check_watermark(&self, writes: u64) -> Result<(), StorageError> {
         let durable = self.watermark.read()?;
         if writes >= durable {
             return Ok(());
@@ -147,14 +147,14 @@ impl OpenSled {
 }
 
 /// Returns true if `directory` holds a sled log, even a partly created one.
-pub fn is_here(directory: &Path) -> bool {
+pub fn exists_in(directory: &Path) -> bool {
     ["db", "conf"]
         .iter()
         .any(|name| directory.join(name).exists())
 }
 
 /// Waits until a dropped sled store has released the directory `path`.
-pub fn let_go(path: &Path) -> Result<(), StorageError> {
+pub fn wait_for_release(path: &Path) -> Result<(), StorageError> {
     lock(&open_to_lock(&path.join("db"))?, path)
 }
 
@@ -184,7 +184,7 @@ fn lock(file: &File, path: &Path) -> Result<(), StorageError> {
 
 /// Rewrites sled's file in place and syncs it. After a failed fsync the page cache keeps the unwritten data but marks
 /// it clean. sled would build on that data, and a power cut would then lose it together with all later writes.
-fn write_again(path: &Path) -> Result<(), StorageError> {
+fn rewrite_in_place(path: &Path) -> Result<(), StorageError> {
     let db = path.join("db");
     let failed = |doing| move |e: std::io::Error| StorageError::io(doing, &path.join("db"), &e);
     let file = match File::options().read(true).write(true).open(&db) {
@@ -300,6 +300,6 @@ mod tests {
         let length = sled.file.metadata().unwrap().len();
         sled.file.set_len(length).unwrap();
         sled.close().unwrap();
-        let_go(dir.path()).unwrap();
+        wait_for_release(dir.path()).unwrap();
     }
 }

@@ -11,7 +11,7 @@ use super::writes::{Span, split_key, unpack};
 
 /// The location of an entry.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct SledLocation {
     /// The number of the write that added it.
     pub write: u64,
     /// The entry's position within that write.
@@ -20,7 +20,7 @@ pub struct Place {
 
 /// A write that is still stored in sled.
 #[derive(Debug, Clone, Copy)]
-struct Written {
+struct StoredWrite {
     /// The number of sled values that the write is split into.
     parts: u16,
     /// The highest entry that it added.
@@ -29,21 +29,21 @@ struct Written {
 
 /// The head, the entry locations and the stored writes.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct SledIndex {
     /// Vote, commit mark, purge point and range.
     pub head: LogHead,
-    entries: BTreeMap<u64, Place>,
+    entries: BTreeMap<u64, SledLocation>,
     /// Keyed by write number. The numbers are consecutive.
-    writes: BTreeMap<u64, Written>,
+    writes: BTreeMap<u64, StoredWrite>,
 }
 
-impl Known {
+impl SledIndex {
     /// Builds the index from `tree`. `path` is used in errors.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if data is missing or corrupt.
     pub fn read(tree: &sled::Db, path: &Path) -> Result<Self, StorageError> {
-        let mut known = Self::default();
+        let mut index = Self::default();
         let mut open: Option<(u64, u16, Vec<u8>)> = None;
         for item in tree.iter() {
             let (key, value) = item.map_err(|e| engine_error("read", path, &e))?;
@@ -54,7 +54,7 @@ impl Known {
                     bytes.extend_from_slice(&value);
                     *parts += 1;
                 }
-                _ if part == 0 => known.replay(open.replace((write, 1, value.to_vec())), path)?,
+                _ if part == 0 => index.replay(open.replace((write, 1, value.to_vec())), path)?,
                 _ => {
                     let reason =
                         format!("what is in front of part {part} of write {write} is gone");
@@ -62,9 +62,9 @@ impl Known {
                 }
             }
         }
-        known.replay(open, path)?;
-        known.check_entries(path)?;
-        Ok(known)
+        index.replay(open, path)?;
+        index.check_entries(path)?;
+        Ok(index)
     }
 
     /// Indexes a write that has been reassembled from its parts.
@@ -121,13 +121,13 @@ impl Known {
         {
             self.entries.pop_first();
         }
-        let places = spans.iter().map(|span| Place {
+        let places = spans.iter().map(|span| SledLocation {
             write: number,
             span: *span,
         });
         self.entries.extend((begin..end).zip(places));
         let highest = (begin < end).then(|| end - 1);
-        self.writes.insert(number, Written { parts, highest });
+        self.writes.insert(number, StoredWrite { parts, highest });
         self.head = head;
     }
 
@@ -162,7 +162,7 @@ impl Known {
     }
 
     /// Returns the locations of the stored entries in `from..to`, stopping once their size exceeds `bytes_max`.
-    pub fn places(&self, from: u64, to: u64, bytes_max: usize) -> Vec<(u64, Place)> {
+    pub fn places(&self, from: u64, to: u64, bytes_max: usize) -> Vec<(u64, SledLocation)> {
         let mut bytes = 0;
         let held = self.entries.range(from..to.max(from));
         let wanted = held.take_while(|(_, place)| {

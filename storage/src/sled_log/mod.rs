@@ -28,8 +28,8 @@ use crate::error::StorageError;
 use crate::log::{LogEngine, LogHead, LogOp};
 
 use directory::{OpenSled, engine_error};
-pub(crate) use directory::{is_here, let_go, size_on_disk};
-use index::{Known, Place};
+pub(crate) use directory::{is_here, size_on_disk, wait_for_release};
+use index::{SledIndex, SledLocation};
 use writes::{key, pack, parts};
 
 /// A key that only pre-release builds wrote.
@@ -41,7 +41,7 @@ const REWRITE_BYTES: u64 = 64 << 20;
 /// See [`REWRITE_BYTES`].
 const REWRITE_RATIO: u64 = 20;
 /// The number of writes between two checks of the directory's size.
-const LOOK_EVERY: u64 = 256;
+const SIZE_CHECK_EVERY: u64 = 256;
 
 /// A durable log in a directory of its own.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub struct SledLog {
     path: PathBuf,
     /// None after a rewrite that failed half-way.
     sled: RwLock<Option<OpenSled>>,
-    known: Mutex<Known>,
+    index: Mutex<SledIndex>,
     failed: AtomicBool,
     rewrite_bytes: u64,
     /// Set after a failed rewrite, which is not retried until the log is reopened.
@@ -79,15 +79,15 @@ impl SledLog {
 
     /// Opens the log without shrinking its directory.
     pub(crate) fn open_as_is(path: &Path) -> Result<Self, StorageError> {
-        let (sled, known) = caught(path, || {
+        let (sled, index) = catch_panic(path, || {
             let sled = OpenSled::open(path)?;
             reject_prerelease_layout(&sled.tree, path)?;
-            let known = Known::read(&sled.tree, path)?;
-            sled.check(known.last_write())?;
-            Ok((sled, known))
+            let index = SledIndex::read(&sled.tree, path)?;
+            sled.check_watermark(index.last_write())?;
+            Ok((sled, index))
         })?;
         Ok(Self {
-            known: Mutex::new(known),
+            index: Mutex::new(index),
             path: path.to_owned(),
             sled: RwLock::new(Some(sled)),
             failed: AtomicBool::new(false),
@@ -106,7 +106,7 @@ impl SledLog {
 
     /// Bytes of the entries held.
     pub fn live_bytes(&self) -> u64 {
-        self.known().live_bytes()
+        self.index().live_bytes()
     }
 
     /// Rewrites the directory if it has outgrown its content.
@@ -129,7 +129,7 @@ impl SledLog {
     /// on a full disk, the old directory stays in use.
     fn rewrite(&self) -> Result<(), StorageError> {
         let mut sled = self.sled.write().unwrap_or_else(PoisonError::into_inner);
-        let fresh = match self.smaller_copy(sled.as_ref().ok_or_else(half_way)?) {
+        let fresh = match self.smaller_copy(sled.as_ref().ok_or_else(rewrite_failed_error)?) {
             Ok(fresh) => fresh,
             Err(error) => {
                 tracing::warn!(%error, "the log directory stays as large as it is until the node starts again");
@@ -139,12 +139,12 @@ impl SledLog {
                 return Ok(());
             }
         };
-        sled.take().ok_or_else(half_way)?.close()?;
+        sled.take().ok_or_else(rewrite_failed_error)?.close()?;
         directory_swap::put(&fresh, &self.path)?;
         *sled = Some(OpenSled::open(&self.path)?);
-        let mut known = self.known();
-        let first = known.first_needed();
-        known.forget_before(first);
+        let mut index = self.index();
+        let first = index.first_needed();
+        index.forget_before(first);
         Ok(())
     }
 
@@ -153,8 +153,8 @@ impl SledLog {
         let fresh = directory_swap::begin(&self.path)?;
         let copy = OpenSled::open(&fresh)?;
         let (first, last) = {
-            let known = self.known();
-            (known.first_needed(), known.last_write())
+            let index = self.index();
+            (index.first_needed(), index.last_write())
         };
         for item in old.tree.range(key(first, 0)..) {
             let (key, value) = item.map_err(|e| engine_error("read", &self.path, &e))?;
@@ -163,13 +163,13 @@ impl SledLog {
                 .map_err(|e| engine_error("write", &fresh, &e))?;
         }
         copy.sync()?;
-        copy.note(last)?;
+        copy.set_watermark(last)?;
         copy.close()?;
         Ok(fresh)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn index(&self) -> MutexGuard<'_, SledIndex> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn with_sled<T>(
@@ -177,14 +177,14 @@ impl SledLog {
         act: impl FnOnce(&OpenSled) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let sled = self.sled.read().unwrap_or_else(PoisonError::into_inner);
-        act(sled.as_ref().ok_or_else(half_way)?)
+        act(sled.as_ref().ok_or_else(rewrite_failed_error)?)
     }
 
     /// Writes `ops`, which result in `head`. Also removes obsolete writes if enough have accumulated.
     fn commit(&self, ops: &[LogOp], head: LogHead) -> Result<(), StorageError> {
         let (number, garbage) = {
-            let known = self.known();
-            (known.last_write() + 1, known.garbage(SWEEP_KEYS))
+            let index = self.index();
+            (index.last_write() + 1, index.garbage(SWEEP_KEYS))
         };
         let (bytes, spans) = pack(&head, ops);
         let added: Vec<_> = parts(number, &bytes).collect();
@@ -196,23 +196,26 @@ impl SledLog {
             };
             applied.map_err(|e| engine_error("write", &self.path, &e))?;
             sled.sync()?;
-            sled.note(number)
+            sled.set_watermark(number)
         })?;
-        let mut known = self.known();
+        let mut index = self.index();
         // Parts are numbered in 16 bits.
-        known.add(number, added.len() as u16, head, &spans);
+        index.add(number, added.len() as u16, head, &spans);
         if let Some((removed, _)) = garbage.last() {
-            known.forget_before(removed + 1);
+            index.forget_before(removed + 1);
         }
-        drop(known);
-        if number.is_multiple_of(LOOK_EVERY) {
+        drop(index);
+        if number.is_multiple_of(SIZE_CHECK_EVERY) {
             self.shrink()?;
         }
         Ok(())
     }
 
     /// Reads the entries at `places` and verifies their checksums.
-    fn read_places(&self, places: &[(u64, Place)]) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
+    fn read_places(
+        &self,
+        places: &[(u64, SledLocation)],
+    ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
         // Small entries share a part, which is fetched once. Writes are numbered from 1.
         let mut held = ((0, (0, 0)), Vec::new());
         let mut entries = Vec::with_capacity(places.len());
@@ -223,7 +226,7 @@ impl SledLog {
             if held.0 != parts {
                 held = (parts, self.fetch(parts)?.ok_or_else(|| damaged("gone"))?);
             }
-            entries.push((*index, place.span.cut(&held.1).map_err(damaged)?));
+            entries.push((*index, place.span.extract(&held.1).map_err(damaged)?));
         }
         Ok(entries)
     }
@@ -272,13 +275,13 @@ fn reject_prerelease_layout(tree: &sled::Db, path: &Path) -> Result<(), StorageE
     })
 }
 
-fn half_way() -> StorageError {
+fn rewrite_failed_error() -> StorageError {
     StorageError::Stopped("rewriting its directory failed".to_owned())
 }
 
 impl LogEngine for SledLog {
     fn head(&self) -> Result<LogHead, StorageError> {
-        Ok(self.known().head.clone())
+        Ok(self.index().head.clone())
     }
 
     fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
@@ -302,7 +305,7 @@ impl LogEngine for SledLog {
     ) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
         loop {
             let purged = self.head()?.purged;
-            let places = self.known().places(from, to, bytes_max);
+            let places = self.index().places(from, to, bytes_max);
             let entries = self.read_places(&places);
             // Retry if a concurrent purge may have removed the entries being read.
             if entries.is_ok() || self.head()?.purged == purged {

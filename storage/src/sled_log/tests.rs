@@ -67,7 +67,7 @@ fn a_gap_is_refused_at_open() {
         ((2, 1), "part 2 of write 2"),
         ((1, 0), "entries 1 to 5"),
     ];
-    for ((write, part), told) in missing {
+    for ((write, part), expected) in missing {
         let dir = tempfile::tempdir().unwrap();
         let log = SledLog::open(dir.path()).unwrap();
         for index in 1..=5 {
@@ -81,7 +81,7 @@ fn a_gap_is_refused_at_open() {
         log.with_sled(change).unwrap();
         drop(log);
         let error = SledLog::open(dir.path()).unwrap_err().to_string();
-        assert!(error.contains(told), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -93,7 +93,7 @@ fn prerelease_layout_is_rejected_and_left_intact() {
     sled.tree.insert("h/vote", "term 2").unwrap();
     sled.tree.insert("h/writes", &7_u64.to_be_bytes()).unwrap();
     sled.sync().unwrap();
-    sled.note(7).unwrap();
+    sled.set_watermark(7).unwrap();
     sled.close().unwrap();
 
     let error = SledLog::open(&path).unwrap_err();
@@ -181,7 +181,7 @@ fn a_directory_that_cannot_be_rewritten_stays() {
     let log = SledLog::open_bounded(&path, BOUND).unwrap();
     let obstacle = path.with_extension("fresh");
     fs::write(&obstacle, b"no directory").unwrap();
-    for index in 1..=2 * LOOK_EVERY {
+    for index in 1..=2 * SIZE_CHECK_EVERY {
         let purged = LogOp::Purge(PurgePoint {
             index: index - 1,
             mark: Vec::new(),

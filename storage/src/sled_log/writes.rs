@@ -46,7 +46,7 @@ impl Span {
     }
 
     /// Extracts the entry from the concatenated parts that hold it and verifies its checksum.
-    pub fn cut(self, parts: &[u8]) -> Result<Vec<u8>, &'static str> {
+    pub fn extract(self, parts: &[u8]) -> Result<Vec<u8>, &'static str> {
         let start = self.start() % PART_BYTES;
         let entry = parts.get(start..).ok_or("cut off")?;
         match read_entry(entry) {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_did_not_stay_is_left_out() {
+    fn entries_removed_by_the_same_write_are_omitted() {
         let purge = |index| {
             let mark = Vec::new();
             LogOp::Purge(PurgePoint { index, mark })
@@ -190,7 +190,7 @@ mod tests {
 
     /// An entry is extracted wherever the part boundaries fall, and a checksum mismatch is detected.
     #[test]
-    fn entries_are_cut_out_of_their_parts() {
+    fn entries_are_extracted_across_part_boundaries() {
         for len in [0, 1, PART_BYTES - 30, PART_BYTES, 3 * PART_BYTES] {
             let ops = [append(1, &vec![1; len]), append(2, b"two")];
             let (write, spans) = pack(&LogHead::default(), &ops);
@@ -199,16 +199,16 @@ mod tests {
                 let stored = parts(9, &write).skip(first.into());
                 let held = stored.take(usize::from(last - first) + 1);
                 let mut held: Vec<u8> = held.flat_map(|(_, part)| part.to_vec()).collect();
-                assert_eq!(span.cut(&held).unwrap(), expected);
+                assert_eq!(span.extract(&held).unwrap(), expected);
                 held[span.start() % PART_BYTES + 4] ^= 1;
-                assert_eq!(span.cut(&held).unwrap_err(), "not what was written");
+                assert_eq!(span.extract(&held).unwrap_err(), "not what was written");
             }
         }
     }
 
     /// Decoding never panics on truncated or corrupt input.
     #[test]
-    fn strange_writes_are_errors() {
+    fn malformed_writes_are_errors() {
         let (write, _) = pack(&LogHead::default(), &[append(1, b"one")]);
         for cut in 0..write.len() {
             unpack(&write[..cut]).unwrap_err();
