@@ -28,7 +28,7 @@ use riftmesh_base::{BlobHash, LogIndex, Seed};
 use riftmesh_storage::LogKind;
 
 use crate::group::{Group, VOTERS};
-use crate::voter::{Answer, Ask};
+use crate::voter::{Request, Response};
 use crate::writers::{Ledger, Writers};
 
 /// The default number of rounds.
@@ -39,11 +39,11 @@ const WRITERS: usize = 24;
 const LOAD_MIN: Duration = Duration::from_millis(100);
 const LOAD_SPREAD_MS: u64 = 900;
 /// The time within which all voters must reach the same applied index.
-const MEET_MAX: Duration = Duration::from_secs(30);
+const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// The number of rounds between checks of all earlier payloads. They are also checked at the end.
 const ALL_EVERY: u64 = 25;
 /// The job count above which the next round starts a new group, because the queue holds at most 200,000.
-const JOBS_MOST: usize = 150_000;
+const JOBS_MAX: usize = 150_000;
 
 struct Plan {
     rounds: u64,
@@ -138,7 +138,7 @@ async fn run(arguments: &[String]) -> Result<(), Box<dyn Error>> {
     let began = Instant::now();
     let (mut slowest, mut acknowledged) = (Duration::ZERO, 0);
     for round in 0..plan.rounds {
-        if ledger.count() > JOBS_MOST {
+        if ledger.count() > JOBS_MAX {
             check(&group, &ledger, None)
                 .await
                 .map_err(|e| format!("before round {round}: {e}"))?;
@@ -192,20 +192,20 @@ async fn check(
     ledger: &Ledger,
     round: Option<u64>,
 ) -> Result<(LogIndex, BlobHash), String> {
-    let deadline = Instant::now() + MEET_MAX;
+    let deadline = Instant::now() + CONVERGE_MAX;
     loop {
         let mut seen = Vec::new();
         for number in 0..VOTERS {
-            let ask = Ask::Payloads(writers::beginning(round));
+            let ask = Request::Payloads(writers::prefix(round));
             match group.clients.ask(0, number, &ask).await? {
-                Answer::Payloads(index, hash, payloads) => seen.push((index, hash, payloads)),
+                Response::Payloads(index, hash, payloads) => seen.push((index, hash, payloads)),
                 other => return Err(format!("voter {number} answered {other:?}")),
             }
         }
         // The writers have stopped, so the voters soon reach the same index.
         if seen.iter().any(|(index, ..)| *index != seen[0].0) {
             if Instant::now() > deadline {
-                return Err(format!("the voters do not meet within {MEET_MAX:?}"));
+                return Err(format!("the voters do not meet within {CONVERGE_MAX:?}"));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;

@@ -11,15 +11,15 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::group::{Clients, VOTERS};
-use crate::voter::{Answer, Ask};
+use crate::voter::{Request, Response};
 
 /// The time within which a writer must learn the outcome of a command.
-const LEARN_MAX: Duration = Duration::from_secs(60);
+const OUTCOME_MAX: Duration = Duration::from_secs(60);
 /// The retry delay after a writer has tried every voter.
-const ASIDE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Returns the payload prefix of `round`, or of all rounds for `None`.
-pub fn beginning(round: Option<u64>) -> String {
+pub fn prefix(round: Option<u64>) -> String {
     round.map_or_else(|| "r".to_owned(), |round| format!("r{round}-"))
 }
 
@@ -42,9 +42,9 @@ impl Ledger {
 
     /// Checks a voter's payload counts for one round, or for all, for lost, duplicated and unsent payloads.
     pub fn judge(&self, round: Option<u64>, held: &BTreeMap<&str, usize>) -> Result<(), String> {
-        let beginning = beginning(round);
+        let prefix = prefix(round);
         let (sent, acknowledged) = (lock(&self.sent), lock(&self.acknowledged));
-        let mut wanted = acknowledged.iter().filter(|p| p.starts_with(&beginning));
+        let mut wanted = acknowledged.iter().filter(|p| p.starts_with(&prefix));
         if let Some(lost) = wanted.find(|payload| !held.contains_key(payload.as_str())) {
             return Err(format!("{lost} was acknowledged and is lost"));
         }
@@ -115,11 +115,11 @@ impl Writer {
 
     /// Submits one job and repeats it until it is acknowledged.
     async fn write(&self, seq: u64) -> Result<(), String> {
-        let payload = format!("{}w{}-{seq}", beginning(Some(self.round)), self.number);
+        let payload = format!("{}w{}-{seq}", prefix(Some(self.round)), self.number);
         lock(&self.ledger.sent).insert(payload.clone());
         let configuration = "hex8_2p".parse().map_err(|e| format!("{e:?}"))?;
         let job = JobSpec::plain(JobKind::Selfplay, configuration, payload.clone());
-        let ask = Ask::Propose(Command {
+        let ask = Request::Propose(Command {
             origin: Some(Origin {
                 // A unique client id per writer and round.
                 client: self.round << 16 | self.number as u64 | 1 << 63,
@@ -127,21 +127,21 @@ impl Writer {
             }),
             body: Body::Submit { jobs: vec![job] },
         });
-        let until = Instant::now() + LEARN_MAX;
+        let until = Instant::now() + OUTCOME_MAX;
         let mut to = self.number;
         while Instant::now() < until {
             match self.clients.ask(self.number, to % VOTERS, &ask).await {
-                Ok(Answer::Applied(_, Reply::Submitted { .. })) => {
+                Ok(Response::Applied(_, Reply::Submitted { .. })) => {
                     lock(&self.ledger.acknowledged).insert(payload);
                     return Ok(());
                 }
-                Ok(Answer::Applied(_, other)) => return Err(format!("{payload}: {other:?}")),
+                Ok(Response::Applied(_, other)) => return Err(format!("{payload}: {other:?}")),
                 Ok(_) | Err(_) => to += 1,
             }
             if to % VOTERS == self.number % VOTERS {
-                sleep(ASIDE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
-        Err(format!("{payload}: no answer within {LEARN_MAX:?}"))
+        Err(format!("{payload}: no answer within {OUTCOME_MAX:?}"))
     }
 }

@@ -13,7 +13,7 @@ use riftmesh_base::NodeId;
 use riftmesh_storage::StorageError;
 use serde::{Deserialize, Serialize};
 
-use crate::durable_value::Kept;
+use crate::durable_value::DurableValue;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// The last entry that a follower acknowledged to a given leader.
@@ -86,7 +86,7 @@ impl Loss {
 
 /// A durable record that this node's disk lost acknowledged writes, stored next to the log. Clones share the record.
 #[derive(Debug, Clone, Default)]
-pub struct Amnesia(Kept<Option<(u64, Loss)>>);
+pub struct Amnesia(DurableValue<Option<(u64, Loss)>>);
 
 impl Amnesia {
     /// Loads the record from `directory`.
@@ -94,7 +94,7 @@ impl Amnesia {
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
-        Kept::open(directory.join("amnesia"), *b"RMam").map(Self)
+        DurableValue::open(directory.join("amnesia"), *b"RMam").map(Self)
     }
 
     /// Returns the loss recorded in `epoch`. Losses in other epochs do not count, because a forced recovery starts from

@@ -15,7 +15,7 @@ use crate::types::{LogId, TypeConfig, Vote};
 pub(crate) type Append = AppendEntriesRequest<TypeConfig>;
 
 /// The longest wait for the preceding append, which may have been lost.
-const PATIENCE: Duration = Duration::from_millis(100);
+const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Tracks the last index of the current leader's appends that was passed to openraft.
 #[derive(Debug, Default)]
@@ -30,14 +30,17 @@ pub(crate) struct Reached {
 }
 
 impl AppendOrder {
-    /// Waits until the predecessor of `append` has been passed to openraft, or until [`PATIENCE`] has elapsed.
+    /// Waits until the predecessor of `append` has been passed to openraft, or until [`PREDECESSOR_WAIT_MAX`] has
+    /// elapsed.
     pub async fn turn(&self, append: &Append) {
         let from = index(append.prev_log_id);
         let is_turn = |reached: &Option<Reached>| {
             reached.is_some_and(|it| it.leader == append.vote && it.index >= from)
         };
         let mut reached = self.0.subscribe();
-        timeout(PATIENCE, reached.wait_for(is_turn)).await.ok();
+        timeout(PREDECESSOR_WAIT_MAX, reached.wait_for(is_turn))
+            .await
+            .ok();
     }
 
     /// Records that an append ending at `next` was passed to openraft.

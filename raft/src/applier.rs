@@ -18,12 +18,14 @@ use tokio::time::Instant;
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::mutants::{Mutant, as_applied, is_planted};
-use crate::types::{Entry, Image, LogId, Membership, Replies, Snapshot, SnapshotMeta, TypeConfig};
+use crate::types::{
+    Entry, LogId, Membership, Replies, Snapshot, SnapshotBytes, SnapshotMeta, TypeConfig,
+};
 use crate::watch::Feed;
 
 /// A handle to the state machine. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Machine(Arc<Shared>);
+pub(crate) struct Applier(Arc<Shared>);
 
 struct Shared {
     applied: RwLock<Replica>,
@@ -70,7 +72,7 @@ impl Replica {
     }
 }
 
-impl Machine {
+impl Applier {
     /// Restores the state from the snapshot in `slot`, or starts empty.
     pub fn open(slot: Arc<dyn SnapshotSlot>, disk: Disk) -> Result<Self, OpenError> {
         let applied = match slot.load()? {
@@ -197,7 +199,7 @@ impl Machine {
     }
 
     /// Puts a snapshot in the slot unless a newer one is there; blocks on the disk.
-    fn save(&self, meta: &SnapshotMeta, image: &Image) -> Result<(), StorageError> {
+    fn save(&self, meta: &SnapshotMeta, image: &SnapshotBytes) -> Result<(), StorageError> {
         let mut saved = self.0.saved.lock().unwrap_or_else(PoisonError::into_inner);
         if *saved > meta.last_log_id {
             return Ok(());
@@ -210,13 +212,13 @@ impl Machine {
         Ok(())
     }
 
-    async fn save_aside(
+    async fn save_async(
         &self,
         meta: SnapshotMeta,
-        image: Image,
+        image: SnapshotBytes,
     ) -> io::Result<Result<(), StorageError>> {
-        let machine = self.clone();
-        self.0.disk.run(move || machine.save(&meta, &image)).await
+        let applier = self.clone();
+        self.0.disk.run(move || applier.save(&meta, &image)).await
     }
 
     /// Returns the existing snapshot, or an empty one, in place of a new snapshot that is too large to save.
@@ -230,7 +232,7 @@ impl Machine {
         let known = self.clone().get_current_snapshot().await?;
         Ok(known.unwrap_or_else(|| Snapshot {
             meta: SnapshotMeta::default(),
-            snapshot: Image(Arc::default()),
+            snapshot: SnapshotBytes(Arc::default()),
         }))
     }
 }
@@ -239,8 +241,8 @@ fn index_of(last: Option<LogId>) -> LogIndex {
     LogIndex(last.map_or(0, |id| id.index))
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotData = Image;
+impl RaftStateMachine<TypeConfig> for Applier {
+    type SnapshotData = SnapshotBytes;
     type SnapshotBuilder = Frozen;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
@@ -265,17 +267,17 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Frozen {
-        let machine = self.clone();
+        let applier = self.clone();
         Frozen {
-            view: self.0.disk.run(move || machine.freeze()).await,
-            machine: self.clone(),
+            view: self.0.disk.run(move || applier.freeze()).await,
+            applier: self.clone(),
         }
     }
 
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        image: Image,
+        image: SnapshotBytes,
     ) -> Result<(), io::Error> {
         let bytes = Arc::clone(&image.0);
         let restore = move || State::restore(&bytes);
@@ -285,7 +287,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             .run(restore)
             .await?
             .map_err(|e| io::Error::other(format!("the leader's snapshot: {e}")))?;
-        let saved = self.save_aside(meta.clone(), image).await?;
+        let saved = self.save_async(meta.clone(), image).await?;
         saved.map_err(io::Error::other)?;
         *self.applied_mut() = Replica {
             state,
@@ -311,7 +313,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 last_log_id,
                 last_membership,
             },
-            snapshot: Image(Arc::new(image)),
+            snapshot: SnapshotBytes(Arc::new(image)),
         }))
     }
 }
@@ -319,18 +321,20 @@ impl RaftStateMachine<TypeConfig> for Machine {
 /// A captured state that is encoded and saved as a snapshot while applying continues.
 pub(crate) struct Frozen {
     view: Result<(SnapshotMeta, FrozenState), io::Error>,
-    machine: Machine,
+    applier: Applier,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Frozen {
-    type SnapshotData = Image;
+    type SnapshotData = SnapshotBytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let built = Err(io::Error::other("a snapshot builder builds once"));
         let (meta, state) = std::mem::replace(&mut self.view, built)?;
-        let disk = &self.machine.0.disk;
-        let image = disk.run(move || Image(Arc::new(state.snapshot()))).await?;
-        let saved = self.machine.save_aside(meta.clone(), image.clone()).await?;
+        let disk = &self.applier.0.disk;
+        let image = disk
+            .run(move || SnapshotBytes(Arc::new(state.snapshot())))
+            .await?;
+        let saved = self.applier.save_async(meta.clone(), image.clone()).await?;
         match saved {
             Ok(()) => Ok(Snapshot {
                 meta,
@@ -341,7 +345,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Frozen {
                     %error,
                     "the cluster's state has outgrown its snapshots, and the log grows until it is smaller: cancel jobs that wait in the queue (`riftmesh queue status`)"
                 );
-                self.machine.last_snapshot(&meta).await
+                self.applier.last_snapshot(&meta).await
             }
             Err(error) => Err(io::Error::other(error)),
         }

@@ -8,7 +8,7 @@
 use riftmesh_base::{Millis, NodeId};
 use tokio::time::Instant;
 
-use crate::membership_rules::{Spells, answers, caught_up};
+use crate::membership_rules::{ConditionTimers, answers, caught_up};
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftStatus};
 
@@ -68,12 +68,12 @@ pub enum AutopilotStep {
 
 /// Tracks how long each member has been unresponsive, as observed by the current leader.
 #[derive(Debug, Default)]
-pub struct Silences(Spells);
+pub struct Silences(ConditionTimers);
 
 impl Silences {
     /// Records which members are unresponsive in `status`.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
-        self.0.note(status, now, |member| !answers(member));
+        self.0.note(status, now, |member| !is_responsive(member));
     }
 
     fn of(&self, node: NodeId, now: Instant) -> Option<Millis> {

@@ -120,7 +120,7 @@ fn differs(own: &SeedFact, other: &SeedFact, others: &[SeedFact], expect: u16) -
     }
     if other.has_data {
         let stranger = !other.voters.is_empty() && !other.voters.contains(&own.node);
-        return stranger.then(|| a_cluster_without(own, other, others));
+        return stranger.then(|| not_a_member_message(own, other, others));
     }
     if other.expect != Some(expect) {
         let theirs = other
@@ -143,7 +143,7 @@ fn differs(own: &SeedFact, other: &SeedFact, others: &[SeedFact], expect: u16) -
 
 /// Returns the error message for an empty node that finds an existing cluster without itself. Usually it has lost its
 /// disk, which makes it a new node even on the same machine.
-fn a_cluster_without(own: &SeedFact, other: &SeedFact, others: &[SeedFact]) -> String {
+fn not_a_member_message(own: &SeedFact, other: &SeedFact, others: &[SeedFact]) -> String {
     let cluster = other
         .cluster
         .map_or("a cluster".to_owned(), |id| format!("cluster {id}"));
@@ -430,7 +430,7 @@ mod tests {
     /// One of three voters loses its disk and restarts with its original flags and a new id. It never initializes a
     /// second cluster, and its error gives the repair commands with the right ids.
     #[test]
-    fn a_voter_that_lost_its_disk_begins_nothing() {
+    fn wiped_voter_does_not_bootstrap_a_second_cluster() {
         let mut world = World::new(3);
         world.up.extend([1, 2, 3]);
         for _ in 0..2 {
@@ -495,7 +495,7 @@ mod tests {
 
     /// A node started without `--bootstrap-expect` waits to be added and never initializes a cluster.
     #[test]
-    fn without_an_expectation_a_node_waits() {
+    fn node_without_bootstrap_expect_waits() {
         let mut world = World::new(1);
         world.facts.get_mut(&1).unwrap().expect = None;
         world.up.insert(1);

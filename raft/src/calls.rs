@@ -13,17 +13,17 @@ use riftmesh_storage::StorageError;
 use riftmesh_transport::{CallError, Lane, Target};
 use tokio::time::Instant;
 
-use crate::lives::{Copied, Life, OtherLife};
-use crate::network::{WireError, Wires};
+use crate::lives::{Copied, OtherRun, RunId};
+use crate::network::{Network, WireError};
 use crate::wire::{Request, Response, is_of_older_build, write_request};
 
 /// The maximum attempts per request. A retry follows when the peer names the run of this node that it accepts, or turns
 /// out to be a build without run headers.
 const TRIES_MAX: usize = 4;
 /// The timeout for checking whether a run is still alive.
-const PRESENT_MAX: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-impl Wires {
+impl Network {
     /// Sends one request and returns the response. Every Raft request is safe to deliver twice.
     pub async fn call(
         &self,
@@ -32,14 +32,14 @@ impl Wires {
         request: Request,
         deadline: Duration,
     ) -> Result<Response, WireError> {
-        match self.lives().silence() {
+        match self.runs().blocked_reason() {
             Some(reason) => Err(WireError::Refused(reason)),
-            None => self.speak(to, address, request, deadline).await,
+            None => self.call_unchecked(to, address, request, deadline).await,
         }
     }
 
-    /// Like [`Wires::call`], but also works before this node has finished its startup greetings.
-    pub async fn speak(
+    /// Like [`Network::call`], but also works before this node has finished its startup greetings.
+    pub async fn call_unchecked(
         &self,
         to: u64,
         address: &str,
@@ -50,8 +50,8 @@ impl Wires {
         let request = request.within(self.epoch());
         let target = self.target(to, address).await?;
         for _ in 0..TRIES_MAX {
-            let claim = self.lives().claim_to(to);
-            let bytes = write_request(to, claim, &request);
+            let header = self.runs().header_for(to);
+            let bytes = write_request(to, header, &request);
             let left = end.saturating_duration_since(Instant::now());
             let reply = self
                 .link()
@@ -60,20 +60,20 @@ impl Wires {
             self.note_outcome(target, &reply);
             let answer = match reply {
                 Ok(answer) => answer,
-                Err(CallError::Refused(why)) if claim.is_some() && is_of_older_build(&why) => {
-                    self.lives().note_build(to, false);
+                Err(CallError::Refused(why)) if header.is_some() && is_of_older_build(&why) => {
+                    self.runs().note_build(to, false);
                     continue;
                 }
                 Err(error) => {
                     if !matches!(error, CallError::Refused(_) | CallError::TooLarge { .. }) {
                         // The peer may come back upgraded, so send it the run header again.
-                        self.lives().note_build(to, true);
+                        self.runs().note_build(to, true);
                     }
                     return Err(error.into());
                 }
             };
-            let asked = claim.and_then(|claim| claim.to);
-            if let Some(response) = self.understand(target, to, asked, &answer).await? {
+            let asked = header.and_then(|header| header.to);
+            if let Some(response) = self.decode_response(target, to, asked, &answer).await? {
                 return Ok(response);
             }
         }
@@ -83,21 +83,21 @@ impl Wires {
 
     /// Decodes a response from voter `from` and checks that it comes from an accepted run. Returns `None` if the
     /// request must be retried.
-    async fn understand(
+    async fn decode_response(
         &self,
         target: Target,
         from: u64,
-        asked: Option<Life>,
+        asked: Option<RunId>,
         answer: &[u8],
     ) -> Result<Option<Response>, WireError> {
         let wrong = |e: DecodeError| WireError::Protocol(format!("reply of node {from:016x}: {e}"));
         let (first, rest) = decode_first::<Response>(answer).map_err(wrong)?;
         match first {
-            Response::GivenUp { epoch } => Err(self.give_up_for(from, epoch)),
-            Response::OtherLife(other) => self.hear_of(from, other).await.map(|()| None),
-            Response::OfLife(life) => {
-                self.lives().note_place(from, target.address);
-                self.deal_with(from, asked, life).await?;
+            Response::GivenUp { epoch } => Err(self.note_superseded(from, epoch)),
+            Response::OtherLife(other) => self.handle_other_run(from, other).await.map(|()| None),
+            Response::OfLife(run) => {
+                self.runs().note_peer_address(from, target.address);
+                self.accept_responder(from, asked, run).await?;
                 decode(rest).map(Some).map_err(wrong)
             }
             response if rest.is_empty() => Ok(Some(response)),
@@ -107,14 +107,19 @@ impl Wires {
 
     /// Checks that the responding run is the accepted run of `node`, or switches to it. The request was addressed to
     /// the run `asked`, which the responder has found in its history.
-    async fn deal_with(&self, node: u64, asked: Option<Life>, life: Life) -> Result<(), WireError> {
-        let known = self.lives().of(node);
-        if known.is_some_and(|known| known.is_of(life)) {
+    async fn accept_responder(
+        &self,
+        node: u64,
+        asked: Option<RunId>,
+        run: RunId,
+    ) -> Result<(), WireError> {
+        let known = self.runs().of(node);
+        if known.is_some_and(|known| known.is_same_run(run)) {
             return Ok(());
         }
         let other = match asked == known {
-            true => self.go_over(node, known, life).await,
-            false => Ok(known.map(|life| OtherLife::of(life, Vec::new()))),
+            true => self.switch_run(node, known, run).await,
+            false => Ok(known.map(|run| OtherRun::of(run, Vec::new()))),
         };
         let reason = match other {
             Ok(None) => return Ok(()),
@@ -126,49 +131,49 @@ impl Wires {
 
     /// Switches the accepted run of a voter from `known` to `to`. If `known` is still alive, or a third run was
     /// accepted concurrently, returns that run instead.
-    pub async fn go_over(
+    pub async fn switch_run(
         &self,
         node: u64,
-        known: Option<Life>,
-        to: Life,
-    ) -> Result<Option<OtherLife>, StorageError> {
-        let places = self.lives().places(node);
+        known: Option<RunId>,
+        to: RunId,
+    ) -> Result<Option<OtherRun>, StorageError> {
+        let places = self.runs().places(node);
         if let Some(known) = known
             && let Some(place) = self.find(node, known, places.clone()).await
         {
-            return Ok(Some(OtherLife {
+            return Ok(Some(OtherRun {
                 life: known,
                 is_there: true,
                 places: vec![place],
             }));
         }
-        let now = self.lives().replace(node, known, to).await?;
-        let other = now.filter(|now| !now.is_of(to));
-        Ok(other.map(|life| OtherLife::of(life, places)))
+        let now = self.runs().replace(node, known, to).await?;
+        let other = now.filter(|now| !now.is_same_run(to));
+        Ok(other.map(|run| OtherRun::of(run, places)))
     }
 
     /// Handles a response saying that the voter accepts another run of this node. An earlier run of this directory is
     /// normal after a restart. Any other run means that the directory was copied.
-    async fn hear_of(&self, from: u64, other: OtherLife) -> Result<(), WireError> {
-        let lives = self.lives();
-        if !other.is_there && lives.is_past(other.life) {
-            lives.note_dealt_with(from, other.life);
+    async fn handle_other_run(&self, from: u64, other: OtherRun) -> Result<(), WireError> {
+        let runs = self.runs();
+        if !other.is_there && runs.is_in_history(other.life) {
+            runs.note_accepted_by(from, other.life);
             return Ok(());
         }
-        let own = lives.node;
+        let own = runs.node;
         let copied = Copied {
             there: self.find(own.0, other.life, other.places).await,
             here: self.link().local_address(),
         };
-        lives.note_copied(copied);
+        runs.note_copied(copied);
         Err(WireError::Refused(copied.explain(own)))
     }
 
     /// Returns the address at which the given run of `node` responds, if any.
-    async fn find(&self, node: u64, life: Life, places: Vec<SocketAddr>) -> Option<SocketAddr> {
+    async fn find(&self, node: u64, run: RunId, places: Vec<SocketAddr>) -> Option<SocketAddr> {
         let asked = places.into_iter().map(|place| async move {
-            let found = self.who_is_at(node, place).await;
-            found.filter(|found| found.is_of(life)).map(|_| place)
+            let found = self.run_at(node, place).await;
+            found.filter(|found| found.is_same_run(run)).map(|_| place)
         });
         let asked: FuturesUnordered<_> = asked.collect();
         let mut found = pin!(asked.filter_map(ready));
@@ -176,15 +181,15 @@ impl Wires {
     }
 
     /// Returns the run of `node` that responds at the given address.
-    pub async fn who_is_at(&self, node: u64, place: SocketAddr) -> Option<Life> {
+    pub async fn run_at(&self, node: u64, place: SocketAddr) -> Option<RunId> {
         let request = Request::WhichLife.within(self.epoch());
         let bytes = write_request(node, None, &request).into();
         let target = Target::anybody_at(place);
         let call = self
             .link()
-            .call_repeatable(target, Lane::Raft, bytes, PRESENT_MAX);
+            .call_repeatable(target, Lane::Raft, bytes, PROBE_TIMEOUT);
         match decode(&call.await.ok()?) {
-            Ok(Response::OfLife(life)) => Some(life),
+            Ok(Response::OfLife(run)) => Some(run),
             _ => None,
         }
     }

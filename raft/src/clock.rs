@@ -8,11 +8,11 @@ use riftmesh_base::{Millis, Term};
 /// leases may last longer than requested but never shorter.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterClock {
-    leading: Option<Reign>,
+    leading: Option<Leadership>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Reign {
+struct Leadership {
     term: Term,
     now: Millis,
     turned: Millis,
@@ -27,13 +27,13 @@ impl ClusterClock {
             return replicated;
         };
         let now = match self.leading {
-            Some(reign) if reign.term == term => {
-                let step = monotonic.since(reign.turned).min(CLOCK_STEP_MAX);
-                (reign.now + step).max(replicated)
+            Some(leadership) if leadership.term == term => {
+                let step = monotonic.since(leadership.turned).min(CLOCK_STEP_MAX);
+                (leadership.now + step).max(replicated)
             }
             _ => replicated,
         };
-        self.leading = Some(Reign {
+        self.leading = Some(Leadership {
             term,
             now,
             turned: monotonic,
@@ -68,7 +68,7 @@ mod tests {
 
     /// Each new term restarts the clock from the replicated value.
     #[test]
-    fn time_between_reigns_does_not_count() {
+    fn time_between_terms_does_not_count() {
         let mut clock = ClusterClock::default();
         clock.turn(T1, Millis(0), Millis(100));
         assert_eq!(clock.turn(None, Millis(500), Millis(150)), Millis(150));

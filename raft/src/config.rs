@@ -58,7 +58,7 @@ mod tests {
 
     /// Checks the openraft settings that safety and liveness depend on.
     #[test]
-    fn the_switches_are_set() {
+    fn safety_and_liveness_options_are_set() {
         let config = effective(&RaftTimings::default()).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));

@@ -14,7 +14,7 @@ const VERSION: u16 = 1;
 
 /// A value backed by a file, or only by memory in tests. Clones share the value.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Kept<T>(Arc<Shared<T>>);
+pub(crate) struct DurableValue<T>(Arc<Shared<T>>);
 
 #[derive(Debug, Default)]
 struct Shared<T> {
@@ -26,7 +26,7 @@ struct Shared<T> {
     writing: Mutex<()>,
 }
 
-impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
+impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
     /// Loads the value from `file`, which is sealed with `magic`. Uses the default if the file is missing.
     ///
     /// # Errors
@@ -86,12 +86,12 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> Kept<T> {
     }
 }
 
-impl<T: Serialize + DeserializeOwned + Clone + Default + Send + 'static> Kept<T> {
-    /// Like [`Kept::change`], but runs on the blocking pool.
+impl<T: Serialize + DeserializeOwned + Clone + Default + Send + 'static> DurableValue<T> {
+    /// Like [`DurableValue::change`], but runs on the blocking pool.
     ///
     /// # Errors
-    /// As [`Kept::change`], and [`StorageError::Stopped`] during shutdown.
-    pub async fn change_aside(
+    /// As [`DurableValue::change`], and [`StorageError::Stopped`] during shutdown.
+    pub async fn change_async(
         &self,
         next: impl FnOnce(&T) -> Option<T> + Send + 'static,
     ) -> Result<(), StorageError> {

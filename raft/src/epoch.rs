@@ -12,21 +12,21 @@ use std::path::Path;
 
 use riftmesh_storage::StorageError;
 
-use crate::durable_value::Kept;
+use crate::durable_value::DurableValue;
 
 /// The number of random bits. An epoch stays exact as a JSON number for the first 8,000 recoveries.
-const DRAWN_BITS: u32 = 40;
+const RANDOM_BITS: u32 = 40;
 /// The exclusive limit on the number of recoveries.
 const COUNT_MAX: u64 = 1 << 16;
 
 /// Returns the epoch after a recovery from `epoch`. `random` distinguishes it from other recoveries from that epoch.
 pub fn next(epoch: u64, random: u64) -> u64 {
-    ((count(epoch) + 1) << DRAWN_BITS) | (random >> (u64::BITS - DRAWN_BITS))
+    ((count(epoch) + 1) << RANDOM_BITS) | (random >> (u64::BITS - RANDOM_BITS))
 }
 
 /// Returns the number of recoveries that led to `epoch`.
 pub fn count(epoch: u64) -> u64 {
-    match epoch >> DRAWN_BITS {
+    match epoch >> RANDOM_BITS {
         0 => epoch,
         count => count,
     }
@@ -34,8 +34,8 @@ pub fn count(epoch: u64) -> u64 {
 
 /// Formats `epoch` for display, such as `0` or `1.0a2b3c4d5e`.
 pub fn name(epoch: u64) -> String {
-    let drawn = epoch & ((1 << DRAWN_BITS) - 1);
-    match epoch >> DRAWN_BITS {
+    let drawn = epoch & ((1 << RANDOM_BITS) - 1);
+    match epoch >> RANDOM_BITS {
         0 => epoch.to_string(),
         count => format!("{count}.{drawn:010x}"),
     }
@@ -48,7 +48,7 @@ pub(crate) fn is_possible(epoch: u64) -> bool {
 
 /// A node's epoch, stored durably next to its log. Clones share the value.
 #[derive(Debug, Clone, Default)]
-pub struct Epoch(Kept<u64>);
+pub struct Epoch(DurableValue<u64>);
 
 impl Epoch {
     /// The epoch kept in `directory`; zero when none was written.
@@ -56,7 +56,7 @@ impl Epoch {
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
-        Kept::open(directory.join("epoch"), *b"RMep").map(Self)
+        DurableValue::open(directory.join("epoch"), *b"RMep").map(Self)
     }
 
     /// Returns the current epoch.
@@ -79,7 +79,7 @@ pub(crate) enum Admission {
     /// Serve the request.
     Answer,
     /// Adopt the sender's epoch, then serve the request.
-    TakeUp,
+    Adopt,
     /// Reject the request for this reason.
     Refuse(String),
 }
@@ -102,7 +102,7 @@ pub(crate) fn admit(own: u64, theirs: u64, has_data: bool) -> Admission {
             "this node belongs to epoch {here} of the cluster, which was given up for epoch {there}; start it on an empty directory and add it again"
         ))
     } else {
-        Admission::TakeUp
+        Admission::Adopt
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
 
     /// A recovery always raises the epoch, and two recoveries from the same epoch differ.
     #[test]
-    fn recoveries_rise_and_differ() {
+    fn recoveries_get_higher_and_distinct_epochs() {
         for before in [0, 3, next(0, 7), next(next(3, u64::MAX), 0)] {
             let (one, other) = (next(before, 1 << 60), next(before, u64::MAX));
             assert!(before < one && one < other, "{before}: {one} {other}");
@@ -155,13 +155,13 @@ mod tests {
                 );
             }
         }
-        assert_eq!(admit(other, next(one, 0), false), Admission::TakeUp);
+        assert_eq!(admit(other, next(one, 0), false), Admission::Adopt);
     }
 
     #[test]
-    fn only_an_empty_node_takes_up_another_epoch() {
+    fn only_an_empty_node_adopts_another_epoch() {
         assert_eq!(admit(2, 2, true), Admission::Answer);
-        assert_eq!(admit(0, 2, false), Admission::TakeUp);
+        assert_eq!(admit(0, 2, false), Admission::Adopt);
         assert!(matches!(admit(1, 2, true), Admission::Refuse(_)));
         assert!(matches!(admit(2, 1, true), Admission::Refuse(_)));
         assert!(matches!(admit(2, 1, false), Admission::Refuse(_)));

@@ -32,10 +32,10 @@ const BEATS_MISSED_ELSEWHERE: u32 = 2;
 /// The timeout for the port probe, and for the confirmation by other voters.
 const ASK_MAX: Duration = Duration::from_millis(100);
 /// The delay between two followers' campaigns, so that the first is elected before the second requests votes.
-const BETWEEN_BIDS: Duration = Duration::from_millis(50);
+const CAMPAIGN_STAGGER: Duration = Duration::from_millis(50);
 
 /// A leader whose heartbeats have stopped.
-struct Silent {
+struct SilentLeader {
     leader: u64,
     address: String,
     /// The vote with which the leader was elected.
@@ -60,15 +60,15 @@ async fn watch(inner: Weak<Inner>, heartbeat: Duration) {
             && node.port_is_refused(silent.leader, &silent.address).await
             && node.is_missed_elsewhere(&silent).await
         {
-            sleep(BETWEEN_BIDS * silent.rank).await;
-            node.bid(&silent, heartbeat).await;
+            sleep(CAMPAIGN_STAGGER * silent.rank).await;
+            node.campaign(&silent, heartbeat).await;
         }
     }
 }
 
 impl RaftNode {
     /// Returns the current leader if this node is a voter and has missed its heartbeats.
-    fn silent_leader(&self, heartbeat: Duration) -> Option<Silent> {
+    fn silent_leader(&self, heartbeat: Duration) -> Option<SilentLeader> {
         let metrics = self.0.core.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics
@@ -84,7 +84,7 @@ impl RaftNode {
         let others = followers.into_iter().filter(|id| *id != metrics.id);
         let others: Vec<_> = others.filter_map(|id| Some((id, address(id)?))).collect();
         let before = others.iter().filter(|(id, _)| *id < metrics.id).count();
-        Some(Silent {
+        Some(SilentLeader {
             leader,
             address: address(leader)?,
             vote: metrics.vote,
@@ -94,19 +94,23 @@ impl RaftNode {
     }
 
     async fn port_is_refused(&self, leader: u64, address: &str) -> bool {
-        let wires = &self.0.wires;
-        match wires.target(leader, address).await {
-            Ok(leader) => wires.link().port_refused(leader, ASK_MAX).await,
+        let network = &self.0.network;
+        match network.target(leader, address).await {
+            Ok(leader) => network.link().port_refused(leader, ASK_MAX).await,
             Err(_) => false,
         }
     }
 
     /// Asks all other voters concurrently and returns true as soon as one confirms that the leader is gone.
-    async fn is_missed_elsewhere(&self, silent: &Silent) -> bool {
+    async fn is_missed_elsewhere(&self, silent: &SilentLeader) -> bool {
         let (by, leader) = (self.0.node.0, silent.vote);
         let others = silent.others.iter().map(|(voter, address)| async move {
             let question = Request::Missed { by, leader };
-            let answer = self.0.wires.call(*voter, address, question, ASK_MAX).await;
+            let answer = self
+                .0
+                .network
+                .call(*voter, address, question, ASK_MAX)
+                .await;
             matches!(answer, Ok(Response::Missed(true)))
         });
         let answers: FuturesUnordered<_> = others.collect();
@@ -135,15 +139,15 @@ impl RaftNode {
     }
 
     /// Starts an election unless the leader has responded or changed in the meantime.
-    async fn bid(&self, silent: &Silent, heartbeat: Duration) {
+    async fn campaign(&self, silent: &SilentLeader, heartbeat: Duration) {
         let still = self.silent_leader(heartbeat);
         if still.is_none_or(|still| still.vote != silent.vote) || !may_campaign(&self.0.core) {
             return;
         }
         let leader = NodeId(silent.leader);
         tracing::info!(%leader, "the leader's host says that its process is gone; standing for election");
-        let bid = TransferLeaderRequest::new(silent.vote, self.0.node.0, None);
-        match self.0.core.handle_transfer_leader(bid).await {
+        let request = TransferLeaderRequest::new(silent.vote, self.0.node.0, None);
+        match self.0.core.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
             Ok(Err(reason)) => tracing::debug!(%reason, "no election"),
             Err(fatal) => tracing::debug!(%fatal, "consensus has died"),
@@ -180,7 +184,7 @@ mod tests {
 
     /// Late heartbeats alone do not show that the leader's process is gone.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_leader_that_is_late_is_not_missed() {
+    async fn late_heartbeats_do_not_confirm_leader_failure() {
         let group = Group::of(3, without_timeouts(Millis(100))).await;
         let leader = group.leader().await;
         let follower = group.node(group.followers(leader)[0]);
@@ -198,7 +202,7 @@ mod tests {
     /// One voter may be behind a firewall that makes the leader's port look closed. The other voter does not confirm
     /// until the leader is really gone.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_leader_that_others_hear_is_left_alone() {
+    async fn failover_needs_a_second_voter_to_confirm() {
         let mut group = Group::of(3, without_timeouts(Millis::from_secs(1))).await;
         let (index, _) = group.propose(submit(1, 10)).await;
         group.all_agree_at(index).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::lives::{Copied, Lives};
+use crate::lives::{Copied, RunTracker};
 use crate::node::{Inner, RaftNode};
 use crate::wire::{Request, Response};
 
@@ -20,9 +20,9 @@ const ROUND_MIN: Duration = Duration::from_secs(1);
 const GREETING_MAX: Duration = Duration::from_millis(600);
 /// The longest time that a starting voter greets before it participates in Raft. Its votes still count only with peers
 /// that have accepted its run.
-const ENTRY_MAX: Duration = Duration::from_millis(1_500);
+const STARTUP_GREETINGS_MAX: Duration = Duration::from_millis(1_500);
 
-async fn run(inner: Weak<Inner>, lives: Arc<Lives>) {
+async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
     let mut is_new = true;
     loop {
         let Some(inner) = inner.upgrade() else { return };
@@ -39,16 +39,16 @@ async fn run(inner: Weak<Inner>, lives: Arc<Lives>) {
         };
         // Check again soon if there are no other voters yet, because the node may be about to join a group.
         let pause = if has_greeted { ROUND } else { ROUND_MIN };
-        if let Some(copied) = lives.copied() {
-            return node.end_copy(copied).await;
+        if let Some(copied) = runs.copied() {
+            return node.stop_as_copy(copied).await;
         }
         drop(node);
         let pause = async {
             sleep(ROUND_MIN).await;
-            drop(timeout(pause, lives.doubted()).await);
+            drop(timeout(pause, runs.greeting_requested()).await);
         };
         tokio::select! {
-            () = lives.turned_out_copied() => {}
+            () = runs.copy_detected() => {}
             () = pause => {}
         }
     }
@@ -68,10 +68,10 @@ impl RaftNode {
             }
             self.greet_all(others.collect()).await;
         };
-        if timeout(ENTRY_MAX, greetings).await.is_err() {
+        if timeout(STARTUP_GREETINGS_MAX, greetings).await.is_err() {
             tracing::info!("not every voter has answered yet");
         }
-        self.0.wires.lives().enter();
+        self.0.network.runs().enter();
     }
 
     /// Advances this run's turn counter and sends it to the other voters. Returns false if there are none.
@@ -80,7 +80,7 @@ impl RaftNode {
         if others.is_empty() {
             return false;
         }
-        if let Err(error) = self.0.wires.lives().turn().await {
+        if let Err(error) = self.0.network.runs().turn().await {
             tracing::warn!(%error, "the turn of this life cannot be written");
         }
         self.greet_all(others).await;
@@ -97,8 +97,8 @@ impl RaftNode {
     async fn greet(&self, voter: u64, address: &str) -> bool {
         let greeting = self
             .0
-            .wires
-            .speak(voter, address, Request::Greet, GREETING_MAX);
+            .network
+            .call_unchecked(voter, address, Request::Greet, GREETING_MAX);
         match greeting.await {
             Ok(response) => matches!(response, Response::Greeted),
             Err(error) => {
@@ -122,9 +122,9 @@ impl RaftNode {
     }
 
     /// Stops Raft permanently, because this process was started from a copied directory.
-    async fn end_copy(&self, copied: Copied) {
+    async fn stop_as_copy(&self, copied: Copied) {
         let epoch = self.0.epoch.get();
-        if let Err(error) = self.0.wires.lives().record().note_copied(epoch, copied) {
+        if let Err(error) = self.0.network.runs().record().note_copied(epoch, copied) {
             tracing::error!(%error, "this voter would start again on the copied directory");
         }
         let reason = copied.explain(self.0.node);
@@ -135,6 +135,6 @@ impl RaftNode {
 
 /// Starts greeting the other voters of `inner`.
 pub(crate) fn start(inner: &Arc<Inner>) {
-    let lives = Arc::clone(inner.wires.lives());
-    tokio::spawn(run(Arc::downgrade(inner), lives));
+    let runs = Arc::clone(inner.network.runs());
+    tokio::spawn(run(Arc::downgrade(inner), runs));
 }

@@ -8,7 +8,7 @@ use riftmesh_statemachine::{Batch, State};
 use riftmesh_storage::{LogHead, MemorySnapshots, SavedSnapshot, SnapshotSlot, StorageError};
 use serde::{Deserialize, Serialize};
 
-use crate::applier::{Machine, Replica};
+use crate::applier::{Applier, Replica};
 use crate::disk::Disk;
 use crate::error::{OpenError, RecoverError};
 use crate::types::{Entry, LogId, Membership, Vote};
@@ -136,7 +136,7 @@ pub struct StoppedState {
 /// # Errors
 /// [`OpenError::Content`] when it cannot be read.
 pub fn snapshot(saved: &SavedSnapshot) -> Result<StoppedState, OpenError> {
-    Replica::of(saved).map(standing)
+    Replica::of(saved).map(replayed)
 }
 
 /// Returns the state after applying all later log entries, committed or not, to a snapshot. `read` must behave like a
@@ -149,10 +149,10 @@ pub fn state(
     entries: Option<(u64, u64)>,
     read: impl Fn(u64, u64, usize) -> Result<Vec<(u64, Vec<u8>)>, StorageError>,
 ) -> Result<StoppedState, RecoverError> {
-    replay(saved, entries, read).map(standing)
+    replay(saved, entries, read).map(replayed)
 }
 
-fn standing(replica: Replica) -> StoppedState {
+fn stopped_state(replica: Replica) -> StoppedState {
     let last = |id: LogId| (Term(id.leader_id.term), LogIndex(id.index));
     StoppedState {
         state: replica.state,
@@ -175,11 +175,11 @@ pub(crate) fn replay(
     if let Some(saved) = saved {
         slot.save(&saved.meta, &saved.image)?;
     }
-    let machine = Machine::open(Arc::new(slot), Disk::Threads)?;
+    let applier = Applier::open(Arc::new(slot), Disk::Threads)?;
     let Some((first, last)) = entries else {
-        return Ok(machine.replica());
+        return Ok(applier.replica());
     };
-    let mut next = machine.replica().last.map_or(first, |id| id.index + 1);
+    let mut next = applier.replica().last.map_or(first, |id| id.index + 1);
     while next <= last {
         let entries = read(next, last + 1, READ_BYTES)?;
         if entries.first().map(|(index, _)| *index) != Some(next) {
@@ -188,11 +188,11 @@ pub(crate) fn replay(
         for (index, bytes) in entries {
             let entry: Entry = decode(&bytes)
                 .map_err(|e| OpenError::Content(format!("log entry {index}: {e}")))?;
-            machine.replay(entry)?;
+            applier.replay(entry)?;
             next = index + 1;
         }
     }
-    Ok(machine.replica())
+    Ok(applier.replica())
 }
 
 #[cfg(test)]
@@ -235,9 +235,9 @@ mod tests {
             "{view:?}"
         );
         let entries = log.head().unwrap().entries;
-        let standing = state(None, entries, |from, to, max| log.read(from, to, max)).unwrap();
-        assert_eq!(standing.last, Some((Term(3), LogIndex(4))));
-        assert_eq!(standing.state.applied(), LogIndex(4));
+        let replayed = state(None, entries, |from, to, max| log.read(from, to, max)).unwrap();
+        assert_eq!(replayed.last, Some((Term(3), LogIndex(4))));
+        assert_eq!(replayed.state.applied(), LogIndex(4));
         let holed = state(None, entries, |from, to, max| {
             log.read(from.max(3), to, max)
         });

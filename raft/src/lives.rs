@@ -26,17 +26,17 @@ use riftmesh_storage::StorageError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
-use crate::durable_value::Kept;
+use crate::durable_value::DurableValue;
 use crate::mutants::{Mutant, is_planted};
 
 /// The number of runs in a directory's history. Any run older than these is assumed to be its own.
 const STARTS_KEPT: usize = 1_024;
 /// The number of recent addresses kept per voter.
-const PLACES_KEPT: usize = 4;
+const ADDRESSES_KEPT: usize = 4;
 
 /// Identifies one run of a voter on its directory, and how far that run has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Life {
+pub(crate) struct RunId {
     /// The directory's start counter, from 1.
     pub start: u64,
     /// A random number chosen at startup, because two copies of a directory may have the same start counter.
@@ -45,41 +45,41 @@ pub(crate) struct Life {
     pub turn: u64,
 }
 
-impl Life {
+impl RunId {
     /// Returns true if both ids belong to the same run, ignoring the turn.
-    pub fn is_of(self, other: Self) -> bool {
+    pub fn is_same_run(self, other: Self) -> bool {
         (self.start, self.drawn) == (other.start, other.drawn)
     }
 }
 
 /// The header of each request, which identifies the runs of the sender and the intended receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Claim {
+pub(crate) struct RunHeader {
     /// The sender's run.
-    pub from: Life,
+    pub from: RunId,
     /// The sender's earlier run that the receiver reported as accepted. The sender has verified that it is in its
     /// history.
-    pub after: Option<Life>,
+    pub after: Option<RunId>,
     /// The receiver's run that the sender accepts, if any.
-    pub to: Option<Life>,
+    pub to: Option<RunId>,
 }
 
 /// The response to a run that the receiver does not accept. The request was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OtherLife {
+pub(crate) struct OtherRun {
     /// The run of the sender's node id that the receiver accepts.
-    pub life: Life,
+    pub life: RunId,
     /// True if that run has just responded to the receiver.
     pub is_there: bool,
     /// The addresses at which that run was seen.
     pub places: Vec<SocketAddr>,
 }
 
-impl OtherLife {
+impl OtherRun {
     /// Describes a run that is not known to be alive.
-    pub fn of(life: Life, places: Vec<SocketAddr>) -> Self {
+    pub fn of(run: RunId, places: Vec<SocketAddr>) -> Self {
         Self {
-            life,
+            life: run,
             is_there: false,
             places,
         }
@@ -88,26 +88,26 @@ impl OtherLife {
 
 /// The relation between a sender's run and the currently accepted run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum RunMatch {
     /// The sender is the accepted run.
     Known,
     /// The sender may replace the given accepted run, or is the first run seen.
-    Next(Option<Life>),
+    Next(Option<RunId>),
     /// The sender does not claim to have the given accepted run in its history.
-    Strange(Life),
+    Unrelated(RunId),
 }
 
-/// Compares the run in `claim` with the accepted run `known`.
-pub(crate) fn judge(known: Option<Life>, claim: &Claim) -> Standing {
+/// Compares the run in `header` with the accepted run `known`.
+pub(crate) fn judge(known: Option<RunId>, header: &RunHeader) -> RunMatch {
     match known {
-        None => Standing::Next(None),
+        None => RunMatch::Next(None),
         // A request in flight may be one turn behind. An older turn means that the process was rolled back.
-        Some(known) if known.is_of(claim.from) => match claim.from.turn.saturating_add(1) {
-            next if next >= known.turn => Standing::Known,
-            _ => Standing::Strange(known),
+        Some(known) if known.is_same_run(header.from) => match header.from.turn.saturating_add(1) {
+            next if next >= known.turn => RunMatch::Known,
+            _ => RunMatch::Unrelated(known),
         },
-        Some(known) if claim.after == Some(known) => Standing::Next(Some(known)),
-        Some(known) => Standing::Strange(known),
+        Some(known) if header.after == Some(known) => RunMatch::Next(Some(known)),
+        Some(known) => RunMatch::Unrelated(known),
     }
 }
 
@@ -142,30 +142,30 @@ impl Copied {
 
 /// The stored run history of a directory.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Past {
+struct RunHistory {
     /// This directory's runs, oldest first, each with its last turn.
-    own: Vec<Life>,
+    own: Vec<RunId>,
     /// The accepted run of each other voter.
-    others: BTreeMap<u64, Life>,
+    others: BTreeMap<u64, RunId>,
     /// The epoch in which this directory was found to be a copy. A forced recovery starts a new epoch and so lifts the
     /// ban.
     copied: Option<(u64, Copied)>,
 }
 
-impl Past {
+impl RunHistory {
     /// Returns true if the run is in this directory's history or older than all of it.
-    fn has(&self, life: Life) -> bool {
+    fn has(&self, run: RunId) -> bool {
         let Some(first) = self.own.first() else {
             return false;
         };
         let mut own = self.own.iter().rev();
-        life.start < first.start || own.any(|own| own.is_of(life) && life.turn <= own.turn)
+        run.start < first.start || own.any(|own| own.is_same_run(run) && run.turn <= own.turn)
     }
 }
 
 /// A voter's run history and the accepted runs of its peers, stored durably next to its log. Clones share the record.
 #[derive(Debug, Clone, Default)]
-pub struct LifeRecord(Kept<Past>);
+pub struct LifeRecord(DurableValue<RunHistory>);
 
 impl LifeRecord {
     /// Loads the record from `directory`.
@@ -173,7 +173,7 @@ impl LifeRecord {
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
-        Kept::open(directory.join("lives"), *b"RMli").map(Self)
+        DurableValue::open(directory.join("lives"), *b"RMli").map(Self)
     }
 
     /// Returns an independent in-memory copy, to simulate copying the directory.
@@ -195,7 +195,7 @@ impl LifeRecord {
     /// [`StorageError::Io`].
     pub(crate) fn note_copied(&self, epoch: u64, copied: Copied) -> Result<(), StorageError> {
         self.0.change(|past| {
-            Some(Past {
+            Some(RunHistory {
                 copied: Some((epoch, copied)),
                 ..past.clone()
             })
@@ -213,7 +213,7 @@ impl LifeRecord {
             let start = past.own.last().map_or(0, |last| last.start) + 1;
             let too_many = (past.own.len() + 1).saturating_sub(STARTS_KEPT);
             past.own.drain(..too_many);
-            past.own.push(Life {
+            past.own.push(RunId {
                 start,
                 drawn,
                 turn: 0,
@@ -227,7 +227,7 @@ impl LifeRecord {
 #[derive(Debug, Default)]
 struct Contacts {
     /// The earlier run of this node that each voter reported as accepted.
-    dealt_with: BTreeMap<u64, Life>,
+    accepted_by: BTreeMap<u64, RunId>,
     /// Voters whose build does not support run headers.
     older: BTreeSet<u64>,
     /// The addresses at which each voter was seen, most recent last.
@@ -236,16 +236,16 @@ struct Contacts {
 
 /// Tracks this node's run and the accepted runs of the other voters.
 #[derive(Debug)]
-pub(crate) struct Lives {
+pub(crate) struct RunTracker {
     pub node: NodeId,
     record: LifeRecord,
     contacts: Mutex<Contacts>,
     has_entered: AtomicBool,
     copied: watch::Sender<Option<Copied>>,
-    doubts: Notify,
+    greeting_requests: Notify,
 }
 
-impl Lives {
+impl RunTracker {
     pub fn new(node: NodeId, record: LifeRecord) -> Self {
         Self {
             node,
@@ -253,7 +253,7 @@ impl Lives {
             contacts: Mutex::default(),
             has_entered: AtomicBool::new(false),
             copied: watch::Sender::new(None),
-            doubts: Notify::new(),
+            greeting_requests: Notify::new(),
         }
     }
 
@@ -266,22 +266,22 @@ impl Lives {
     }
 
     /// Returns this process's run.
-    pub fn own(&self) -> Option<Life> {
+    pub fn own(&self) -> Option<RunId> {
         self.record.0.look(|past| past.own.last().copied())
     }
 
     /// Returns true if the run is in this directory's history.
-    pub fn is_past(&self, life: Life) -> bool {
-        self.record.0.look(|past| past.has(life))
+    pub fn is_in_history(&self, run: RunId) -> bool {
+        self.record.0.look(|past| past.has(run))
     }
 
     /// Returns the accepted run of `voter`.
-    pub fn of(&self, voter: u64) -> Option<Life> {
+    pub fn of(&self, voter: u64) -> Option<RunId> {
         self.record.0.look(|past| past.others.get(&voter).copied())
     }
 
     /// Returns the header for a request to `voter`, or `None` if its build does not support it.
-    pub fn claim_to(&self, voter: u64) -> Option<Claim> {
+    pub fn header_for(&self, voter: u64) -> Option<RunHeader> {
         if is_planted(Mutant::CopiedVoter) {
             return None;
         }
@@ -289,9 +289,9 @@ impl Lives {
         if contacts.older.contains(&voter) {
             return None;
         }
-        let after = contacts.dealt_with.get(&voter).copied();
+        let after = contacts.accepted_by.get(&voter).copied();
         self.record.0.look(|past| {
-            Some(Claim {
+            Some(RunHeader {
                 from: *past.own.last()?,
                 after,
                 to: past.others.get(&voter).copied(),
@@ -300,8 +300,8 @@ impl Lives {
     }
 
     /// Records that voter `by` accepts this earlier run of this node.
-    pub fn note_dealt_with(&self, by: u64, life: Life) {
-        self.contacts().dealt_with.insert(by, life);
+    pub fn note_accepted_by(&self, by: u64, run: RunId) {
+        self.contacts().accepted_by.insert(by, run);
     }
 
     /// Records whether the build of `voter` supports run headers.
@@ -314,13 +314,13 @@ impl Lives {
     }
 
     /// Records an address at which `voter` was seen.
-    pub fn note_place(&self, voter: u64, place: SocketAddr) {
+    pub fn note_peer_address(&self, voter: u64, place: SocketAddr) {
         let mut contacts = self.contacts();
         let places = contacts.places.entry(voter).or_default();
         if places.last() != Some(&place) {
             places.retain(|known| *known != place);
             places.push(place);
-            let too_many = places.len().saturating_sub(PLACES_KEPT);
+            let too_many = places.len().saturating_sub(ADDRESSES_KEPT);
             places.drain(..too_many);
         }
     }
@@ -338,10 +338,10 @@ impl Lives {
     pub async fn replace(
         &self,
         voter: u64,
-        known: Option<Life>,
-        to: Life,
-    ) -> Result<Option<Life>, StorageError> {
-        let change = move |past: &Past| {
+        known: Option<RunId>,
+        to: RunId,
+    ) -> Result<Option<RunId>, StorageError> {
+        let change = move |past: &RunHistory| {
             let is_known = past.others.get(&voter).copied() == known;
             is_known.then(|| {
                 let mut past = past.clone();
@@ -349,7 +349,7 @@ impl Lives {
                 past
             })
         };
-        self.record.0.change_aside(change).await?;
+        self.record.0.change_async(change).await?;
         Ok(self.of(voter))
     }
 
@@ -357,10 +357,10 @@ impl Lives {
     ///
     /// # Errors
     /// [`StorageError::Io`].
-    pub async fn note_turn(&self, voter: u64, life: Life) -> Result<(), StorageError> {
+    pub async fn note_turn(&self, voter: u64, run: RunId) -> Result<(), StorageError> {
         match self.of(voter) {
-            Some(known) if known.is_of(life) && known.turn < life.turn => {
-                self.replace(voter, Some(known), life).await.map(drop)
+            Some(known) if known.is_same_run(run) && known.turn < run.turn => {
+                self.replace(voter, Some(known), run).await.map(drop)
             }
             _ => Ok(()),
         }
@@ -371,13 +371,13 @@ impl Lives {
     /// # Errors
     /// [`StorageError::Io`].
     pub async fn turn(&self) -> Result<(), StorageError> {
-        let change = |past: &Past| {
+        let change = |past: &RunHistory| {
             let mut past = past.clone();
             let own = past.own.last_mut()?;
             own.turn += 1;
             Some(past)
         };
-        self.record.0.change_aside(change).await
+        self.record.0.change_async(change).await
     }
 
     /// Marks the startup greetings as done, which lets this process participate in Raft.
@@ -386,7 +386,7 @@ impl Lives {
     }
 
     /// Returns the reason why this process may not send or serve Raft requests now, if any.
-    pub fn silence(&self) -> Option<String> {
+    pub fn blocked_reason(&self) -> Option<String> {
         if let Some(copied) = self.copied() {
             return Some(copied.explain(self.node));
         }
@@ -407,19 +407,19 @@ impl Lives {
     }
 
     /// Waits until this process is found to be a copy.
-    pub async fn turned_out_copied(&self) {
+    pub async fn copy_detected(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         drop(self.copied.subscribe().wait_for(Option::is_some).await);
     }
 
     /// Requests an early greeting round, because a peer addressed an unknown run of this node.
-    pub fn doubt(&self) {
-        self.doubts.notify_one();
+    pub fn request_greeting(&self) {
+        self.greeting_requests.notify_one();
     }
 
-    /// Waits for the next call of [`Lives::doubt`].
-    pub async fn doubted(&self) {
-        self.doubts.notified().await;
+    /// Waits for the next call of [`RunTracker::request_greeting`].
+    pub async fn greeting_requested(&self) {
+        self.greeting_requests.notified().await;
     }
 }
 
@@ -427,18 +427,18 @@ impl Lives {
 mod tests {
     use super::*;
 
-    fn start(record: &LifeRecord) -> Life {
+    fn start(record: &LifeRecord) -> RunId {
         record.begin().unwrap();
-        Lives::new(NodeId(1), record.clone()).own().unwrap()
+        RunTracker::new(NodeId(1), record.clone()).own().unwrap()
     }
 
-    fn has(record: &LifeRecord, life: Life) -> bool {
-        record.0.look(|past| past.has(life))
+    fn has(record: &LifeRecord, run: RunId) -> bool {
+        record.0.look(|past| past.has(run))
     }
 
     /// An original and its copy share only the runs from before the copy. A restored backup lacks the later turns.
     #[tokio::test]
-    async fn copies_do_not_know_each_others_lives() {
+    async fn copies_do_not_share_later_runs() {
         let folder = tempfile::tempdir().unwrap();
         let original = LifeRecord::open(folder.path()).unwrap();
         let first = start(&original);
@@ -450,25 +450,25 @@ mod tests {
         assert!(has(&copy, there) && !has(&copy, here));
 
         let backup = original.copy();
-        let lives = Lives::new(NodeId(1), original.clone());
-        lives.turn().await.unwrap();
-        let now = lives.own().unwrap();
-        assert!(now.is_of(here) && now.turn == 1);
+        let runs = RunTracker::new(NodeId(1), original.clone());
+        runs.turn().await.unwrap();
+        let now = runs.own().unwrap();
+        assert!(now.is_same_run(here) && now.turn == 1);
         assert!(has(&original, now) && has(&original, here) && !has(&backup, now));
         let again = LifeRecord::open(folder.path()).unwrap();
         assert!(has(&again, now) && has(&again, first) && !has(&again, there));
     }
 
     #[test]
-    fn what_is_forgotten_is_not_held_against_anybody() {
+    fn runs_older_than_the_history_count_as_own() {
         let record = LifeRecord::default();
         let first = start(&record);
         for _ in 0..STARTS_KEPT {
             start(&record);
         }
-        let strange = Life { drawn: 7, ..first };
+        let strange = RunId { drawn: 7, ..first };
         assert!(has(&record, first) && has(&record, strange));
-        let second = Life {
+        let second = RunId {
             start: 2,
             ..strange
         };
@@ -477,43 +477,43 @@ mod tests {
     }
 
     #[test]
-    fn a_life_takes_the_place_of_one_in_its_past_only() {
-        let life = |start, drawn, turn| Life { start, drawn, turn };
-        let claim = |from, after| Claim {
+    fn run_replaces_only_a_run_in_its_history() {
+        let run = |start, drawn, turn| RunId { start, drawn, turn };
+        let header = |from, after| RunHeader {
             from,
             after,
             to: None,
         };
-        let known = life(4, 40, 9);
-        let next = life(5, 50, 0);
-        assert_eq!(judge(None, &claim(next, None)), Standing::Next(None));
+        let known = run(4, 40, 9);
+        let next = run(5, 50, 0);
+        assert_eq!(judge(None, &header(next, None)), RunMatch::Next(None));
         assert_eq!(
-            judge(Some(known), &claim(next, Some(known))),
-            Standing::Next(Some(known))
+            judge(Some(known), &header(next, Some(known))),
+            RunMatch::Next(Some(known))
         );
         assert_eq!(
-            judge(Some(known), &claim(next, None)),
-            Standing::Strange(known)
+            judge(Some(known), &header(next, None)),
+            RunMatch::Unrelated(known)
         );
         assert_eq!(
-            judge(Some(known), &claim(next, Some(life(4, 40, 8)))),
-            Standing::Strange(known)
+            judge(Some(known), &header(next, Some(run(4, 40, 8)))),
+            RunMatch::Unrelated(known)
         );
         // The same run is accepted one turn behind or any number ahead, but not further behind.
         for turn in [8, 9, 30] {
             assert_eq!(
-                judge(Some(known), &claim(life(4, 40, turn), None)),
-                Standing::Known
+                judge(Some(known), &header(run(4, 40, turn), None)),
+                RunMatch::Known
             );
         }
         assert_eq!(
-            judge(Some(known), &claim(life(4, 40, 7), None)),
-            Standing::Strange(known)
+            judge(Some(known), &header(run(4, 40, 7), None)),
+            RunMatch::Unrelated(known)
         );
     }
 
     #[test]
-    fn a_recovered_copy_may_begin_anew() {
+    fn copy_mark_does_not_apply_in_a_new_epoch() {
         let record = LifeRecord::default();
         let copied = Copied {
             there: None,

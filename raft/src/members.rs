@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::error::MemberError;
-use crate::membership_rules::{self, Steadiness, Verdict};
+use crate::membership_rules::{self, CatchUpTimers, Verdict};
 use crate::membership_write;
 use crate::node::{Inner, RaftNode};
 use crate::reads::NoRound;
@@ -25,7 +25,7 @@ use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 /// The maximum number of queued orders.
 const ORDERS_MAX: usize = 16;
 /// The interval for checking the learners' progress and for unfinished joint changes.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The timeout for a leadership transfer.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
@@ -53,7 +53,7 @@ impl RaftNode {
     ) -> Result<MemberProgress, MemberError> {
         let until = Instant::now() + deadline;
         let (reply, outcome) = oneshot::channel();
-        let ask = Ask {
+        let ask = QueuedOrder {
             order,
             expected,
             until,
@@ -89,8 +89,8 @@ impl RaftNode {
             let hint = status.hint();
             return Err(MemberError::NotLeader { hint });
         }
-        let heir = membership_rules::heir(&status, to)?;
-        let trigger = self.0.core.trigger().transfer_leader(heir.0).await;
+        let successor = membership_rules::transfer_target(&status, to)?;
+        let trigger = self.0.core.trigger().transfer_leader(successor.0).await;
         trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
         let own = self.0.node.0;
         let others = move |leader: Option<u64>| leader.is_some_and(|leader| leader != own);
@@ -99,10 +99,10 @@ impl RaftNode {
             .metrics(|metrics| others(metrics.current_leader), "leadership moves")
             .await;
         changed
-            .map(|metrics| metrics.current_leader.map_or(heir, NodeId))
+            .map(|metrics| metrics.current_leader.map_or(successor, NodeId))
             .map_err(|_| {
                 MemberError::Unknown(format!(
-                    "{heir} did not take over within {}",
+                    "{successor} did not take over within {}",
                     Millis::from(deadline)
                 ))
             })
@@ -110,9 +110,9 @@ impl RaftNode {
 }
 
 /// The handle to the membership actor, which runs as long as the node.
-pub(crate) struct Members(mpsc::Sender<Ask>);
+pub(crate) struct Members(mpsc::Sender<QueuedOrder>);
 
-struct Ask {
+struct QueuedOrder {
     order: MemberOrder,
     expected: Option<LogIndex>,
     until: Instant,
@@ -125,7 +125,7 @@ impl Members {
         let (front, asks) = mpsc::channel(ORDERS_MAX);
         let actor = Actor {
             asks,
-            steadiness: Steadiness::default(),
+            catch_up_timers: CatchUpTimers::default(),
         };
         (Self(front), actor)
     }
@@ -133,15 +133,15 @@ impl Members {
 
 /// Executes orders sequentially, tracks learners and finishes joint changes left by a previous leader.
 pub(crate) struct Actor {
-    asks: mpsc::Receiver<Ask>,
-    steadiness: Steadiness,
+    asks: mpsc::Receiver<QueuedOrder>,
+    catch_up_timers: CatchUpTimers,
 }
 
 impl Actor {
     /// Runs until the node is dropped. Holds a strong reference only while working, so that it does not keep the node
     /// alive.
     pub async fn run(mut self, node: Weak<Inner>) {
-        let mut turn = interval(LOOK_EVERY);
+        let mut turn = interval(CHECK_EVERY);
         turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let ask = tokio::select! {
@@ -165,7 +165,7 @@ impl Actor {
 
     async fn look(&mut self, node: &RaftNode) {
         let status = node.status();
-        self.steadiness.note(&status, Instant::now());
+        self.catch_up_timers.note(&status, Instant::now());
         if !status.leads() || !status.joint {
             return;
         }
@@ -191,22 +191,27 @@ impl Actor {
             return Err(MemberError::NotLeader { hint });
         }
         if status.members_index > status.committed {
-            let words = "a change of the members is under way".to_owned();
-            return Ok(MemberProgress::Waiting(words));
+            let message = "a change of the members is under way".to_owned();
+            return Ok(MemberProgress::Waiting(message));
         }
         let steady = Millis(node.0.timings.learner_steady.0);
-        let verdict =
-            membership_rules::judge(&order, &status, &self.steadiness, steady, Instant::now())?;
-        if let Verdict::Done(words) = verdict {
-            return Ok(MemberProgress::Done(words));
+        let verdict = membership_rules::judge(
+            &order,
+            &status,
+            &self.catch_up_timers,
+            steady,
+            Instant::now(),
+        )?;
+        if let Verdict::Done(message) = verdict {
+            return Ok(MemberProgress::Done(message));
         }
         same_members(&status, expected)?;
         match verdict {
-            Verdict::Done(words) => Ok(MemberProgress::Done(words)),
-            Verdict::Wait(words) => Ok(MemberProgress::Waiting(words)),
+            Verdict::Done(message) => Ok(MemberProgress::Done(message)),
+            Verdict::Wait(message) => Ok(MemberProgress::Waiting(message)),
             Verdict::HandOver => {
-                let heir = node.transfer_leader(None, HANDOVER_MAX).await?;
-                tracing::info!(%heir, "handed over, to be removed");
+                let successor = node.transfer_leader(None, HANDOVER_MAX).await?;
+                tracing::info!(%successor, "handed over, to be removed");
                 Err(MemberError::NotLeader { hint: node.hint() })
             }
             Verdict::Move(to) => {
@@ -216,12 +221,12 @@ impl Actor {
             Verdict::Change {
                 change,
                 then,
-                words,
+                message,
             } => {
                 self.apply(node, change).await?;
                 Ok(match then {
-                    membership_rules::Then::Done => MemberProgress::Done(words),
-                    membership_rules::Then::Wait => MemberProgress::Waiting(words),
+                    membership_rules::Then::Done => MemberProgress::Done(message),
+                    membership_rules::Then::Wait => MemberProgress::Waiting(message),
                 })
             }
         }

@@ -21,7 +21,7 @@ const SILENCE_MAX: Millis = Millis(10_000);
 /// them.
 const PRESENT_SILENCE_MAX: Millis = Millis(1_500);
 /// The silence after which a learner is removed without waiting for it to receive the latest membership.
-const DISMISSAL_SILENCE_MAX: Millis = Millis(3_000);
+const LEARNER_REMOVAL_SILENCE_MAX: Millis = Millis(3_000);
 
 /// The next step of an order.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(crate) enum Verdict {
     Change {
         change: Change,
         then: Then,
-        words: String,
+        message: String,
     },
 }
 
@@ -51,12 +51,12 @@ pub(crate) enum Then {
 
 /// Tracks how long a condition has held for each member, as observed by this leader.
 #[derive(Debug, Default)]
-pub(crate) struct Spells {
+pub(crate) struct ConditionTimers {
     term: Term,
     since: BTreeMap<NodeId, Instant>,
 }
 
-impl Spells {
+impl ConditionTimers {
     /// Records the members for which `holds` is true now. A new term resets all timers, because only this leader's own
     /// observations count.
     pub fn note(&mut self, status: &RaftStatus, now: Instant, holds: fn(&MemberStatus) -> bool) {
@@ -84,9 +84,9 @@ impl Spells {
 
 /// Tracks how long each learner has been caught up.
 #[derive(Debug, Default)]
-pub(crate) struct Steadiness(Spells);
+pub(crate) struct CatchUpTimers(ConditionTimers);
 
-impl Steadiness {
+impl CatchUpTimers {
     /// Records which learners are caught up now.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         let close = |member: &MemberStatus| !member.voter && caught_up(member);
@@ -98,7 +98,7 @@ impl Steadiness {
     }
 }
 
-pub(crate) fn answers(member: &MemberStatus) -> bool {
+pub(crate) fn is_responsive(member: &MemberStatus) -> bool {
     member.contact_age.is_some_and(|age| age < SILENCE_MAX)
 }
 
@@ -108,7 +108,7 @@ fn is_present(member: &MemberStatus) -> bool {
 }
 
 pub(crate) fn caught_up(member: &MemberStatus) -> bool {
-    answers(member) && member.lag.is_some_and(|lag| lag < CAUGHT_UP_LAG_MAX)
+    is_responsive(member) && member.lag.is_some_and(|lag| lag < CAUGHT_UP_LAG_MAX)
 }
 
 /// Returns the next step of `order`, given the leader's `status`. A learner is promoted after being caught up for
@@ -116,7 +116,7 @@ pub(crate) fn caught_up(member: &MemberStatus) -> bool {
 pub(crate) fn judge(
     order: &MemberOrder,
     status: &RaftStatus,
-    steadiness: &Steadiness,
+    catch_up_timers: &CatchUpTimers,
     steady: Millis,
     now: Instant,
 ) -> Result<Verdict, MemberError> {
@@ -127,24 +127,24 @@ pub(crate) fn judge(
             None => Verdict::Change {
                 change: membership_write::add_learner(*node, address.clone()),
                 then: Then::Done,
-                words: format!("{node} follows as a learner"),
+                message: format!("{node} follows as a learner"),
             },
         },
         MemberOrder::AddVoter { node, address } => match member(node) {
             Some(member) if member.voter => Verdict::Done(format!("{node} votes")),
-            Some(learner) => promotion(learner, steadiness.of(*node, now), steady),
+            Some(learner) => promotion(learner, catch_up_timers.of(*node, now), steady),
             None => Verdict::Change {
                 change: membership_write::add_learner(*node, address.clone()),
                 then: Then::Wait,
-                words: format!(
+                message: format!(
                     "{node} follows as a learner; it gets its vote when it has caught up"
                 ),
             },
         },
         MemberOrder::Remove { node } => match member(node) {
             None => Verdict::Done(format!("{node} is no member")),
-            Some(member) if member.voter => removal(status, *node)?,
-            Some(learner) => dismissal(status, learner),
+            Some(member) if member.voter => voter_removal(status, *node)?,
+            Some(learner) => learner_removal(status, learner),
         },
         MemberOrder::MoveLeader { to } if *to == Some(status.node) => {
             Verdict::Done(format!("{} leads", status.node))
@@ -163,7 +163,7 @@ pub(crate) fn judge(
                             "the leader is not replaced; move leadership first".to_owned(),
                         ));
                     }
-                    let promotion = promotion(by, steadiness.of(by.node, now), steady);
+                    let promotion = promotion(by, catch_up_timers.of(by.node, now), steady);
                     replacement(status, *gone, by.node, promotion)?
                 }
                 (_, Some(_)) => {
@@ -203,7 +203,7 @@ fn replacement(
     Ok(Verdict::Change {
         change: membership_write::replace(gone, by),
         then,
-        words: format!("{by} votes in place of {gone}"),
+        message: format!("{by} votes in place of {gone}"),
     })
 }
 
@@ -216,7 +216,7 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
         Some(been) if been >= steady => Verdict::Change {
             change: membership_write::promote(node),
             then: Then::Done,
-            words: format!("{node} votes"),
+            message: format!("{node} votes"),
         },
         Some(been) => Verdict::Wait(format!(
             "{node} has caught up and has been steady for {been} of {steady}"
@@ -231,7 +231,7 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
 }
 
 /// Demotes a voter only if the remaining voters form a working quorum, which the change and all later entries need.
-fn removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
+fn voter_removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
     let rest: Vec<&MemberStatus> = status
         .members
         .iter()
@@ -249,48 +249,51 @@ fn removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberError> {
     if present < needed {
         let silent: Vec<&MemberStatus> = rest.iter().filter(|m| !is_present(m)).copied().collect();
         let names: Vec<String> = silent.iter().map(|m| m.node.to_string()).collect();
-        let words = format!(
+        let message = format!(
             "without {node} only {present} of the other {} voters would answer, and {needed} must; remove or restart {} first",
             rest.len(),
             names.join(", ")
         );
         // Wait instead of refusing: a new leader has had no responses yet, and a recently active voter may only be
         // slow.
-        let may_answer = |m: &&MemberStatus| m.contact_age.is_none() || answers(m);
+        let may_answer = |m: &&MemberStatus| m.contact_age.is_none() || is_responsive(m);
         return match silent.iter().any(may_answer) {
-            true => Ok(Verdict::Wait(words)),
-            false => Err(MemberError::Refused(words)),
+            true => Ok(Verdict::Wait(message)),
+            false => Err(MemberError::Refused(message)),
         };
     }
     if node == status.node {
         return Ok(Verdict::HandOver);
     }
     Ok(Verdict::Change {
-        change: membership_write::take_vote(node),
+        change: membership_write::demote(node),
         then: Then::Wait,
-        words: format!("{node} votes no more, and leaves when it has heard so"),
+        message: format!("{node} votes no more, and leaves when it has heard so"),
     })
 }
 
 /// Removes a learner. A responsive, caught-up learner must first receive the latest membership, because a former voter
 /// that never learns of its demotion would campaign forever.
-fn dismissal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
+fn learner_removal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
     let node = learner.node;
     let listens = learner
         .contact_age
-        .is_some_and(|age| age < DISMISSAL_SILENCE_MAX);
+        .is_some_and(|age| age < LEARNER_REMOVAL_SILENCE_MAX);
     if listens && caught_up(learner) && learner.matched < status.members_index {
         return Verdict::Wait(format!("{node} has not heard yet that it votes no more"));
     }
     Verdict::Change {
         change: membership_write::remove_learner(node),
         then: Then::Done,
-        words: format!("{node} is no member any more"),
+        message: format!("{node} is no member any more"),
     }
 }
 
 /// The voter to hand leadership to.
-pub(crate) fn heir(status: &RaftStatus, wanted: Option<NodeId>) -> Result<NodeId, MemberError> {
+pub(crate) fn transfer_target(
+    status: &RaftStatus,
+    wanted: Option<NodeId>,
+) -> Result<NodeId, MemberError> {
     let able = |member: &&MemberStatus| {
         member.voter
             && member.node != status.node
@@ -380,19 +383,19 @@ mod tests {
 
     /// A new node becomes a learner, catches up, stays caught up and is promoted. Lag or a new term restarts the wait.
     #[test]
-    fn a_vote_is_given_after_a_steady_while() {
+    fn learner_is_promoted_after_staying_caught_up() {
         let begin = Instant::now();
         let at = |secs| begin + Duration::from_secs(secs);
-        let mut steadiness = Steadiness::default();
+        let mut catch_up_timers = CatchUpTimers::default();
         let with = |lag, age| {
             let mut members = trio(50);
             members.push(member(4, false, lag, age));
             status(members)
         };
-        let judge = |status: &RaftStatus, steadiness: &Steadiness, secs| {
-            judge(&add(4), status, steadiness, STEADY, at(secs)).unwrap()
+        let judge = |status: &RaftStatus, catch_up_timers: &CatchUpTimers, secs| {
+            judge(&add(4), status, catch_up_timers, STEADY, at(secs)).unwrap()
         };
-        let stranger = judge(&status(trio(50)), &steadiness, 0);
+        let stranger = judge(&status(trio(50)), &catch_up_timers, 0);
         assert!(
             matches!(
                 stranger,
@@ -403,26 +406,26 @@ mod tests {
             ),
             "{stranger:?}"
         );
-        steadiness.note(&with(4_000, 50), at(1));
-        let Verdict::Wait(words) = judge(&with(4_000, 50), &steadiness, 1) else {
+        catch_up_timers.note(&with(4_000, 50), at(1));
+        let Verdict::Wait(message) = judge(&with(4_000, 50), &catch_up_timers, 1) else {
             panic!()
         };
-        assert!(words.contains("4000 entries behind"), "{words}");
+        assert!(message.contains("4000 entries behind"), "{message}");
         for secs in 2..=11 {
-            steadiness.note(&with(3, 50), at(secs));
-            let Verdict::Wait(words) = judge(&with(3, 50), &steadiness, secs) else {
+            catch_up_timers.note(&with(3, 50), at(secs));
+            let Verdict::Wait(message) = judge(&with(3, 50), &catch_up_timers, secs) else {
                 panic!()
             };
-            assert!(words.contains("steady"), "{words}");
+            assert!(message.contains("steady"), "{message}");
         }
         // The learner falls behind briefly.
-        steadiness.note(&with(2_000, 50), at(11));
-        steadiness.note(&with(3, 50), at(12));
+        catch_up_timers.note(&with(2_000, 50), at(11));
+        catch_up_timers.note(&with(3, 50), at(12));
         assert!(matches!(
-            judge(&with(3, 50), &steadiness, 21),
+            judge(&with(3, 50), &catch_up_timers, 21),
             Verdict::Wait(_)
         ));
-        let ready = judge(&with(3, 50), &steadiness, 22);
+        let ready = judge(&with(3, 50), &catch_up_timers, 22);
         assert!(
             matches!(
                 ready,
@@ -435,16 +438,22 @@ mod tests {
         );
         // An unresponsive learner is not promoted, however long it was caught up before.
         assert!(matches!(
-            judge(&with(3, 10_000), &steadiness, 22),
+            judge(&with(3, 10_000), &catch_up_timers, 22),
             Verdict::Wait(_)
         ));
         let mut later = with(3, 50);
         later.term = Term(4);
-        steadiness.note(&later, at(22));
-        assert!(matches!(judge(&later, &steadiness, 23), Verdict::Wait(_)));
+        catch_up_timers.note(&later, at(22));
+        assert!(matches!(
+            judge(&later, &catch_up_timers, 23),
+            Verdict::Wait(_)
+        ));
         let mut voter = with(0, 50);
         voter.members[3].voter = true;
-        assert!(matches!(judge(&voter, &steadiness, 0), Verdict::Done(_)));
+        assert!(matches!(
+            judge(&voter, &catch_up_timers, 0),
+            Verdict::Done(_)
+        ));
     }
 
     /// A voter is not removed if the rest would lack a quorum, and the error names the unresponsive voters.
@@ -455,7 +464,7 @@ mod tests {
             judge(
                 &order,
                 status,
-                &Steadiness::default(),
+                &CatchUpTimers::default(),
                 STEADY,
                 Instant::now(),
             )
@@ -476,8 +485,8 @@ mod tests {
         // The very next commit would need the voter that has just gone silent.
         let shaky = judge(&status(trio(5_000)), 2);
         assert!(matches!(shaky, Ok(Verdict::Wait(_))), "{shaky:?}");
-        assert!(heir(&status(trio(5_000)), Some(NodeId(3))).is_err());
-        assert_eq!(heir(&status(trio(5_000)), None), Ok(NodeId(2)));
+        assert!(transfer_target(&status(trio(5_000)), Some(NodeId(3))).is_err());
+        assert_eq!(transfer_target(&status(trio(5_000)), None), Ok(NodeId(2)));
         // A new leader that has had no responses yet waits instead of refusing.
         let mut young = trio(50);
         (young[1].contact_age, young[2].contact_age) = (None, None);
@@ -498,7 +507,7 @@ mod tests {
 
     /// A demoted voter receives its demotion before it is removed, unless it is unresponsive or far behind.
     #[test]
-    fn who_leaves_has_heard_of_it() {
+    fn demoted_voter_learns_of_it_before_removal() {
         let judge = |lag, age| {
             let mut members = trio(50);
             members[1] = member(2, false, lag, age);
@@ -506,7 +515,7 @@ mod tests {
             status.members_index = Some(LogIndex(4_990));
             let order = MemberOrder::Remove { node: NodeId(2) };
             let now = Instant::now();
-            judge(&order, &status, &Steadiness::default(), STEADY, now).unwrap()
+            judge(&order, &status, &CatchUpTimers::default(), STEADY, now).unwrap()
         };
         let leaves = |verdict| {
             matches!(

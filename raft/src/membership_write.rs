@@ -42,7 +42,7 @@ pub(crate) fn promote(node: NodeId) -> Change {
 }
 
 /// Demotes a voter. It stays a learner so that it receives the change.
-pub(crate) fn take_vote(node: NodeId) -> Change {
+pub(crate) fn demote(node: NodeId) -> Change {
     Change {
         members: ChangeMembers::RemoveVoters(BTreeSet::from([node.0])),
         retain: true,
@@ -67,7 +67,7 @@ pub(crate) fn remove_learner(node: NodeId) -> Change {
     }
 }
 
-/// Takes the second step of a joint change. Removed voters stay learners, as in [`take_vote`].
+/// Takes the second step of a joint change. Removed voters stay learners, as in [`demote`].
 pub(crate) fn finish() -> Change {
     Change {
         members: ChangeMembers::AddVoterIds(BTreeSet::new()),

@@ -76,7 +76,7 @@ impl fmt::Display for Mutant {
 /// A deliberate bug in how a real process applies entries. The simulation does not use these, because the log world in
 /// `tests` plants the same bugs in its own replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Misreading {
+pub enum ApplyMutant {
     /// Each voter uses its own clock instead of the entry's timestamp.
     LocalClock,
     /// Completions and guarded writes are accepted regardless of their fencing token.
@@ -85,7 +85,7 @@ pub enum Misreading {
     NoRepeatCheck,
 }
 
-impl Misreading {
+impl ApplyMutant {
     /// Every variant of this enum.
     pub const ALL: [Self; 3] = [Self::LocalClock, Self::NoTokenCheck, Self::NoRepeatCheck];
 
@@ -99,7 +99,7 @@ impl Misreading {
     }
 }
 
-impl fmt::Display for Misreading {
+impl fmt::Display for ApplyMutant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.as_str())
     }
@@ -130,10 +130,10 @@ mod planted {
     use riftmesh_statemachine::job::JobState;
     use riftmesh_statemachine::{Batch, Body, State};
 
-    use super::{Misreading, Mutant};
+    use super::{ApplyMutant, Mutant};
 
     static PLANTED: OnceLock<Mutant> = OnceLock::new();
-    static MISREADING: OnceLock<Misreading> = OnceLock::new();
+    static APPLY_MUTANT: OnceLock<ApplyMutant> = OnceLock::new();
 
     /// Enables the mutant called `name`.
     ///
@@ -141,18 +141,20 @@ mod planted {
     /// Fails for an unknown name. The message lists the valid names.
     pub fn plant_named(name: &str) -> Result<(), String> {
         let mutant = Mutant::ALL.into_iter().find(|one| one.as_str() == name);
-        let mut misreadings = Misreading::ALL.into_iter();
-        let misreading = misreadings.find(|one| one.as_str() == name);
-        if mutant.is_none() && misreading.is_none() {
+        let mut apply_mutants = ApplyMutant::ALL.into_iter();
+        let apply_mutant = apply_mutants.find(|one| one.as_str() == name);
+        if mutant.is_none() && apply_mutant.is_none() {
             let all = Mutant::ALL.map(Mutant::as_str).into_iter();
-            let all: Vec<_> = all.chain(Misreading::ALL.map(Misreading::as_str)).collect();
+            let all: Vec<_> = all
+                .chain(ApplyMutant::ALL.map(ApplyMutant::as_str))
+                .collect();
             let all = all.join(", ");
             return Err(format!("there is no rule `{name}` to break, only {all}"));
         }
         tracing::warn!(mutant = name, "this node breaks a rule on purpose");
         mutant.into_iter().for_each(plant);
-        if let Some(misreading) = misreading {
-            MISREADING.get_or_init(|| misreading);
+        if let Some(apply_mutant) = apply_mutant {
+            APPLY_MUTANT.get_or_init(|| apply_mutant);
         }
         Ok(())
     }
@@ -169,22 +171,22 @@ mod planted {
 
     /// Returns the batch to apply, altered by the planted state machine bug if there is one.
     pub(crate) fn as_applied(mut batch: Batch, state: &State) -> Batch {
-        let Some(misreading) = MISREADING.get() else {
+        let Some(apply_mutant) = APPLY_MUTANT.get() else {
             return batch;
         };
-        if *misreading == Misreading::LocalClock {
+        if *apply_mutant == ApplyMutant::LocalClock {
             batch.now = wall_clock();
         }
         for command in &mut batch.commands {
-            match (misreading, &mut command.body) {
-                (Misreading::NoRepeatCheck, _) => command.origin = None,
-                (Misreading::NoTokenCheck, Body::Complete { job, token, .. }) => {
+            match (apply_mutant, &mut command.body) {
+                (ApplyMutant::NoRepeatCheck, _) => command.origin = None,
+                (ApplyMutant::NoTokenCheck, Body::Complete { job, token, .. }) => {
                     let held = state.job_record(*job).map(|record| &record.state);
                     if let Some(JobState::Leased(lease)) = held {
                         *token = lease.token;
                     }
                 }
-                (Misreading::NoTokenCheck, Body::WriteSetting(write)) => write.guard = None,
+                (ApplyMutant::NoTokenCheck, Body::WriteSetting(write)) => write.guard = None,
                 _ => {}
             }
         }

@@ -26,9 +26,9 @@ use crate::amnesia::{Acknowledged, Acknowledgements};
 use crate::append_ordering::Append;
 use crate::disk::Disk;
 use crate::epoch::{self, Epoch};
-use crate::lives::Lives;
-use crate::quorum_liveness::Hearing;
-use crate::types::{Address, Image, Payload, Snapshot, TypeConfig, Vote};
+use crate::lives::RunTracker;
+use crate::quorum_liveness::QuorumLiveness;
+use crate::types::{Address, Payload, Snapshot, SnapshotBytes, TypeConfig, Vote};
 use crate::wire::{Request, Response, SnapshotPart};
 
 /// Bytes of a snapshot per message.
@@ -36,9 +36,9 @@ pub(crate) const PART_BYTES: usize = 1 << 20;
 /// The timeout after which a snapshot part is resent. It is short so that parts lost in a partition do not delay a
 /// follower that is reachable again. Duplicates only cost bandwidth; a duplicate last part waits for the same
 /// installation.
-const PART_AGAIN: Duration = Duration::from_millis(750);
+const PART_TIMEOUT: Duration = Duration::from_millis(750);
 /// The initial backoff after a failed snapshot transfer. It doubles with each failure, up to 32 times this value.
-const IMAGE_AGAIN: Duration = Duration::from_millis(200);
+const SNAPSHOT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The maximum number of unacknowledged appends per follower. A second append keeps a single client from waiting. More
 /// would make a busy leader send more and smaller appends.
@@ -51,7 +51,7 @@ type Answers<'s> = BoxStream<'s, Answer>;
 
 /// Sends Raft requests to any node.
 #[derive(Clone)]
-pub(crate) struct Wires {
+pub(crate) struct Network {
     link: SharedLink,
     /// Runs the hashing of snapshots.
     disk: Disk,
@@ -63,8 +63,8 @@ pub(crate) struct Wires {
     successors: Arc<Mutex<BTreeMap<u64, u64>>>,
     /// An append is given at least this long, so that a slow disk is not mistaken for a dead peer.
     append_deadline: Duration,
-    hearing: Hearing,
-    lives: Arc<Lives>,
+    quorum_liveness: QuorumLiveness,
+    runs: Arc<RunTracker>,
 }
 
 /// A member's address according to gossip.
@@ -76,16 +76,16 @@ struct Seen {
     counts: bool,
 }
 
-impl Wires {
+impl Network {
     pub fn new(
         link: SharedLink,
         disk: Disk,
         epoch: Epoch,
         append_deadline: Duration,
-        lives: Arc<Lives>,
+        runs: Arc<RunTracker>,
     ) -> Self {
         Self {
-            lives,
+            runs,
             link,
             disk,
             epoch,
@@ -93,16 +93,16 @@ impl Wires {
             seen: Arc::default(),
             acknowledged: Arc::default(),
             append_deadline,
-            hearing: Hearing::default(),
+            quorum_liveness: QuorumLiveness::default(),
         }
     }
 
-    pub fn hearing(&self) -> &Hearing {
-        &self.hearing
+    pub fn quorum_liveness(&self) -> &QuorumLiveness {
+        &self.quorum_liveness
     }
 
-    pub fn lives(&self) -> &Arc<Lives> {
-        &self.lives
+    pub fn runs(&self) -> &Arc<RunTracker> {
+        &self.runs
     }
 
     /// The epoch of this node.
@@ -112,7 +112,7 @@ impl Wires {
 
     /// Records a fallback address for a member.
     pub fn note_address(&self, node: NodeId, address: SocketAddr) {
-        self.lives.note_place(node.0, address);
+        self.runs.note_peer_address(node.0, address);
         let unseen = Seen {
             address,
             counts: false,
@@ -121,7 +121,7 @@ impl Wires {
     }
 
     /// Switches to the member's other address after `tried` failed, unless a concurrent call has already switched.
-    fn look_elsewhere(&self, node: u64, tried: SocketAddr) {
+    fn switch_address(&self, node: u64, tried: SocketAddr) {
         if let Some(seen) = self.seen().get_mut(&node)
             && seen.counts == (seen.address == tried)
         {
@@ -154,12 +154,12 @@ impl Wires {
         if let Err(CallError::Unreachable { .. } | CallError::Untrusted { .. }) = outcome
             && let Some(node) = target.node
         {
-            self.look_elsewhere(node.0, target.address);
+            self.switch_address(node.0, target.address);
         }
     }
 
     /// Returns the nodes that reported this node's epoch as superseded by a forced recovery.
-    pub fn given_up_by(&self) -> Vec<u64> {
+    pub fn superseded_by(&self) -> Vec<u64> {
         let own = epoch::count(self.epoch.get());
         let successors = self.successors();
         let later = successors
@@ -173,7 +173,7 @@ impl Wires {
         successors.unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn give_up_for(&self, by: u64, successor: u64) -> WireError {
+    pub fn note_superseded(&self, by: u64, successor: u64) -> WireError {
         let (there, here) = (epoch::name(successor), epoch::name(self.epoch.get()));
         let reason = format!(
             "this node belongs to epoch {here} of the cluster, which was given up for epoch {there}: start it on an empty directory and add it again"
@@ -254,40 +254,40 @@ fn unexpected(response: &Response) -> RpcError {
     WireError::Protocol(format!("a reply of another kind: {response:?}")).into()
 }
 
-impl RaftNetworkFactory<TypeConfig> for Wires {
-    type Network = PeerWire;
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &Address) -> PeerWire {
-        PeerWire {
-            wires: self.clone(),
+    async fn new_client(&mut self, target: u64, node: &Address) -> PeerClient {
+        PeerClient {
+            network: self.clone(),
             to: target,
             address: node.0.clone(),
-            for_images: false,
-            is_heard: AtomicBool::new(true),
+            for_snapshots: false,
+            has_responded: AtomicBool::new(true),
         }
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &Address) -> PeerWire {
-        PeerWire {
-            for_images: true,
+    async fn new_snapshot_client(&mut self, target: u64, node: &Address) -> PeerClient {
+        PeerClient {
+            for_snapshots: true,
             ..self.new_client(target, node).await
         }
     }
 }
 
 /// Sends Raft requests to one member.
-pub(crate) struct PeerWire {
-    wires: Wires,
+pub(crate) struct PeerClient {
+    network: Network,
     to: u64,
     address: String,
-    for_images: bool,
+    for_snapshots: bool,
     /// True if the member responded to the last append.
-    is_heard: AtomicBool,
+    has_responded: AtomicBool,
 }
 
-impl PeerWire {
+impl PeerClient {
     async fn call(&self, request: Request, deadline: Duration) -> Result<Response, RpcError> {
-        let call = self.wires.call(self.to, &self.address, request, deadline);
+        let call = self.network.call(self.to, &self.address, request, deadline);
         call.await.map_err(Into::into)
     }
 
@@ -300,18 +300,18 @@ impl PeerWire {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let from = rpc.prev_log_id;
         // Read this before sending, so that a conflict is only compared with acks that preceded it.
-        let known = self.wires.acknowledged.of(self.to, rpc.vote);
+        let known = self.network.acknowledged.of(self.to, rpc.vote);
         let request = match place {
             0 => Request::Append(rpc),
             _ => Request::AppendNext(rpc),
         };
-        let deadline = option.hard_ttl().max(self.wires.append_deadline);
-        if !self.is_heard.load(Ordering::Relaxed) && self.wires.hearing.is_lost() {
+        let deadline = option.hard_ttl().max(self.network.append_deadline);
+        if !self.has_responded.load(Ordering::Relaxed) && self.network.quorum_liveness.is_lost() {
             // Any response will do; see `quorum_liveness`.
             self.call(Request::ReadIndex, deadline).await?;
         }
         let answer = self.call(request, deadline).await;
-        self.is_heard.store(answer.is_ok(), Ordering::Relaxed);
+        self.has_responded.store(answer.is_ok(), Ordering::Relaxed);
         let response = match answer? {
             Response::Append(response) => response,
             other => return Err(unexpected(&other)),
@@ -356,7 +356,7 @@ impl PeerWire {
         let result = response.into_stream_result(from, last.or(from));
         if let Ok(Some(last)) = result {
             let news = Acknowledged { leader, last };
-            self.wires.acknowledged.note(self.to, news);
+            self.network.acknowledged.note(self.to, news);
         }
         Ok(result)
     }
@@ -367,7 +367,7 @@ impl PeerWire {
         snapshot: Snapshot,
         deadline: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
-        let Image(image) = snapshot.snapshot;
+        let SnapshotBytes(image) = snapshot.snapshot;
         let hash = self.hash_of(&image, image.len()).await?;
         let mut offset = self.held(vote, &image, hash, deadline).await?;
         loop {
@@ -382,13 +382,13 @@ impl PeerWire {
                 bytes: Payload(image[offset..end].into()),
             };
             let send = || Request::Snapshot(part.clone());
-            match self.insist(send, deadline).await? {
+            match self.call_with_retry(send, deadline).await? {
                 Response::Installed(response) => {
                     if let Some(last) = part.last_log_id
                         && response.vote == vote
                     {
                         let news = Acknowledged { leader: vote, last };
-                        self.wires.acknowledged.note(self.to, news);
+                        self.network.acknowledged.note(self.to, news);
                     }
                     return Ok(response);
                 }
@@ -402,7 +402,10 @@ impl PeerWire {
     /// heartbeats.
     async fn hash_of(&self, image: &Arc<Vec<u8>>, length: usize) -> Result<BlobHash, RpcError> {
         let image = Arc::clone(image);
-        let hashed = self.wires.disk.run(move || BlobHash::of(&image[..length]));
+        let hashed = self
+            .network
+            .disk
+            .run(move || BlobHash::of(&image[..length]));
         let failed =
             |e: io::Error| WireError::Unreachable(format!("the image was not hashed: {e}"));
         Ok(hashed.await.map_err(failed)?)
@@ -420,7 +423,7 @@ impl PeerWire {
             return Ok(0);
         }
         let ask = || Request::SnapshotHeld { vote, image: hash };
-        let (bytes, of_these) = match self.insist(ask, deadline).await {
+        let (bytes, of_these) = match self.call_with_retry(ask, deadline).await {
             Ok(Response::Held { bytes, hash }) => (bytes, hash),
             Ok(other) => return Err(unexpected(&other)),
             // The peer rejected the query, so send from the start.
@@ -442,16 +445,16 @@ impl PeerWire {
 
     /// Retries a request on timeouts until `deadline`. Other errors are returned immediately, because openraft backs
     /// off and retries those.
-    async fn insist(
+    async fn call_with_retry(
         &self,
         request: impl Fn() -> Request,
         deadline: Duration,
     ) -> Result<Response, WireError> {
         let until = Instant::now() + deadline;
         loop {
-            let end = until.min(Instant::now() + PART_AGAIN);
+            let end = until.min(Instant::now() + PART_TIMEOUT);
             let within = end.saturating_duration_since(Instant::now());
-            let call = self.wires.call(self.to, &self.address, request(), within);
+            let call = self.network.call(self.to, &self.address, request(), within);
             let outcome = call.await;
             let was_silent = outcome.is_err() && Instant::now() >= end;
             if !was_silent || end >= until {
@@ -461,8 +464,8 @@ impl PeerWire {
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for PeerWire {
-    type SnapshotData = Image;
+impl RaftNetworkV2<TypeConfig> for PeerClient {
+    type SnapshotData = SnapshotBytes;
 
     async fn append_entries(
         &mut self,
@@ -497,8 +500,8 @@ impl RaftNetworkV2<TypeConfig> for PeerWire {
         });
         let answers = calls.buffered(APPENDS_OPEN_MAX);
         let answers = answers.filter_map(move |(place, answer)| {
-            let is_told_later = last_empty.load(Ordering::Relaxed) == place + 1;
-            ready((!is_told_later || !matches!(answer, Ok(Ok(_)))).then_some(answer))
+            let is_covered_by_next = last_empty.load(Ordering::Relaxed) == place + 1;
+            ready((!is_covered_by_next || !matches!(answer, Ok(Ok(_)))).then_some(answer))
         });
         let answers: Answers<'s> = Box::pin(until_refused(answers));
         Box::pin(ready(Ok(answers)))
@@ -541,8 +544,8 @@ impl RaftNetworkV2<TypeConfig> for PeerWire {
 
     /// Backs off exponentially for snapshots, because each attempt first reads the snapshot, which blocks applying.
     fn backoff(&self) -> Option<Backoff> {
-        let pauses = (0_u32..).map(|tries| IMAGE_AGAIN * (1 << tries.min(5)));
-        self.for_images.then(|| Backoff::new(pauses))
+        let pauses = (0_u32..).map(|tries| SNAPSHOT_BACKOFF * (1 << tries.min(5)));
+        self.for_snapshots.then(|| Backoff::new(pauses))
     }
 
     async fn transfer_leader(

@@ -16,18 +16,18 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::amnesia::Amnesia;
 use crate::append_ordering::AppendOrder;
-use crate::applier::Machine;
+use crate::applier::Applier;
 use crate::config;
 use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::error::{MemberError, OpenError, ProposeError, ReadError};
 use crate::fast_failover;
 use crate::greeting;
-use crate::lives::Lives;
+use crate::lives::RunTracker;
 use crate::log_store::LogStore;
 use crate::members::Members;
 use crate::mutants::{Mutant, is_planted};
-use crate::network::Wires;
+use crate::network::Network;
 use crate::proposer::Proposer;
 use crate::reads::{NoRound, ReadRounds};
 use crate::saved::{SavedFile, SavedOrigin};
@@ -43,7 +43,7 @@ use riftmesh_base::consensus::{LeaderHint, RaftRole};
 /// The timeout for the leadership transfer at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a requested snapshot is triggered again until it exists.
-const SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
 /// A handle to one node's Raft instance. Clones share the instance.
 ///
@@ -57,8 +57,8 @@ pub(crate) struct Inner {
     pub timings: RaftTimings,
     pub core: Core,
     pub log: LogStore,
-    pub machine: Machine,
-    pub wires: Wires,
+    pub applier: Applier,
+    pub network: Network,
     /// Runs blocking work.
     pub disk: Disk,
     pub epoch: Epoch,
@@ -97,16 +97,16 @@ impl RaftNode {
             return Err(OpenError::Copied(copied.explain(settings.node)));
         }
         store.lives.begin()?;
-        let lives = Arc::new(Lives::new(settings.node, store.lives.clone()));
+        let lives = Arc::new(RunTracker::new(settings.node, store.lives.clone()));
         let disk = settings.store.disk;
         let log = LogStore::open(settings.store.log, disk.clone())?;
         if !log.has_entries() {
             // An empty node has no peers to greet.
             lives.enter();
         }
-        let machine = Machine::open(settings.store.snapshots, disk.clone())?;
+        let applier = Applier::open(settings.store.snapshots, disk.clone())?;
         let (epoch, amnesia) = (settings.store.epoch, settings.store.amnesia);
-        let wires = Wires::new(
+        let network = Network::new(
             link,
             disk.clone(),
             epoch.clone(),
@@ -116,27 +116,27 @@ impl RaftNode {
         let core = Core::new(
             settings.node.0,
             config,
-            wires.clone(),
+            network.clone(),
             log.clone(),
-            machine.clone(),
+            applier.clone(),
         )
         .await
         .map_err(|e| OpenError::Content(e.to_string()))?;
         let lease = settings.timings.election_max.duration();
-        wires.hearing().begin(core.metrics(), lease);
+        network.quorum_liveness().begin(core.metrics(), lease);
         let (dying, death) = watch::channel(None);
         watchdog::start(core.clone(), dying.clone());
         let (members, membership_actor) = Members::new();
         let inner = Arc::new(Inner {
             node: settings.node,
             timings: settings.timings,
-            proposer: Proposer::start(core.clone(), machine.clone(), Arc::clone(&clock)),
+            proposer: Proposer::start(core.clone(), applier.clone(), Arc::clone(&clock)),
             reads: ReadRounds::start(core.clone()),
             members,
             core,
             log,
-            machine,
-            wires,
+            applier,
+            network,
             disk,
             epoch,
             amnesia,
@@ -197,11 +197,11 @@ impl RaftNode {
                 "the node is shutting down".to_owned(),
             ));
         }
-        if self.is_given_up() {
+        if self.is_superseded() {
             return Err(ProposeError::NotLeader { hint: None });
         }
         let outcome = self.0.proposer.propose(&command, deadline).await;
-        if self.is_given_up() {
+        if self.is_superseded() {
             let reason = "this node's group was given up for another one meanwhile";
             return Err(ProposeError::Unknown(reason.to_owned()));
         }
@@ -224,7 +224,7 @@ impl RaftNode {
         let late = || ReadError::Late(deadline.into());
         let confirm = timeout_at(until, self.read_index(deadline));
         let index = confirm.await.map_err(|_| late())??;
-        let mut applied = self.0.machine.index();
+        let mut applied = self.0.applier.index();
         let reached = timeout_at(until, applied.wait_for(|applied| *applied >= index)).await;
         match reached {
             Ok(Ok(_)) => {
@@ -261,8 +261,8 @@ impl RaftNode {
     /// Returns true if a forced recovery has superseded this node's epoch. The node must then stop serving, because its
     /// writes would be lost. Only reports from this group's own voters count, because any other node may belong to a
     /// copy of the cluster.
-    pub(crate) fn is_given_up(&self) -> bool {
-        let by = self.0.wires.given_up_by();
+    pub(crate) fn is_superseded(&self) -> bool {
+        let by = self.0.network.superseded_by();
         if by.is_empty() {
             return false;
         }
@@ -273,7 +273,7 @@ impl RaftNode {
 
     /// Returns a read index if this node is the leader, or the reason why it cannot give one.
     pub(crate) async fn own_read_index(&self) -> Result<Result<u64, ReadRefusal>, ReadError> {
-        if self.is_given_up() {
+        if self.is_superseded() {
             return Ok(Err(ReadRefusal::NotLeader));
         }
         self.0.reads.index().await.map_err(|e| match e {
@@ -291,7 +291,7 @@ impl RaftNode {
         };
         let call = self
             .0
-            .wires
+            .network
             .call(node.0, &address, Request::ReadIndex, deadline);
         match call.await {
             Ok(Response::ReadIndex(answer)) => Ok(answer),
@@ -303,23 +303,23 @@ impl RaftNode {
     /// Calls `look` with the applied index and the local state, which may be stale. This blocks applying, so copy out
     /// what you need and return.
     pub fn read<T>(&self, look: impl FnOnce(LogIndex, &State) -> T) -> T {
-        self.0.machine.read(look)
+        self.0.applier.read(look)
     }
 
     /// Returns the time since this node last applied a timestamped entry, or since it started. The state's cluster time
     /// only advances with entries, so add this to ages shown to users.
     pub fn quiet(&self) -> Duration {
-        self.0.machine.quiet()
+        self.0.applier.quiet()
     }
 
     /// Subscribes to the applied index.
     pub fn applied(&self) -> watch::Receiver<LogIndex> {
-        self.0.machine.index()
+        self.0.applier.index()
     }
 
     /// Subscribes to state changes. With `after`, the buffered changes after that entry are replayed first.
     pub fn subscribe(&self, after: Option<LogIndex>) -> Watch {
-        self.0.machine.feed().watch(after)
+        self.0.applier.feed().watch(after)
     }
 
     /// Resolves with the reason when Raft fails fatally on this node. The process should then exit and be restarted.
@@ -338,14 +338,16 @@ impl RaftNode {
 
     /// Returns true if `address` reaches this very process. It may differ from the listen and advertised addresses.
     pub async fn answers_at(&self, address: SocketAddr) -> bool {
-        let (wires, own) = (&self.0.wires, self.0.wires.lives().own());
-        let found = wires.who_is_at(self.0.node.0, address).await;
-        found.zip(own).is_some_and(|(found, own)| found.is_of(own))
+        let (network, own) = (&self.0.network, self.0.network.runs().own());
+        let found = network.run_at(self.0.node.0, address).await;
+        found
+            .zip(own)
+            .is_some_and(|(found, own)| found.is_same_run(own))
     }
 
     /// Records a fallback address for a member. Its address in the log is not changed.
     pub fn note_address(&self, node: NodeId, address: SocketAddr) {
-        self.0.wires.note_address(node, address);
+        self.0.network.note_address(node, address);
     }
 
     /// Snapshots everything applied so far, waits until the snapshot is durable and returns the last index it covers.
@@ -362,19 +364,19 @@ impl RaftNode {
             let trigger = self.0.core.trigger().snapshot().await;
             trigger.map_err(|fatal| MemberError::Stopped(fatal.to_string()))?;
             let left = end.saturating_duration_since(Instant::now());
-            let wait = self.0.core.wait(Some(left.min(SNAPSHOT_AGAIN)));
+            let wait = self.0.core.wait(Some(left.min(SNAPSHOT_RETRY)));
             let made = wait
                 .metrics(|metrics| covered(metrics.snapshot) >= goal, "a snapshot")
                 .await;
             match made {
                 Ok(metrics) => return Ok(covered(metrics.snapshot)),
-                Err(_) if self.0.machine.is_too_large(goal) => {
+                Err(_) if self.0.applier.is_too_large(goal) => {
                     return Err(MemberError::Refused(
                         "the state is too large for a snapshot: cancel jobs that wait in the queue"
                             .to_owned(),
                     ));
                 }
-                Err(_) if left > SNAPSHOT_AGAIN => {}
+                Err(_) if left > SNAPSHOT_RETRY => {}
                 Err(_) => {
                     return Err(MemberError::Unknown(format!(
                         "the snapshot up to entry {goal} is not there after {}; `raft status` shows when it is",
@@ -390,8 +392,8 @@ impl RaftNode {
     /// # Errors
     /// [`OpenError::Content`] if there is no snapshot, or a storage error.
     pub async fn saved(&self) -> Result<SavedFile, OpenError> {
-        let machine = self.0.machine.clone();
-        let loaded = tokio::task::spawn_blocking(move || machine.load())
+        let applier = self.0.applier.clone();
+        let loaded = tokio::task::spawn_blocking(move || applier.load())
             .await
             .map_err(|e| OpenError::Content(e.to_string()))?;
         let none = || OpenError::Content("there is no snapshot yet".to_owned());

@@ -17,7 +17,7 @@ use riftmesh_statemachine::{Batch, Command, Reply};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-use crate::applier::Machine;
+use crate::applier::Applier;
 use crate::clock::ClusterClock;
 use crate::error::ProposeError;
 use crate::types::{Core, Payload, Replies, TypeConfig};
@@ -60,14 +60,14 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Spawns the batching task on the current runtime. It ends when all handles are dropped.
-    pub fn start(core: Core, machine: Machine, clock: Arc<dyn Clock>) -> Self {
+    pub fn start(core: Core, applier: Applier, clock: Arc<dyn Clock>) -> Self {
         let (queue, tickets) = mpsc::channel(QUEUE_MAX);
         let packer = Packer {
             core,
-            machine,
+            applier,
             clock,
             cluster_clock: ClusterClock::default(),
-            under_way: Arc::new(Semaphore::new(ENTRIES_MAX)),
+            in_flight: Arc::new(Semaphore::new(ENTRIES_MAX)),
             finished: Arc::new(Notify::new()),
             tickets,
         };
@@ -139,22 +139,22 @@ fn claim(ticket: &Ticket) -> bool {
 
 struct Packer {
     core: Core,
-    machine: Machine,
+    applier: Applier,
     clock: Arc<dyn Clock>,
     cluster_clock: ClusterClock,
-    under_way: Arc<Semaphore>,
+    in_flight: Arc<Semaphore>,
     finished: Arc<Notify>,
     tickets: mpsc::Receiver<Ticket>,
 }
 
 /// An entry being filled.
 #[derive(Default)]
-struct Filling {
+struct PendingBatch {
     tickets: Vec<Ticket>,
     bytes: usize,
 }
 
-impl Filling {
+impl PendingBatch {
     fn add(&mut self, ticket: Ticket) {
         self.bytes += ticket.bytes.len();
         self.tickets.push(ticket);
@@ -183,35 +183,35 @@ impl Packer {
     }
 
     async fn fill_and_send(&mut self, first: Ticket) {
-        let mut filling = Filling::default();
-        filling.add(first);
-        let Ok(permit) = Arc::clone(&self.under_way).acquire_owned().await else {
+        let mut pending = PendingBatch::default();
+        pending.add(first);
+        let Ok(permit) = Arc::clone(&self.in_flight).acquire_owned().await else {
             return;
         };
-        self.take_waiting(&mut filling);
-        while !filling.is_full() && self.entries_under_way() > EAGER_ENTRIES {
+        self.take_waiting(&mut pending);
+        while !pending.is_full() && self.entries_in_flight() > EAGER_ENTRIES {
             tokio::select! {
                 ticket = self.tickets.recv() => match ticket {
-                    Some(ticket) => filling.add(ticket),
+                    Some(ticket) => pending.add(ticket),
                     None => break,
                 },
                 () = self.finished.notified() => {}
             }
-            self.take_waiting(&mut filling);
+            self.take_waiting(&mut pending);
         }
-        self.send(filling, permit).await;
+        self.send(pending, permit).await;
     }
 
     /// Returns the number of entries in flight, including the one being filled.
-    fn entries_under_way(&self) -> usize {
-        ENTRIES_MAX - self.under_way.available_permits()
+    fn entries_in_flight(&self) -> usize {
+        ENTRIES_MAX - self.in_flight.available_permits()
     }
 
-    fn take_waiting(&mut self, filling: &mut Filling) {
-        while !filling.is_full()
+    fn take_waiting(&mut self, pending: &mut PendingBatch) {
+        while !pending.is_full()
             && let Ok(ticket) = self.tickets.try_recv()
         {
-            filling.add(ticket);
+            pending.add(ticket);
         }
     }
 
@@ -226,7 +226,7 @@ impl Packer {
                 .then(|| Term(metrics.vote.leader_id().term))
         };
         let (replicated, has_dates) = self
-            .machine
+            .applier
             .read(|_, state| (state.now(), state.has_dates()));
         let now = self
             .cluster_clock
@@ -235,8 +235,8 @@ impl Packer {
     }
 
     /// Passes an entry to openraft and spawns a task that delivers the outcome to the callers.
-    async fn send(&mut self, filling: Filling, permit: OwnedSemaphorePermit) {
-        let tickets: Vec<Ticket> = filling.tickets.into_iter().filter(claim).collect();
+    async fn send(&mut self, pending: PendingBatch, permit: OwnedSemaphorePermit) {
+        let tickets: Vec<Ticket> = pending.tickets.into_iter().filter(claim).collect();
         if tickets.is_empty() {
             return;
         }

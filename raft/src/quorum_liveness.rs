@@ -18,9 +18,9 @@ type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 /// A view of the leader's quorum acks in openraft's metrics. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Hearing(Arc<OnceLock<(Metrics, Duration)>>);
+pub(crate) struct QuorumLiveness(Arc<OnceLock<(Metrics, Duration)>>);
 
-impl Hearing {
+impl QuorumLiveness {
     /// Attaches the metrics once Raft is running. `lease` is the longest time that followers wait for a leader.
     pub fn begin(&self, metrics: Metrics, lease: Duration) {
         // Raft starts only once, so the cell is empty.

@@ -15,11 +15,11 @@ use riftmesh_transport::Refused;
 use crate::amnesia::Acknowledged;
 use crate::append_ordering::{Append, Reached};
 use crate::epoch::{self, Admission, admit};
-use crate::lives::{Claim, OtherLife, Standing, judge};
+use crate::lives::{OtherRun, RunHeader, RunMatch, judge};
 use crate::node::RaftNode;
 use crate::snapshot_inbox::Taken;
 use crate::types::{Core, Snapshot, SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{Request, Response, SnapshotPart, read_request, unreadable};
+use crate::wire::{Request, Response, SnapshotPart, malformed_message, read_request};
 
 impl RaftNode {
     /// Serves a request on the Raft lane from `peer`, whom the transport has authenticated.
@@ -28,7 +28,7 @@ impl RaftNode {
     /// Fails with a reason if the request is malformed, is addressed to another node or names a sender other than
     /// `peer`, or if Raft has failed on this node.
     pub async fn handle(&self, peer: NodeId, request: Bytes) -> Result<Bytes, Refused> {
-        let (to, claim, request) = read_request(&request).map_err(Refused)?;
+        let (to, header, request) = read_request(&request).map_err(Refused)?;
         if to != self.0.node.0 {
             return Err(Refused(format!(
                 "this is node {}, not {}",
@@ -36,66 +36,70 @@ impl RaftNode {
                 NodeId(to)
             )));
         }
-        let senseless = |reason: &dyn Display| Refused(unreadable(claim.as_ref(), reason));
-        let (epoch, request) = request.unwrap_epoch().map_err(|e| senseless(&e))?;
+        let malformed = |reason: &dyn Display| Refused(malformed_message(header.as_ref(), reason));
+        let (epoch, request) = request.unwrap_epoch().map_err(|e| malformed(&e))?;
         if !epoch::is_possible(epoch) {
-            return Err(senseless(&format!("no cluster reaches epoch {epoch}")));
+            return Err(malformed(&format!("no cluster reaches epoch {epoch}")));
         }
-        request.check_numbers().map_err(|e| senseless(&e))?;
+        request.check_numbers().map_err(|e| malformed(&e))?;
         check_sender(peer, &request)?;
         if let Some(given_up) = self.check_epoch(epoch)? {
             return Ok(encode(&given_up).into());
         }
-        let response = match claim {
-            Some(claim) => self.answer_life(peer, &claim, request).await?,
+        let response = match header {
+            Some(header) => self.answer_run(peer, &header, request).await?,
             None => encode(&self.answer_if_ready(request).await?),
         };
         Ok(response.into())
     }
 
     /// Serves a request if this node accepts the sender's run.
-    async fn answer_life(
+    async fn answer_run(
         &self,
         peer: NodeId,
-        claim: &Claim,
+        header: &RunHeader,
         request: Request,
     ) -> Result<Vec<u8>, Refused> {
-        let lives = self.0.wires.lives();
-        lives.note_build(peer.0, true);
-        if let Some(other) = self.meet(peer, claim).await? {
+        let runs = self.0.network.runs();
+        runs.note_build(peer.0, true);
+        if let Some(other) = self.check_run(peer, header).await? {
             return Ok(encode(&Response::OtherLife(other)));
         }
         let unwritten = |e| Refused(format!("it cannot be written who was met: {e}"));
         if matches!(request, Request::Greet) {
-            let noted = lives.note_turn(peer.0, claim.from).await;
+            let noted = runs.note_turn(peer.0, header.from).await;
             noted.map_err(unwritten)?;
         }
         let response = self.answer_if_ready(request).await?;
-        Ok(match lives.own() {
+        Ok(match runs.own() {
             Some(own) => encode(&(Response::OfLife(own), response)),
             None => encode(&response),
         })
     }
 
     /// Checks the sender's run. Returns `None` if it is accepted, or else the run that this node accepts instead.
-    async fn meet(&self, peer: NodeId, claim: &Claim) -> Result<Option<OtherLife>, Refused> {
-        let (wires, lives) = (&self.0.wires, self.0.wires.lives());
-        if claim.to.is_some_and(|meant| !lives.is_past(meant)) {
+    async fn check_run(
+        &self,
+        peer: NodeId,
+        header: &RunHeader,
+    ) -> Result<Option<OtherRun>, Refused> {
+        let (network, runs) = (&self.0.network, self.0.network.runs());
+        if header.to.is_some_and(|meant| !runs.is_in_history(meant)) {
             // A single request must not stop this node, so it checks with the other voters itself.
-            lives.doubt();
+            runs.request_greeting();
             let reason = format!("{peer} deals with another life of {}", self.0.node);
             return Err(Refused(reason));
         }
-        match judge(lives.of(peer.0), claim) {
-            Standing::Known => Ok(None),
-            Standing::Strange(known) => Ok(Some(OtherLife::of(known, lives.places(peer.0)))),
-            Standing::Next(known) => {
+        match judge(runs.of(peer.0), header) {
+            RunMatch::Known => Ok(None),
+            RunMatch::Unrelated(known) => Ok(Some(OtherRun::of(known, runs.places(peer.0)))),
+            RunMatch::Next(known) => {
                 let members = self.metrics().membership_config;
                 let address = members.membership().get_node(&peer.0);
                 if let Some(Ok(place)) = address.map(|address| address.0.parse()) {
-                    lives.note_place(peer.0, place);
+                    runs.note_peer_address(peer.0, place);
                 }
-                let other = wires.go_over(peer.0, known, claim.from).await;
+                let other = network.switch_run(peer.0, known, header.from).await;
                 other.map_err(|e| Refused(format!("it cannot be written who was met: {e}")))
             }
         }
@@ -104,8 +108,8 @@ impl RaftNode {
     /// Serves a request unless this process is a copy or is still sending its startup greetings.
     async fn answer_if_ready(&self, request: Request) -> Result<Response, Refused> {
         let is_greeting = matches!(request, Request::Greet | Request::WhichLife);
-        match self.0.wires.lives().silence() {
-            Some(reason) if !is_greeting || self.0.wires.lives().copied().is_some() => {
+        match self.0.network.runs().blocked_reason() {
+            Some(reason) if !is_greeting || self.0.network.runs().copied().is_some() => {
                 Err(Refused(reason))
             }
             _ => self.answer(request).await,
@@ -120,7 +124,7 @@ impl RaftNode {
         }
         match admit(own, theirs, self.status().initialised) {
             Admission::Answer => Ok(None),
-            Admission::TakeUp => {
+            Admission::Adopt => {
                 let taken = self.0.epoch.raise(theirs);
                 taken.map_err(|e| Refused(format!("the epoch cannot be written: {e}")))?;
                 Ok(None)
@@ -159,16 +163,16 @@ impl RaftNode {
             }
             Request::Greet => Response::Greeted,
             Request::WhichLife => {
-                let own = self.0.wires.lives().own();
+                let own = self.0.network.runs().own();
                 let none = || Refused("this node has no life of its own".to_owned());
                 Response::OfLife(own.ok_or_else(none)?)
             }
-            Request::Snapshot(part) => self.take_part(part).await?,
+            Request::Snapshot(part) => self.receive_part(part).await?,
             Request::SnapshotHeld { vote, image } => {
                 let (bytes, hash) = self.0.inbox.held(&vote, &image);
                 Response::Held { bytes, hash }
             }
-            Request::Remind(known) => self.search_memory(known).await?,
+            Request::Remind(known) => self.check_for_lost_writes(known).await?,
             Request::Missed { leader, .. } => Response::Missed(self.misses(leader).await),
             Request::ReadIndex => {
                 let answer = self.own_read_index().await;
@@ -199,7 +203,7 @@ impl RaftNode {
     }
 
     /// Stops Raft permanently if this log lacks an entry that it acknowledged to its leader.
-    async fn search_memory(&self, known: Acknowledged) -> Result<Response, Refused> {
+    async fn check_for_lost_writes(&self, known: Acknowledged) -> Result<Response, Refused> {
         let look = self
             .0
             .core
@@ -217,7 +221,7 @@ impl RaftNode {
         Ok(Response::Forgotten)
     }
 
-    async fn take_part(&self, part: SnapshotPart) -> Result<Response, Refused> {
+    async fn receive_part(&self, part: SnapshotPart) -> Result<Response, Refused> {
         let (core, vote) = (self.0.core.clone(), part.vote);
         // Reject a stale leader immediately, so that its parts cannot displace the current leader's transfer.
         let known = self.metrics().vote;
@@ -231,7 +235,7 @@ impl RaftNode {
         // Spawn a task, so that the installation continues if the sender times out and retries.
         let install = move |snapshot| {
             let snapshot = Snapshot { meta, snapshot };
-            let task = tokio::spawn(async move { take_snapshot(&core, vote, snapshot).await });
+            let task = tokio::spawn(async move { install_snapshot(&core, vote, snapshot).await });
             let outcome = async move {
                 match task.await {
                     Ok(Ok(response)) => Ok(response),
@@ -258,7 +262,7 @@ impl RaftNode {
 /// Installs a snapshot. If the local log already has the snapshot's last entry, only commits that entry with an empty
 /// append. Installing such a snapshot would move openraft 0.10.0-alpha.37's write progress backwards, which panics in
 /// debug builds.
-async fn take_snapshot(
+async fn install_snapshot(
     core: &Core,
     vote: Vote,
     snapshot: Snapshot,

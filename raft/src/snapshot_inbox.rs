@@ -14,7 +14,7 @@ use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, LogIndex};
 use riftmesh_transport::BoxFuture;
 
-use crate::types::{Image, TypeConfig, Vote};
+use crate::types::{SnapshotBytes, TypeConfig, Vote};
 use crate::wire::SnapshotPart;
 
 /// The result of an installation, shared by all requests that wait for it.
@@ -103,7 +103,10 @@ impl SnapshotInbox {
     pub fn take(
         &self,
         part: &SnapshotPart,
-        install: impl FnOnce(Image) -> BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, String>>,
+        install: impl FnOnce(
+            SnapshotBytes,
+        )
+            -> BoxFuture<'static, Result<SnapshotResponse<TypeConfig>, String>>,
     ) -> Result<Taken, String> {
         let mut inbox = self.transfer();
         let transfer = inbox.take().filter(|known| known.hash == part.hash);
@@ -129,7 +132,7 @@ impl SnapshotInbox {
         if arrived.hash() != part.hash {
             return Err("the image does not hash to its name".to_owned());
         }
-        let installed = install(Image(Arc::new(arrived.bytes))).shared();
+        let installed = install(SnapshotBytes(Arc::new(arrived.bytes))).shared();
         let phase = Phase::Installing(part.vote, installed.clone());
         *inbox = Some(Transfer::of(part, phase));
         Ok(Taken::Installing(installed))
@@ -209,12 +212,12 @@ mod tests {
 
     /// An inbox with a count of the installations it started.
     #[derive(Default)]
-    struct Desk {
+    struct Fixture {
         inbox: SnapshotInbox,
         begun: AtomicUsize,
     }
 
-    impl Desk {
+    impl Fixture {
         /// Receives a part. Returns the snapshot if this part started its installation, and true if it awaits an
         /// installation.
         fn take(&self, part: &SnapshotPart) -> Result<(Option<Vec<u8>>, bool), String> {
@@ -245,97 +248,97 @@ mod tests {
 
     /// Consecutive parts form the snapshot, and a transfer of another snapshot replaces the previous one.
     #[test]
-    fn parts_make_the_image() {
-        let (desk, image) = (Desk::default(), b"abcdefgh");
-        assert_eq!(desk.take(&part(b"another", 0, 3)), Ok((None, false)));
-        assert_eq!(desk.take(&part(image, 0, 3)), Ok((None, false)));
-        assert_eq!(desk.take(&part(image, 0, 5)), Ok((None, false)));
-        let whole = desk.take(&part(image, 5, 3)).unwrap();
+    fn parts_are_reassembled() {
+        let (fixture, image) = (Fixture::default(), b"abcdefgh");
+        assert_eq!(fixture.take(&part(b"another", 0, 3)), Ok((None, false)));
+        assert_eq!(fixture.take(&part(image, 0, 3)), Ok((None, false)));
+        assert_eq!(fixture.take(&part(image, 0, 5)), Ok((None, false)));
+        let whole = fixture.take(&part(image, 5, 3)).unwrap();
         assert_eq!(whole, (Some(image.to_vec()), true));
-        let empty = desk.take(&part(b"", 0, 0)).unwrap();
+        let empty = fixture.take(&part(b"", 0, 0)).unwrap();
         assert_eq!(empty, (Some(Vec::new()), true));
     }
 
     /// Duplicate parts are ignored however late they arrive, and a duplicate last part shares the installation.
     #[test]
-    fn repeats_change_nothing() {
-        let (desk, image) = (Desk::default(), b"abcdefgh");
+    fn duplicate_parts_are_ignored() {
+        let (fixture, image) = (Fixture::default(), b"abcdefgh");
         for part in [part(image, 0, 3), part(image, 3, 3)] {
             for _ in 0..3 {
-                assert_eq!(desk.take(&part), Ok((None, false)));
+                assert_eq!(fixture.take(&part), Ok((None, false)));
             }
         }
-        assert_eq!(desk.take(&part(image, 0, 3)), Ok((None, false)));
+        assert_eq!(fixture.take(&part(image, 0, 3)), Ok((None, false)));
         let last = part(image, 6, 2);
-        assert_eq!(desk.take(&last), Ok((Some(image.to_vec()), true)));
-        assert_eq!(desk.take(&last), Ok((None, true)));
-        assert_eq!(desk.take(&part(image, 3, 3)), Ok((None, false)));
-        assert_eq!(desk.take(&last), Ok((None, true)));
-        assert_eq!(desk.begun.load(Ordering::Relaxed), 1);
+        assert_eq!(fixture.take(&last), Ok((Some(image.to_vec()), true)));
+        assert_eq!(fixture.take(&last), Ok((None, true)));
+        assert_eq!(fixture.take(&part(image, 3, 3)), Ok((None, false)));
+        assert_eq!(fixture.take(&last), Ok((None, true)));
+        assert_eq!(fixture.begun.load(Ordering::Relaxed), 1);
     }
 
     /// A failed installation is not reused, and neither is one under another vote.
     #[test]
-    fn what_failed_is_begun_anew() {
-        let (desk, whole) = (Desk::default(), part(b"abcdefgh", 0, 8));
-        let failed = desk.take_with(&whole, Err("no disk".to_owned()));
+    fn failed_installation_is_retried() {
+        let (fixture, whole) = (Fixture::default(), part(b"abcdefgh", 0, 8));
+        let failed = fixture.take_with(&whole, Err("no disk".to_owned()));
         assert!(failed.unwrap().0.is_some());
-        assert!(desk.take(&whole).unwrap().0.is_some());
+        assert!(fixture.take(&whole).unwrap().0.is_some());
         let mut later = part(b"abcdefgh", 0, 8);
         later.vote = Vote::new(2, 1);
-        assert!(desk.take(&later).unwrap().0.is_some());
-        assert!(desk.take(&later).unwrap().0.is_none());
+        assert!(fixture.take(&later).unwrap().0.is_some());
+        assert!(fixture.take(&later).unwrap().0.is_none());
     }
 
     /// The inbox reports its received prefix, also during installation, but only for the same snapshot.
     #[test]
-    fn what_is_here_is_told() {
-        let (desk, image) = (Desk::default(), b"abcdefgh");
-        let held = |vote, image: &[u8]| desk.inbox.held(&vote, &BlobHash::of(image));
+    fn received_prefix_is_reported() {
+        let (fixture, image) = (Fixture::default(), b"abcdefgh");
+        let held = |vote, image: &[u8]| fixture.inbox.held(&vote, &BlobHash::of(image));
         let (vote, nothing) = (Vote::new(1, 1), (0, BlobHash::of(b"")));
         assert_eq!(held(vote, image), nothing);
-        desk.take(&part(image, 0, 3)).unwrap();
+        fixture.take(&part(image, 0, 3)).unwrap();
         assert_eq!(held(vote, image), (3, BlobHash::of(b"abc")));
         assert_eq!(held(Vote::new(2, 2), image), (3, BlobHash::of(b"abc")));
         assert_eq!(held(vote, b"another"), nothing);
-        desk.take(&part(image, 3, 5)).unwrap();
+        fixture.take(&part(image, 3, 5)).unwrap();
         assert_eq!(held(vote, image), (8, BlobHash::of(image)));
         assert_eq!(held(Vote::new(2, 2), image), nothing);
     }
 
     #[test]
-    fn a_beginning_goes_when_the_state_is_past_it() {
-        let (desk, image) = (Desk::default(), b"abcdefgh");
+    fn obsolete_partial_snapshot_is_dropped() {
+        let (fixture, image) = (Fixture::default(), b"abcdefgh");
         let mut part = part(image, 0, 3);
         part.last_log_id = Some(crate::tests::malformed_requests::id(9));
-        desk.take(&part).unwrap();
+        fixture.take(&part).unwrap();
         for (applied, left) in [(8, 3), (9, 0)] {
-            desk.inbox.drop_older(|| LogIndex(applied));
-            assert_eq!(desk.inbox.held(&part.vote, &part.hash).0, left);
+            fixture.inbox.drop_older(|| LogIndex(applied));
+            assert_eq!(fixture.inbox.held(&part.vote, &part.hash).0, left);
         }
     }
 
     /// Gaps, oversized parts and hash mismatches are rejected and reset the transfer.
     #[test]
     fn wrong_parts_are_refused() {
-        let (desk, image) = (Desk::default(), b"abcdefgh");
-        desk.take(&part(image, 0, 3)).unwrap();
-        assert!(desk.take(&part(image, 4, 2)).is_err());
+        let (fixture, image) = (Fixture::default(), b"abcdefgh");
+        fixture.take(&part(image, 0, 3)).unwrap();
+        assert!(fixture.take(&part(image, 4, 2)).is_err());
         assert!(
-            desk.take(&part(image, 3, 2)).is_err(),
+            fixture.take(&part(image, 3, 2)).is_err(),
             "the transfer was dropped"
         );
         let mut long = part(image, 0, 8);
         long.total = 4;
-        assert!(desk.take(&long).is_err());
+        assert!(fixture.take(&long).is_err());
         let mut forged = part(image, 0, 8);
         forged.hash = BlobHash::of(b"other");
-        assert!(desk.take(&forged).is_err());
+        assert!(fixture.take(&forged).is_err());
         let mut huge = part(image, 0, 1);
         huge.total = u64::MAX;
-        assert!(desk.take(&huge).is_err());
+        assert!(fixture.take(&huge).is_err());
         let mut far = part(image, 1, 2);
         far.offset = u64::MAX;
-        assert!(desk.take(&far).is_err());
+        assert!(fixture.take(&far).is_err());
     }
 }

@@ -38,7 +38,7 @@ impl RaftNode {
             has_quorum: fresh
                 && metrics.current_leader.is_some()
                 && dead.is_none()
-                && !self.is_given_up(),
+                && !self.is_superseded(),
             // Ask the log, because the metrics are still empty right after startup.
             initialised: self.0.log.has_entries(),
             members: member_statuses(&metrics),
@@ -67,9 +67,9 @@ impl RaftNode {
     /// [`RaftStatus::leads`]; a full status clones all metrics and sorts the recent write latencies.
     pub fn leads(&self) -> bool {
         let silence = silence(&self.0.core.metrics().borrow_watched());
-        let is_heard =
+        let has_responded =
             silence.is_some_and(|silence| Millis::from(silence) < self.0.timings.election_max);
-        is_heard && self.0.death.borrow().is_none() && !self.is_given_up()
+        has_responded && self.0.death.borrow().is_none() && !self.is_superseded()
     }
 
     /// Returns the current term if this node is the leader, even without a confirmed quorum.

@@ -22,8 +22,8 @@ pub(crate) type Vote = VoteOf<TypeConfig>;
 pub(crate) type Entry = EntryOf<TypeConfig>;
 pub(crate) type Membership = StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Image>;
-pub(crate) type Core = openraft::Raft<TypeConfig, crate::applier::Machine>;
+pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotBytes>;
+pub(crate) type Core = openraft::Raft<TypeConfig, crate::applier::Applier>;
 
 /// An entry's content: an encoded batch of commands. It is encoded once, by the proposer, and travels as bytes.
 #[derive(Clone, PartialEq, Eq)]
@@ -85,4 +85,4 @@ pub(crate) struct Address(pub String);
 
 /// The encoded state in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Image(pub Arc<Vec<u8>>);
+pub(crate) struct SnapshotBytes(pub Arc<Vec<u8>>);

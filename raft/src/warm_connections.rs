@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_secs(1);
 
 impl RaftNode {
     /// Returns the other voters and their addresses if this node is a voter but not the leader.
-    fn rivals(&self) -> Vec<(u64, String)> {
+    fn peer_voters(&self) -> Vec<(u64, String)> {
         let metrics = self.metrics();
         let members = metrics.membership_config.membership();
         let voters: Vec<u64> = members.voter_ids().collect();
@@ -40,11 +40,11 @@ async fn keep(inner: Weak<Inner>) {
         let Some(node) = inner.upgrade().map(RaftNode) else {
             return;
         };
-        let (rivals, wires) = (node.rivals(), node.0.wires.clone());
+        let (peer_voters, network) = (node.peer_voters(), node.0.network.clone());
         drop(node);
-        let prepared = rivals
+        let prepared = peer_voters
             .iter()
-            .map(|(voter, address)| wires.prepare(*voter, address, EVERY));
+            .map(|(voter, address)| network.prepare(*voter, address, EVERY));
         join_all(prepared).await;
     }
 }
@@ -92,7 +92,7 @@ mod tests {
 
     /// Followers connect to each other before any election needs it.
     #[tokio::test]
-    async fn followers_are_within_reach_of_each_other() {
+    async fn followers_connect_to_each_other_in_advance() {
         let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();
         let mut voters = BTreeMap::new();
         for node in (1..=3).map(NodeId) {

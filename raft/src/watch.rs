@@ -60,12 +60,12 @@ impl Watch {
 #[derive(Debug)]
 pub(crate) struct Feed {
     live: broadcast::Sender<Change>,
-    kept: Mutex<Kept>,
+    buffer: Mutex<ReplayBuffer>,
 }
 
 /// The last changes, oldest first.
 #[derive(Debug)]
-struct Kept {
+struct ReplayBuffer {
     changes: VecDeque<(LogIndex, Arc<[Effect]>)>,
     /// The total number of effects in `changes`.
     effects: usize,
@@ -73,7 +73,7 @@ struct Kept {
     since: LogIndex,
 }
 
-impl Kept {
+impl ReplayBuffer {
     fn starting(since: LogIndex) -> Self {
         Self {
             changes: VecDeque::new(),
@@ -100,7 +100,7 @@ impl Feed {
     pub fn new(index: LogIndex) -> Self {
         Self {
             live: broadcast::Sender::new(CHANGES_KEPT),
-            kept: Mutex::new(Kept::starting(index)),
+            buffer: Mutex::new(ReplayBuffer::starting(index)),
         }
     }
 
@@ -108,11 +108,11 @@ impl Feed {
     /// evicted.
     pub fn watch(&self, after: Option<LogIndex>) -> Watch {
         // Hold the lock while copying the buffer and subscribing, so that no change falls between the two.
-        let kept = self.kept();
+        let buffer = self.buffer();
         let mut early = VecDeque::new();
         if let Some(after) = after {
-            early.extend((after < kept.since).then_some(Change::Gap));
-            let missed = kept.changes.iter().filter(|(index, _)| *index > after);
+            early.extend((after < buffer.since).then_some(Change::Gap));
+            let missed = buffer.changes.iter().filter(|(index, _)| *index > after);
             early.extend(missed.map(|(index, effects)| Change::Applied {
                 index: *index,
                 effects: Arc::clone(effects),
@@ -130,25 +130,25 @@ impl Feed {
             return;
         }
         let effects: Arc<[Effect]> = effects.into();
-        let mut kept = self.kept();
-        kept.push(index, Arc::clone(&effects));
-        self.tell(Change::Applied { index, effects });
+        let mut buffer = self.buffer();
+        buffer.push(index, Arc::clone(&effects));
+        self.publish(Change::Applied { index, effects });
     }
 
     /// Reports that a snapshot at `index` has replaced the state.
     pub fn gap(&self, index: LogIndex) {
-        let mut kept = self.kept();
-        *kept = Kept::starting(index);
-        self.tell(Change::Gap);
+        let mut buffer = self.buffer();
+        *buffer = ReplayBuffer::starting(index);
+        self.publish(Change::Gap);
     }
 
-    fn tell(&self, change: Change) {
+    fn publish(&self, change: Change) {
         // Fails if there are no watchers.
         drop(self.live.send(change));
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn buffer(&self) -> MutexGuard<'_, ReplayBuffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -158,55 +158,64 @@ mod tests {
 
     use super::*;
 
-    fn happen(feed: &Feed, index: u64) {
+    fn apply_entry(feed: &Feed, index: u64) {
         let job = JobId(index);
         feed.applied(LogIndex(index), vec![Effect::JobReady { job }]);
     }
 
     /// The indexes of the next `count` changes, 0 for a gap.
-    async fn told(watch: &mut Watch, count: usize) -> Vec<u64> {
-        let mut told = Vec::new();
+    async fn received(watch: &mut Watch, count: usize) -> Vec<u64> {
+        let mut received = Vec::new();
         for _ in 0..count {
-            told.push(match watch.next().await.unwrap() {
+            received.push(match watch.next().await.unwrap() {
                 Change::Applied { index, .. } => index.0,
                 Change::Gap => 0,
             });
         }
-        told
+        received
     }
 
     /// A resumed watch continues after the given entry without duplicates, whether this voter is ahead of or behind it.
     #[tokio::test]
-    async fn a_watch_is_taken_up_again() {
+    async fn watch_resumes_without_duplicates() {
         let feed = Feed::new(LogIndex(10));
         for index in [11, 13, 14] {
-            happen(&feed, index);
+            apply_entry(&feed, index);
         }
         let mut behind = feed.watch(Some(LogIndex(11)));
         let mut ahead = feed.watch(Some(LogIndex(15)));
         let mut new = feed.watch(None);
         for index in [15, 18] {
-            happen(&feed, index);
+            apply_entry(&feed, index);
         }
-        assert_eq!(told(&mut behind, 4).await, [13, 14, 15, 18]);
-        assert_eq!(told(&mut ahead, 1).await, [18]);
-        assert_eq!(told(&mut new, 2).await, [15, 18]);
+        assert_eq!(received(&mut behind, 4).await, [13, 14, 15, 18]);
+        assert_eq!(received(&mut ahead, 1).await, [18]);
+        assert_eq!(received(&mut new, 2).await, [15, 18]);
     }
 
     /// After a restart, a snapshot installation or eviction, a watch gets a gap followed by the buffered changes.
     #[tokio::test]
-    async fn what_is_not_kept_is_a_gap() {
+    async fn evicted_changes_show_as_a_gap() {
         let feed = Feed::new(LogIndex(10));
-        happen(&feed, 12);
-        assert_eq!(told(&mut feed.watch(Some(LogIndex(9))), 2).await, [0, 12]);
-        assert_eq!(told(&mut feed.watch(Some(LogIndex(10))), 1).await, [12]);
+        apply_entry(&feed, 12);
+        assert_eq!(
+            received(&mut feed.watch(Some(LogIndex(9))), 2).await,
+            [0, 12]
+        );
+        assert_eq!(received(&mut feed.watch(Some(LogIndex(10))), 1).await, [12]);
         feed.gap(LogIndex(40));
-        happen(&feed, 41);
-        assert_eq!(told(&mut feed.watch(Some(LogIndex(12))), 2).await, [0, 41]);
+        apply_entry(&feed, 41);
+        assert_eq!(
+            received(&mut feed.watch(Some(LogIndex(12))), 2).await,
+            [0, 41]
+        );
         for index in 42..=41 + CHANGES_KEPT as u64 {
-            happen(&feed, index);
+            apply_entry(&feed, index);
         }
-        assert_eq!(told(&mut feed.watch(Some(LogIndex(40))), 2).await, [0, 42]);
-        assert_eq!(told(&mut feed.watch(Some(LogIndex(41))), 1).await, [42]);
+        assert_eq!(
+            received(&mut feed.watch(Some(LogIndex(40))), 2).await,
+            [0, 42]
+        );
+        assert_eq!(received(&mut feed.watch(Some(LogIndex(41))), 1).await, [42]);
     }
 }

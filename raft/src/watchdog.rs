@@ -30,7 +30,7 @@ pub(crate) fn start(core: Core, death: watch::Sender<Option<String>>) {
                 () = death.closed() => return,
             }
             match timeout(SILENCE_MAX, core.with_raft_state(|_| ())).await {
-                Ok(Ok(())) => campaigns = keep_laggards_quiet(&core, campaigns),
+                Ok(Ok(())) => campaigns = update_campaigning(&core, campaigns),
                 // A deliberate shutdown is not a failure.
                 Ok(Err(Fatal::Stopped)) => return,
                 Ok(Err(fatal)) => return announce(&death, fatal.to_string()),
@@ -54,7 +54,7 @@ pub(crate) fn may_campaign(core: &Core) -> bool {
 }
 
 /// Disables campaigning while applying lags and enables it again afterwards. Returns the new setting.
-fn keep_laggards_quiet(core: &Core, campaigns: bool) -> bool {
+fn update_campaigning(core: &Core, campaigns: bool) -> bool {
     let may = may_campaign(core);
     if may != campaigns {
         tracing::warn!(

@@ -9,7 +9,7 @@ use riftmesh_base::{BlobHash, DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::amnesia::Acknowledged;
-use crate::lives::{Claim, Life, OtherLife};
+use crate::lives::{OtherRun, RunHeader, RunId};
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
 
 /// A request with its target node id, so that a node that took over an address does not respond for the previous owner.
@@ -50,7 +50,7 @@ pub(crate) enum Request {
         leader: Vote,
     },
     /// Identifies the sender's run. The actual request follows the envelope. The first release rejects this variant.
-    Claimed(Claim),
+    Claimed(RunHeader),
     /// Announces the sender's run, at startup and periodically.
     Greet,
     /// Asks for the receiver's current run.
@@ -59,27 +59,30 @@ pub(crate) enum Request {
 
 /// The prefix of the rejection of a malformed request. Builds without run headers respond with it to every
 /// [`Request::Claimed`], so it must not change.
-const UNREADABLE: &str = "malformed raft request: ";
+const MALFORMED_PREFIX: &str = "malformed raft request: ";
 
 /// Returns true if a request with a run header was rejected because the receiver's build does not support it.
 pub(crate) fn is_of_older_build(refusal: &str) -> bool {
-    refusal.starts_with(UNREADABLE)
+    refusal.starts_with(MALFORMED_PREFIX)
 }
 
 /// Returns the rejection message for a malformed request. It differs after a valid run header, so that the sender does
 /// not mistake this node for an older build.
-pub(crate) fn unreadable(claim: Option<&Claim>, reason: impl std::fmt::Display) -> String {
-    match claim {
-        None => format!("{UNREADABLE}{reason}"),
+pub(crate) fn malformed_message(
+    header: Option<&RunHeader>,
+    reason: impl std::fmt::Display,
+) -> String {
+    match header {
+        None => format!("{MALFORMED_PREFIX}{reason}"),
         Some(_) => format!("malformed raft request after a claim: {reason}"),
     }
 }
 
-/// Encodes a request for node `to`, preceded by `claim` if there is one.
-pub(crate) fn write_request(to: u64, claim: Option<Claim>, request: &Request) -> Vec<u8> {
-    match claim {
+/// Encodes a request for node `to`, preceded by `header` if there is one.
+pub(crate) fn write_request(to: u64, header: Option<RunHeader>, request: &Request) -> Vec<u8> {
+    match header {
         None => encode(&(to, request)),
-        Some(claim) => encode(&(to, Request::Claimed(claim), request)),
+        Some(header) => encode(&(to, Request::Claimed(header), request)),
     }
 }
 
@@ -87,15 +90,16 @@ pub(crate) fn write_request(to: u64, claim: Option<Claim>, request: &Request) ->
 ///
 /// # Errors
 /// Returns the rejection message for a malformed request.
-pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<Claim>, Request), String> {
-    let (envelope, rest) = decode_first::<Envelope>(bytes).map_err(|e| unreadable(None, e))?;
+pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<RunHeader>, Request), String> {
+    let (envelope, rest) =
+        decode_first::<Envelope>(bytes).map_err(|e| malformed_message(None, e))?;
     match envelope.request {
-        Request::Claimed(claim) => {
-            let request = decode(rest).map_err(|e| unreadable(Some(&claim), e))?;
-            Ok((envelope.to, Some(claim), request))
+        Request::Claimed(header) => {
+            let request = decode(rest).map_err(|e| malformed_message(Some(&header), e))?;
+            Ok((envelope.to, Some(header), request))
         }
         request if rest.is_empty() => Ok((envelope.to, None, request)),
-        _ => Err(unreadable(None, DecodeError::Trailing(rest.len()))),
+        _ => Err(malformed_message(None, DecodeError::Trailing(rest.len()))),
     }
 }
 
@@ -207,9 +211,9 @@ pub(crate) enum Response {
     /// True if the receiver confirms that the leader is gone, or knows a newer vote.
     Missed(bool),
     /// The responder's run. If the request had a run header, the actual response follows.
-    OfLife(Life),
+    OfLife(RunId),
     /// The receiver accepts another run of the sender's node id. The request was not executed.
-    OtherLife(OtherLife),
+    OtherLife(OtherRun),
     /// The response to [`Request::Greet`].
     Greeted,
 }

@@ -15,7 +15,11 @@ impl Figures {
     }
 
     /// Prints a figure with its values.
-    pub fn say<const N: usize>(&self, figure: &str, values: [(&str, Value); N]) -> io::Result<()> {
+    pub fn print<const N: usize>(
+        &self,
+        figure: &str,
+        values: [(&str, Value); N],
+    ) -> io::Result<()> {
         let mut line = Map::new();
         line.insert("figure".into(), figure.into());
         for (name, value) in values {

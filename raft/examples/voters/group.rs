@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role, decode, encode};
 use riftmesh_raft::{RaftRole, RaftStatus};
-use riftmesh_statemachine::{Body, Command as Order, Reply};
+use riftmesh_statemachine::{Body, Command as LogCommand, Reply};
 use riftmesh_storage::LogKind;
 use riftmesh_transport::{ClusterAuthority, Lane, Link, QuicLink, QuicSettings, Target};
 
-use crate::voter::{Answer, Ask, Identity};
+use crate::voter::{Identity, Request, Response};
 
 pub const VOTERS: usize = 3;
 /// Connections that all callers of one process share.
 pub const CONNECTIONS: usize = 8;
 const CALL_MAX: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_EVERY: Duration = Duration::from_millis(2);
 const READY_MAX: Duration = Duration::from_secs(60);
 
 pub struct Group {
@@ -128,7 +128,7 @@ impl Group {
                     return Ok(number);
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         Err("no leader".into())
     }
@@ -147,7 +147,7 @@ impl Group {
                 if Instant::now() > deadline {
                     return Err(format!("voter {number} does not catch up").into());
                 }
-                tokio::time::sleep(LOOK_EVERY * 10).await;
+                tokio::time::sleep(POLL_EVERY * 10).await;
             }
         }
         Ok(leader)
@@ -169,7 +169,7 @@ impl Drop for Group {
 
 impl Clients {
     /// Calls voter `to` on behalf of caller `caller`.
-    pub async fn ask(&self, caller: usize, to: usize, ask: &Ask) -> Result<Answer, String> {
+    pub async fn ask(&self, caller: usize, to: usize, ask: &Request) -> Result<Response, String> {
         let link = &self.links[caller % self.links.len()];
         let call = link.call(self.targets[to], Lane::Client, encode(ask).into(), CALL_MAX);
         let answer = call.await.map_err(|e| e.to_string())?;
@@ -177,11 +177,11 @@ impl Clients {
     }
 
     /// Proposes `body` on voter `to` and returns the reply.
-    pub async fn order(&self, caller: usize, to: usize, body: Body) -> Result<Reply, String> {
-        let ask = Ask::Propose(Order { origin: None, body });
+    pub async fn propose(&self, caller: usize, to: usize, body: Body) -> Result<Reply, String> {
+        let ask = Request::Propose(LogCommand { origin: None, body });
         match self.ask(caller, to, &ask).await? {
-            Answer::Applied(_, Reply::Refused(refusal)) => Err(refusal.to_string()),
-            Answer::Applied(_, reply) => Ok(reply),
+            Response::Applied(_, Reply::Refused(refusal)) => Err(refusal.to_string()),
+            Response::Applied(_, reply) => Ok(reply),
             other => Err(format!("{other:?}")),
         }
     }
@@ -189,7 +189,7 @@ impl Clients {
     /// Returns the status of voter `of` if every link reaches it. Trying all links also clears stale connections to a
     /// restarted voter.
     pub async fn status(&self, of: usize) -> Option<RaftStatus> {
-        let ask = encode(&Ask::Status);
+        let ask = encode(&Request::Status);
         let short = Duration::from_millis(200);
         let mut answers = Vec::new();
         for link in &self.links {
@@ -198,7 +198,7 @@ impl Clients {
         }
         let answers: Option<Vec<_>> = answers.into_iter().collect();
         match decode(&answers?.pop()?).ok()? {
-            Answer::Status(status) => Some(*status),
+            Response::Status(status) => Some(*status),
             _ => None,
         }
     }

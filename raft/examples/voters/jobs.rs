@@ -14,7 +14,7 @@ use riftmesh_statemachine::{Body, Reply};
 use crate::Plan;
 use crate::figures::{Figures, number};
 use crate::group::{Clients, Group};
-use crate::load::{self, Seen};
+use crate::load::{self, LoadStats};
 
 /// The number of concurrent submit commands.
 const SUBMITTERS: usize = 16;
@@ -48,7 +48,9 @@ pub async fn fill(group: &Group, leader: usize, jobs: usize) -> Result<usize, Bo
                     .is_ok()
                 {
                     let jobs = vec![job.clone(); SUBMIT_JOBS_MAX];
-                    clients.order(caller, leader, Body::Submit { jobs }).await?;
+                    clients
+                        .propose(caller, leader, Body::Submit { jobs })
+                        .await?;
                 }
                 Ok::<_, String>(())
             })
@@ -65,7 +67,7 @@ pub async fn measure(plan: &Plan, figures: &Figures, group: &Group) -> Result<()
     let leader = group.settled().await?;
     let began = Instant::now();
     let jobs = fill(group, leader, plan.jobs).await?;
-    figures.say(
+    figures.print(
         "jobs submitted in batches",
         [
             (
@@ -79,7 +81,7 @@ pub async fn measure(plan: &Plan, figures: &Figures, group: &Group) -> Result<()
     let workers = WORKERS.iter().map(|(workers, _)| *workers).max();
     let sessions = open(&group.clients, leader, workers.unwrap_or(1)).await?;
     for (workers, at_a_time) in WORKERS {
-        let mut seen = Seen::default();
+        let mut seen = LoadStats::default();
         for _ in 0..plan.rounds {
             let leader = group.settled().await?;
             let (clients, sessions) = (Arc::clone(&group.clients), Arc::clone(&sessions));
@@ -96,7 +98,7 @@ pub async fn measure(plan: &Plan, figures: &Figures, group: &Group) -> Result<()
             )
             .await?;
         }
-        figures.say(
+        figures.print(
             "claim and complete",
             [
                 ("workers", workers.into()),
@@ -135,7 +137,7 @@ pub async fn open(
             address: "127.0.0.1:1".to_owned(),
         };
         clients
-            .order(worker, leader, Body::AdmitNode(record))
+            .propose(worker, leader, Body::AdmitNode(record))
             .await?;
         let open = Body::OpenSession {
             node: node(worker),
@@ -143,7 +145,7 @@ pub async fn open(
             slots: SLOTS,
             cuda: false,
         };
-        match clients.order(worker, leader, open).await? {
+        match clients.propose(worker, leader, open).await? {
             Reply::Session { session, .. } => sessions.push(session),
             other => return Err(format!("{other:?}").into()),
         }
@@ -152,11 +154,11 @@ pub async fn open(
 }
 
 /// Submits one job.
-pub async fn enter(clients: &Clients, voter: usize, caller: usize) -> Result<(), String> {
+pub async fn submit_one(clients: &Clients, voter: usize, caller: usize) -> Result<(), String> {
     let configuration = "hex8_2p".parse().map_err(|e| format!("{e}"))?;
     let jobs = vec![job(&configuration)];
-    let entered = clients.order(caller, voter, Body::Submit { jobs }).await;
-    entered.map(drop)
+    let submitted = clients.propose(caller, voter, Body::Submit { jobs }).await;
+    submitted.map(drop)
 }
 
 /// Claims jobs and completes them, one after the other.
@@ -172,13 +174,13 @@ pub async fn cycle(
         kinds: vec![JobKind::Selfplay],
         jobs_max,
     };
-    let grants = match clients.order(worker, leader, claim).await? {
+    let grants = match clients.propose(worker, leader, claim).await? {
         Reply::Granted { grants } if grants.len() == usize::from(jobs_max) => grants,
         other => return Err(format!("wanted {jobs_max} jobs: {other:?}")),
     };
     for grant in grants {
         clients
-            .order(worker, leader, completion(&grant, worker))
+            .propose(worker, leader, completion(&grant, worker))
             .await?;
     }
     Ok(())

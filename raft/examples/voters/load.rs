@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 /// The latencies and failures of one or more runs.
 #[derive(Debug, Default, Clone)]
-pub struct Seen {
+pub struct LoadStats {
     times: Vec<Duration>,
     seconds: f64,
     /// The CPU seconds that the server processes used.
@@ -14,7 +14,7 @@ pub struct Seen {
     pub last_failure: Option<String>,
 }
 
-impl Seen {
+impl LoadStats {
     pub fn add(&mut self, other: Self) {
         self.times.extend(other.times);
         self.seconds += other.seconds;
@@ -56,7 +56,7 @@ pub async fn run<F>(
     callers: usize,
     length: Duration,
     act: impl Fn(usize) -> F + Clone + Send + 'static,
-) -> Seen
+) -> LoadStats
 where
     F: Future<Output = Result<(), String>> + Send,
 {
@@ -66,7 +66,7 @@ where
         .map(|caller| {
             let act = act.clone();
             tokio::spawn(async move {
-                let mut seen = Seen::default();
+                let mut seen = LoadStats::default();
                 while Instant::now() < end {
                     let began = Instant::now();
                     match act(caller).await {
@@ -81,7 +81,7 @@ where
             })
         })
         .collect();
-    let mut all = Seen::default();
+    let mut all = LoadStats::default();
     for task in tasks {
         match task.await {
             Ok(seen) => all.add(seen),

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use crate::etcd::Etcd;
 use crate::figures::{Figures, number};
 use crate::group::{Clients, Group, VOTERS, bytes_below};
-use crate::load::{self, Seen, quantile};
-use crate::voter::{Answer, Ask};
+use crate::load::{self, LoadStats, quantile};
+use crate::voter::{Request, Response};
 use crate::{Plan, jobs, process};
 
 /// The numbers of concurrent writers. One writer represents an idle group.
@@ -24,7 +24,7 @@ const READERS: [usize; 2] = [1, 64];
 /// Workers at each voter while leaders are killed.
 const WORKERS: usize = 4;
 /// The retry delay of a worker whose voter is not the leader.
-const ASIDE: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// The number of concurrent commands while filling the disk.
 const FILLERS: usize = 512;
 const VALUE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -43,22 +43,30 @@ fn write(caller: usize) -> Body {
     })
 }
 
-async fn commits(clients: &Arc<Clients>, leader: usize, callers: usize, plan: &Plan) -> Seen {
-    let clients = Arc::clone(clients);
-    load::run(callers, plan.seconds, move |caller| {
-        let clients = Arc::clone(&clients);
-        async move { clients.order(caller, leader, write(caller)).await.map(drop) }
-    })
-    .await
-}
-
-async fn reads(clients: &Arc<Clients>, leader: usize, callers: usize, plan: &Plan) -> Seen {
+async fn commits(clients: &Arc<Clients>, leader: usize, callers: usize, plan: &Plan) -> LoadStats {
     let clients = Arc::clone(clients);
     load::run(callers, plan.seconds, move |caller| {
         let clients = Arc::clone(&clients);
         async move {
-            match clients.ask(caller, leader, &Ask::Read(key(caller))).await? {
-                Answer::Value(Some(_)) => Ok(()),
+            clients
+                .propose(caller, leader, write(caller))
+                .await
+                .map(drop)
+        }
+    })
+    .await
+}
+
+async fn reads(clients: &Arc<Clients>, leader: usize, callers: usize, plan: &Plan) -> LoadStats {
+    let clients = Arc::clone(clients);
+    load::run(callers, plan.seconds, move |caller| {
+        let clients = Arc::clone(&clients);
+        async move {
+            match clients
+                .ask(caller, leader, &Request::Read(key(caller)))
+                .await?
+            {
+                Response::Value(Some(_)) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         }
@@ -78,23 +86,23 @@ pub async fn commits_and_reads(
         ("read", &READERS[..], false),
     ] {
         for callers in sizes.iter().copied() {
-            let (mut ours, mut theirs) = (Seen::default(), Seen::default());
+            let (mut ours, mut theirs) = (LoadStats::default(), LoadStats::default());
             for _ in 0..plan.rounds {
                 let leader = group.settled().await?;
                 let run = match writes {
                     true => commits(&group.clients, leader, callers, plan).boxed(),
                     false => reads(&group.clients, leader, callers, plan).boxed(),
                 };
-                ours.add(costed(&group.processes(), run).await);
+                ours.add(with_cpu_time(&group.processes(), run).await);
                 if let Some(etcd) = etcd {
                     let run = of_etcd(etcd, callers, writes, plan);
-                    theirs.add(costed(&etcd.processes(), run).await);
+                    theirs.add(with_cpu_time(&etcd.processes(), run).await);
                 }
             }
-            say_load(figures, figure, "riftmesh", callers, &mut ours, plan)?;
+            print_load(figures, figure, "riftmesh", callers, &mut ours, plan)?;
             if let Some(etcd) = etcd {
-                say_load(figures, figure, &etcd.version, callers, &mut theirs, plan)?;
-                figures.say(
+                print_load(figures, figure, &etcd.version, callers, &mut theirs, plan)?;
+                figures.print(
                     "ratio to etcd",
                     [
                         ("of", figure.into()),
@@ -118,14 +126,14 @@ pub async fn commits_and_reads(
 }
 
 /// Runs a workload and records the CPU time that `processes` used.
-async fn costed(processes: &[u32], run: impl Future<Output = Seen>) -> Seen {
+async fn with_cpu_time(processes: &[u32], run: impl Future<Output = LoadStats>) -> LoadStats {
     let before = process::seconds(processes);
     let mut seen = run.await;
     seen.processor_seconds = process::seconds(processes) - before;
     seen
 }
 
-async fn of_etcd(etcd: &Etcd, callers: usize, writes: bool, plan: &Plan) -> Seen {
+async fn of_etcd(etcd: &Etcd, callers: usize, writes: bool, plan: &Plan) -> LoadStats {
     let connections: Arc<[_]> = (0..callers).map(|caller| etcd.caller(caller)).collect();
     load::run(callers, plan.seconds, move |caller| {
         let connection = connections[caller].clone();
@@ -139,15 +147,15 @@ async fn of_etcd(etcd: &Etcd, callers: usize, writes: bool, plan: &Plan) -> Seen
     .await
 }
 
-fn say_load(
+fn print_load(
     figures: &Figures,
     figure: &str,
     system: &str,
     callers: usize,
-    seen: &mut Seen,
+    seen: &mut LoadStats,
     plan: &Plan,
 ) -> Result<(), Box<dyn Error>> {
-    figures.say(
+    figures.print(
         figure,
         [
             ("system", system.into()),
@@ -184,9 +192,9 @@ pub async fn kill_leaders(
                 while !over.load(Ordering::Relaxed) {
                     let sent = Instant::now();
                     let voter = worker % VOTERS;
-                    let entered = jobs::enter(&clients, voter, worker).await;
-                    if entered.is_err() {
-                        tokio::time::sleep(ASIDE).await;
+                    let submitted = jobs::submit_one(&clients, voter, worker).await;
+                    if submitted.is_err() {
+                        tokio::time::sleep(RETRY_DELAY).await;
                         continue;
                     }
                     // A full or closed channel is harmless, because other workers report too.
@@ -218,7 +226,7 @@ pub async fn kill_leaders(
         worker.await?;
     }
     times.sort_unstable();
-    figures.say(
+    figures.print(
         "leader kill to first commit",
         [
             ("p50_ms", number(quantile(&times, 0.5))),
@@ -248,12 +256,12 @@ pub async fn restart(
         }
         let leader = group.leader().await?;
         let elected = began.elapsed();
-        let read = group.clients.ask(0, leader, &Ask::Read(key(0))).await?;
+        let read = group.clients.ask(0, leader, &Request::Read(key(0))).await?;
         let ready = began.elapsed();
-        if !matches!(read, Answer::Value(_)) {
+        if !matches!(read, Response::Value(_)) {
             return Err(format!("the read gave {read:?}").into());
         }
-        figures.say(
+        figures.print(
             "restart of all voters",
             [
                 ("jobs", jobs.into()),
@@ -263,7 +271,7 @@ pub async fn restart(
             ],
         )?;
     }
-    say_size(figures, group, "size with jobs").await
+    print_size(figures, group, "size with jobs").await
 }
 
 /// Writes many commands, then reports disk and memory usage.
@@ -281,7 +289,7 @@ pub async fn disk(plan: &Plan, figures: &Figures, group: &Group) -> Result<(), B
                     .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
                     .is_ok()
                 {
-                    if let Err(error) = clients.order(caller, leader, write(caller)).await {
+                    if let Err(error) = clients.propose(caller, leader, write(caller)).await {
                         (failures, last_failure) = (failures + 1, Some(error));
                     }
                 }
@@ -294,7 +302,7 @@ pub async fn disk(plan: &Plan, figures: &Figures, group: &Group) -> Result<(), B
         let (more, last) = filler.await?;
         (failures, last_failure) = (failures + more, last.or(last_failure));
     }
-    figures.say(
+    figures.print(
         "many commands",
         [
             ("commands", (plan.commands - failures).into()),
@@ -304,20 +312,20 @@ pub async fn disk(plan: &Plan, figures: &Figures, group: &Group) -> Result<(), B
         ],
     )?;
     group.settled().await?;
-    say_size(figures, group, "size after many commands").await
+    print_size(figures, group, "size after many commands").await
 }
 
-async fn say_size(figures: &Figures, group: &Group, figure: &str) -> Result<(), Box<dyn Error>> {
+async fn print_size(figures: &Figures, group: &Group, figure: &str) -> Result<(), Box<dyn Error>> {
     let leader = group.leader().await?;
     let status = group.clients.status(leader).await.ok_or("no status")?;
     let kept = status.last_log.unwrap_or_default().0 - status.purged.unwrap_or_default().0;
     for (number_of, process) in group.processes().into_iter().enumerate() {
         let (now, most) = process::memory(process);
-        let (state, log) = match group.clients.ask(0, number_of, &Ask::Held).await? {
-            Answer::Held(state, log) => (state, log),
+        let (state, log) = match group.clients.ask(0, number_of, &Request::Held).await? {
+            Response::Held(state, log) => (state, log),
             other => return Err(format!("{other:?}").into()),
         };
-        figures.say(
+        figures.print(
             figure,
             [
                 ("voter", number_of.into()),

@@ -28,7 +28,7 @@ const READ_MAX: Duration = Duration::from_secs(1);
 
 /// A request to a voter.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Ask {
+pub enum Request {
     Propose(Command),
     /// A linearizable read of a setting.
     Read(String),
@@ -41,7 +41,7 @@ pub enum Ask {
 
 /// A voter's response.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Answer {
+pub enum Response {
     Applied(LogIndex, Reply),
     Value(Option<String>),
     Status(Box<RaftStatus>),
@@ -135,12 +135,12 @@ fn credential(identity: &Identity) -> Result<NodeCredential, Box<dyn Error>> {
 
 /// Waits until stdin closes. Uses a plain thread, because tokio's stdin would keep the process from exiting.
 async fn stdin_closed() {
-    let (closed, told) = tokio::sync::oneshot::channel();
+    let (closed, on_close) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         while let Ok(1..) = std::io::stdin().lock().read(&mut [0; 64]) {}
         closed.send(()).ok();
     });
-    told.await.ok();
+    on_close.await.ok();
 }
 
 struct Serve(RaftNode, Arc<dyn LogEngine>);
@@ -167,39 +167,39 @@ impl Handler for Serve {
 }
 
 impl Serve {
-    async fn answer(&self, ask: Ask) -> Answer {
+    async fn answer(&self, ask: Request) -> Response {
         match ask {
-            Ask::Propose(command) => match self.0.propose(command, PROPOSE_MAX).await {
-                Ok((index, reply)) => Answer::Applied(index, reply),
-                Err(ProposeError::NotLeader { .. }) => Answer::NotHere,
-                Err(error) => Answer::Failed(error.to_string()),
+            Request::Propose(command) => match self.0.propose(command, PROPOSE_MAX).await {
+                Ok((index, reply)) => Response::Applied(index, reply),
+                Err(ProposeError::NotLeader { .. }) => Response::NotHere,
+                Err(error) => Response::Failed(error.to_string()),
             },
-            Ask::Read(key) => match self.0.linearizable(READ_MAX).await {
-                Ok(_) => Answer::Value(
+            Request::Read(key) => match self.0.linearizable(READ_MAX).await {
+                Ok(_) => Response::Value(
                     self.0
                         .read(|_, state| state.setting(&key).map(|setting| setting.value.clone())),
                 ),
-                Err(ReadError::NoLeader) => Answer::NotHere,
-                Err(error) => Answer::Failed(error.to_string()),
+                Err(ReadError::NoLeader) => Response::NotHere,
+                Err(error) => Response::Failed(error.to_string()),
             },
-            Ask::Status => Answer::Status(Box::new(self.0.status())),
-            Ask::Held => match self.1.read(0, u64::MAX, usize::MAX) {
+            Request::Status => Response::Status(Box::new(self.0.status())),
+            Request::Held => match self.1.read(0, u64::MAX, usize::MAX) {
                 Ok(entries) => {
                     let log: usize = entries.iter().map(|(_, bytes)| bytes.len()).sum();
                     let state = self.0.read(|_, state| state.snapshot().len());
-                    Answer::Held(state as u64, log as u64)
+                    Response::Held(state as u64, log as u64)
                 }
-                Err(error) => Answer::Failed(error.to_string()),
+                Err(error) => Response::Failed(error.to_string()),
             },
-            Ask::Payloads(beginning) => self.0.read(|index, state| {
+            Request::Payloads(prefix) => self.0.read(|index, state| {
                 let all = JobFilter {
                     limit: usize::MAX,
                     ..JobFilter::default()
                 };
                 let jobs = state.jobs(&all).into_iter();
                 let payloads = jobs.map(|job| &job.spec.payload);
-                let wanted = payloads.filter(|payload| payload.starts_with(&beginning));
-                Answer::Payloads(index, state.hash(), wanted.cloned().collect())
+                let wanted = payloads.filter(|payload| payload.starts_with(&prefix));
+                Response::Payloads(index, state.hash(), wanted.cloned().collect())
             }),
         }
     }

@@ -16,14 +16,14 @@ use tokio::sync::Barrier;
 use tokio::time::timeout;
 
 use crate::append_ordering::Append;
+use crate::client::{Envelope, Request, Response};
 use crate::disk::Disk;
 use crate::epoch::Epoch;
-use crate::lives::{LifeRecord, Lives};
-use crate::network::{Answer, Wires};
+use crate::lives::{LifeRecord, RunTracker};
+use crate::network::{Answer, Network};
 use crate::tests::cluster::{SOON, address};
 use crate::tests::malformed_requests::{answer, append, id, member, message};
 use crate::types::{Address, TypeConfig, Vote};
-use crate::wire::{Envelope, Request, Response};
 
 fn is_success(reply: &Result<Bytes, Refused>) -> bool {
     let response = reply.as_ref().map(|bytes| decode(bytes).unwrap());
@@ -35,7 +35,7 @@ fn is_success(reply: &Result<Bytes, Refused>) -> bool {
 
 /// An append that overtakes its predecessor waits for it instead of being rejected.
 #[tokio::test]
-async fn who_overtakes_waits() {
+async fn early_append_waits_for_its_predecessor() {
     let node = member().await;
     let send = async |request| answer(&node, NodeId(1), message(4, request)).await;
     let (third, second, first) = tokio::join!(
@@ -48,7 +48,7 @@ async fn who_overtakes_waits() {
 
 /// An append whose predecessor never arrives is rejected and does not block the leader's retry.
 #[tokio::test]
-async fn who_goes_on_from_nothing_is_refused() {
+async fn append_without_predecessor_is_rejected() {
     let node = member().await;
     let send = async |request| answer(&node, NodeId(1), message(4, request)).await;
     let early = send(Request::AppendNext(append(9..11))).await;
@@ -85,30 +85,37 @@ impl Handler for InPairs {
 }
 
 /// Pipelines two appends and returns the results that the leader sees if the second gets the response `second`.
-async fn hear(second: AppendEntriesResponse<TypeConfig>) -> Vec<Answer> {
-    hear_of([append(7..9), append(9..11)], second).await
+async fn leader_results(second: AppendEntriesResponse<TypeConfig>) -> Vec<Answer> {
+    leader_results_for([append(7..9), append(9..11)], second).await
 }
 
-async fn hear_of(appends: [Append; 2], second: AppendEntriesResponse<TypeConfig>) -> Vec<Answer> {
+async fn leader_results_for(
+    appends: [Append; 2],
+    second: AppendEntriesResponse<TypeConfig>,
+) -> Vec<Answer> {
     let network = MemoryNetwork::new(Seed(1));
     let follower = network.link(NodeId(4), address(4));
     let both = Barrier::new(2);
     follower.serve(Arc::new(InPairs { both, second }));
     let leader = network.link(NodeId(1), address(1));
-    let lives = Arc::new(Lives::new(NodeId(1), LifeRecord::default()));
+    let lives = Arc::new(RunTracker::new(NodeId(1), LifeRecord::default()));
     lives.enter();
-    let mut wires = Wires::new(leader, Disk::Threads, Epoch::default(), SOON, lives);
-    let mut wire = wires.new_client(4, &Address(address(4).to_string())).await;
+    let mut factory = Network::new(leader, Disk::Threads, Epoch::default(), SOON, lives);
+    let mut client = factory
+        .new_client(4, &Address(address(4).to_string()))
+        .await;
     let appends = stream::iter(appends);
     let option = RPCOption::new(Duration::from_secs(1));
-    let answers = wire.stream_append(appends, option).await.unwrap();
+    let answers = client.stream_append(appends, option).await.unwrap();
     timeout(SOON, answers.collect()).await.expect("answers")
 }
 
 /// A leader sends the next append before the previous ack arrives, and sees the acks in order.
 #[tokio::test]
 async fn the_next_append_does_not_wait_for_an_answer() {
-    let answers = hear(AppendEntriesResponse::Success).await.into_iter();
+    let answers = leader_results(AppendEntriesResponse::Success)
+        .await
+        .into_iter();
     let matching: Vec<_> = answers.map(|a| a.unwrap().unwrap()).collect();
     assert_eq!(matching, [Some(id(8)), Some(id(10))]);
 }
@@ -116,8 +123,8 @@ async fn the_next_append_does_not_wait_for_an_answer() {
 /// A follower that rejects an early append and then accepts its predecessor has lost no data. The leader must retry
 /// instead of reporting a log reversion, on which openraft panics with debug assertions.
 #[tokio::test]
-async fn who_came_too_early_is_sent_again() {
-    let answers = hear(AppendEntriesResponse::Conflict).await;
+async fn early_append_is_retried() {
+    let answers = leader_results(AppendEntriesResponse::Conflict).await;
     assert!(matches!(&answers[0], Ok(Ok(matching)) if *matching == Some(id(8))));
     assert!(matches!(&answers[1..], [Err(RPCError::Network(_))]));
 }
@@ -125,11 +132,11 @@ async fn who_came_too_early_is_sent_again() {
 /// An empty append ends at the same entry as its predecessor, so openraft would count the predecessor's ack for both. A
 /// paused leader could then serve a stale read. An append must not count as acknowledged before its own response.
 #[tokio::test]
-async fn no_answer_speaks_for_a_later_append() {
+async fn ack_does_not_count_for_a_later_empty_append() {
     let both = || [append(7..9), append(9..9)];
-    let answers = hear_of(both(), AppendEntriesResponse::Success).await;
+    let answers = leader_results_for(both(), AppendEntriesResponse::Success).await;
     assert!(matches!(&answers[..], [Ok(Ok(matching))] if *matching == Some(id(8))));
     let newer = Vote::new(2, 2);
-    let answers = hear_of(both(), AppendEntriesResponse::HigherVote(newer)).await;
+    let answers = leader_results_for(both(), AppendEntriesResponse::HigherVote(newer)).await;
     assert!(matches!(&answers[..], [Ok(Err(_))]), "{answers:?}");
 }

@@ -224,7 +224,7 @@ fn a_lost_voter_is_replaced() {
 
 /// A standby node that is alive in the mesh but unreachable from the leader does not block the next one.
 #[test]
-fn who_cannot_follow_is_passed_over() {
+fn unreachable_standby_is_skipped() {
     let mut world = World::new(3, 2);
     world.gone = vec![3];
     world.step(&POLICY);
@@ -240,7 +240,7 @@ fn who_cannot_follow_is_passed_over() {
 /// A voter is lost only if the leader and the mesh agree. The timer restarts when the voter responds or the term
 /// changes.
 #[test]
-fn two_witnesses_and_a_steady_while_are_needed() {
+fn replacement_needs_mesh_and_leader_to_agree() {
     let mut world = World::new(3, 1);
     world.gone = vec![3];
     world.step(&POLICY);
@@ -290,7 +290,7 @@ fn one_change_at_a_time() {
 /// Without a standby node, a group of three keeps reporting its lost voter, and a group of five removes it after three
 /// days.
 #[test]
-fn without_a_replacement_the_dead_stay_long() {
+fn lost_voter_without_standby_is_removed_late_or_never() {
     let mut three = World::new(3, 0);
     three.gone = vec![3];
     three.step(&POLICY);
@@ -331,7 +331,7 @@ fn a_group_grows_by_two() {
 
 /// A standby learner that is gone is removed so that the log can be purged. Surplus voters stay while they are healthy.
 #[test]
-fn surplus_goes_only_when_it_is_dead() {
+fn surplus_members_are_removed_only_when_gone() {
     let mut world = World::new(4, 1);
     world.learners = vec![5];
     assert_eq!(world.step(&POLICY), AutopilotStep::Rest);
@@ -345,7 +345,7 @@ fn surplus_goes_only_when_it_is_dead() {
 /// With random groups, failures and arrivals, no order removes a live voter or the leader, or loses the quorum. In the
 /// end no standby node is idle while a lost voter remains.
 #[test]
-fn whatever_happens_a_quorum_stays() {
+fn random_failures_never_cost_the_quorum() {
     for seed in 0..2_000 {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut world = World::new(rng.random_range(1..=7), rng.random_range(0..=4));

@@ -19,13 +19,13 @@ const HEAL: usize = 120;
 type FirstEntry = (u64, u32);
 
 #[derive(Default)]
-struct Machine {
+struct Node {
     up: bool,
-    life: u32,
+    generation: u32,
     /// The first entry, and true if it is synced.
     log: Option<(FirstEntry, bool)>,
     /// The latest fact from each other node, with the step at which it arrived.
-    told: BTreeMap<u64, (SeedFact, usize)>,
+    received: BTreeMap<u64, (SeedFact, usize)>,
     /// True once the node has joined and stopped querying the others.
     follows: bool,
     /// The step counter that selects the node's next action.
@@ -33,7 +33,7 @@ struct Machine {
 }
 
 struct World {
-    machines: BTreeMap<u64, Machine>,
+    nodes: BTreeMap<u64, Node>,
     now: usize,
     /// First entries that reached a disk.
     written: BTreeSet<FirstEntry>,
@@ -42,39 +42,39 @@ struct World {
 impl World {
     fn new() -> Self {
         Self {
-            machines: (1..=3).map(|i| (i, Machine::default())).collect(),
+            nodes: (1..=3).map(|i| (i, Node::default())).collect(),
             now: 0,
             written: BTreeSet::new(),
         }
     }
 
-    fn machine(&mut self, i: u64) -> &mut Machine {
-        self.machines.get_mut(&i).unwrap()
+    fn node(&mut self, i: u64) -> &mut Node {
+        self.nodes.get_mut(&i).unwrap()
     }
 
     fn start(&mut self, i: u64) {
-        let machine = self.machine(i);
-        if !machine.up {
-            machine.up = true;
-            machine.life += 1;
+        let node = self.node(i);
+        if !node.up {
+            node.up = true;
+            node.generation += 1;
         }
     }
 
     /// Simulates a power cut, which loses received facts and an unsynced entry.
     fn kill(&mut self, i: u64) {
-        let machine = self.machine(i);
-        machine.up = false;
-        machine.told.clear();
-        machine.follows = false;
-        machine.next = 0;
-        machine.log = machine.log.filter(|(_, synced)| *synced);
+        let node = self.node(i);
+        node.up = false;
+        node.received.clear();
+        node.follows = false;
+        node.next = 0;
+        node.log = node.log.filter(|(_, synced)| *synced);
     }
 
     fn fact(&self, i: u64) -> SeedFact {
-        let machine = &self.machines[&i];
-        let has_data = machine.log.is_some();
-        let told = machine
-            .told
+        let node = &self.nodes[&i];
+        let has_data = node.log.is_some();
+        let received = node
+            .received
             .iter()
             .filter(|(_, (_, at))| self.now - at < FRESH);
         let everybody = BTreeSet::from([1, 2, 3].map(NodeId));
@@ -86,13 +86,16 @@ impl World {
             cluster: None,
             voters: if has_data { everybody } else { BTreeSet::new() },
             has_data,
-            heard: told.map(|(j, _)| NodeId(*j)).chain([NodeId(i)]).collect(),
+            heard: received
+                .map(|(j, _)| NodeId(*j))
+                .chain([NodeId(i)])
+                .collect(),
         }
     }
 
     fn decide(&self, i: u64) -> BootstrapDecision {
-        let told = self.machines[&i].told.values();
-        let fresh = told.filter(|(_, at)| self.now - at < FRESH);
+        let received = self.nodes[&i].received.values();
+        let fresh = received.filter(|(_, at)| self.now - at < FRESH);
         let others: Vec<SeedFact> = fresh.map(|(fact, _)| fact.clone()).collect();
         decide_bootstrap(&self.fact(i), &others)
     }
@@ -100,37 +103,37 @@ impl World {
     /// Lets node `i` take one action: query a peer, decide, sync its first entry or replicate it to a peer.
     fn step(&mut self, i: u64) {
         self.now += 1;
-        if !self.machines[&i].up {
+        if !self.nodes[&i].up {
             return;
         }
         let (one, other) = (1 + i % 3, 1 + (i + 1) % 3);
-        let peer = if self.machines[&i].next.is_multiple_of(2) {
+        let peer = if self.nodes[&i].next.is_multiple_of(2) {
             one
         } else {
             other
         };
-        self.machine(i).next += 1;
-        match (self.machines[&i].log, self.machines[&i].next % 3) {
+        self.node(i).next += 1;
+        match (self.nodes[&i].log, self.nodes[&i].next % 3) {
             (Some((entry, false)), _) => {
-                self.machine(i).log = Some((entry, true));
+                self.node(i).log = Some((entry, true));
                 self.written.insert(entry);
             }
-            (Some((entry, true)), 0) if self.machines[&peer].up => {
-                self.machine(peer).log.get_or_insert((entry, true));
+            (Some((entry, true)), 0) if self.nodes[&peer].up => {
+                self.node(peer).log.get_or_insert((entry, true));
             }
             (_, 1) => match self.decide(i) {
                 BootstrapDecision::Initialise(voters) => {
                     assert_eq!(voters.len(), 3);
-                    let life = self.machines[&i].life;
-                    self.machine(i).log = Some(((i, life), false));
+                    let generation = self.nodes[&i].generation;
+                    self.node(i).log = Some(((i, generation), false));
                 }
-                BootstrapDecision::Join => self.machine(i).follows = true,
+                BootstrapDecision::Join => self.node(i).follows = true,
                 BootstrapDecision::Wait(_) => {}
                 BootstrapDecision::Error(reason) => panic!("{reason}"),
             },
-            _ if self.machines[&peer].up && !self.machines[&i].follows => {
+            _ if self.nodes[&peer].up && !self.nodes[&i].follows => {
                 let (fact, now) = (self.fact(peer), self.now);
-                self.machine(i).told.insert(peer, (fact, now));
+                self.node(i).received.insert(peer, (fact, now));
             }
             _ => {}
         }
@@ -139,8 +142,8 @@ impl World {
     /// Asserts that exactly one first entry was ever synced and that every node has it.
     fn assert_one_cluster(&self, what: &str) {
         assert_eq!(self.written.len(), 1, "{what}: {:?}", self.written);
-        for (i, machine) in &self.machines {
-            let entry = machine.log.map(|(entry, _)| entry);
+        for (i, node) in &self.nodes {
+            let entry = node.log.map(|(entry, _)| entry);
             assert_eq!(entry.as_ref(), self.written.first(), "{what}: node {i}");
             assert_eq!(self.decide(*i), BootstrapDecision::Join, "{what}: node {i}");
         }
@@ -160,7 +163,7 @@ fn orders() -> [[u64; 3]; 6] {
 
 /// Exactly one cluster forms, no matter which nodes are killed, when and for how long.
 #[test]
-fn killed_at_every_step_there_is_one_cluster() {
+fn crash_at_any_step_yields_one_cluster() {
     for order in orders() {
         for gap in [1, 4, 9] {
             for victims in [&[1][..], &[2], &[3], &[1, 2], &[1, 2, 3]] {

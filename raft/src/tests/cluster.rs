@@ -278,7 +278,7 @@ async fn a_lost_leader_is_replaced() {
 
 /// If the leader's port is closed, failover does not wait for the election timeout, which is a minute here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_seen_to_be_gone_is_replaced_at_once() {
+async fn closed_leader_port_triggers_fast_failover() {
     let mut group = Group::of(
         3,
         RaftTimings {
@@ -557,7 +557,7 @@ impl LogEngine for BadDisk {
 
 /// A disk error stops Raft on the node, and the node reports the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_error_is_a_death_that_is_told() {
+async fn disk_error_stops_the_node_with_a_reason() {
     let mut group = Group::empty(0, RaftTimings::default()).await;
     let disk = Arc::new(BadDisk::default());
     let store = RaftStore {
@@ -584,7 +584,7 @@ async fn a_disk_error_is_a_death_that_is_told() {
 
 /// Misaddressed, impersonated and malformed requests are rejected with a reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strange_requests_are_refused() {
+async fn invalid_requests_are_rejected() {
     use crate::types::Vote;
     use crate::wire::{Envelope, Request};
     let group = Group::of(1, RaftTimings::default()).await;

@@ -43,7 +43,7 @@ async fn a_directory_from_a_backup_does_not_vote() {
 
 /// Restarting all voters together, or one voter repeatedly, never makes a voter look like its own copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voters_that_start_again_are_themselves() {
+async fn restarted_voter_is_not_taken_for_a_copy() {
     let mut group = Group::of(3, RaftTimings::default()).await;
     for _ in 0..2 {
         for i in 1..=3 {
@@ -90,7 +90,7 @@ impl Handler for Older {
 
 /// Requests to an older build are resent without the run header.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_build_follows() {
+async fn build_without_run_headers_still_replicates() {
     let group = Group::empty(3, RaftTimings::default()).await;
     let older = group.network.link(NodeId(3), address(3));
     older.serve(Arc::new(Older(group.node(3).clone())));

@@ -8,72 +8,72 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, LogId, StorageError};
 use riftmesh_storage::{LogEngine, SegmentLog, SledLog};
 
-use crate::applier::Machine;
+use crate::applier::Applier;
 use crate::disk::Disk;
 use crate::log_store::LogStore;
 use crate::settings::RaftStore;
 use crate::types::{Entry, Payload, TypeConfig, Vote};
 
-fn stores(store: RaftStore) -> (LogStore, Machine) {
+fn stores(store: RaftStore) -> (LogStore, Applier) {
     (
         LogStore::open(store.log, store.disk.clone()).unwrap(),
-        Machine::open(store.snapshots, store.disk).unwrap(),
+        Applier::open(store.snapshots, store.disk).unwrap(),
     )
 }
 
 struct InMemory;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<TypeConfig>> {
-        let (log, machine) = stores(RaftStore::in_memory());
-        Ok(((), log, machine))
+impl StoreBuilder<TypeConfig, LogStore, Applier> for InMemory {
+    async fn build(&self) -> Result<((), LogStore, Applier), StorageError<TypeConfig>> {
+        let (log, applier) = stores(RaftStore::in_memory());
+        Ok(((), log, applier))
     }
 }
 
 struct OnDisk;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, tempfile::TempDir> for OnDisk {
+impl StoreBuilder<TypeConfig, LogStore, Applier, tempfile::TempDir> for OnDisk {
     async fn build(
         &self,
-    ) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError<TypeConfig>> {
+    ) -> Result<(tempfile::TempDir, LogStore, Applier), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let (log, machine) = stores(RaftStore::on_disk(dir.path(), None).unwrap());
-        Ok((dir, log, machine))
+        let (log, applier) = stores(RaftStore::on_disk(dir.path(), None).unwrap());
+        Ok((dir, log, applier))
     }
 }
 
 struct InSegments;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, tempfile::TempDir> for InSegments {
+impl StoreBuilder<TypeConfig, LogStore, Applier, tempfile::TempDir> for InSegments {
     async fn build(
         &self,
-    ) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError<TypeConfig>> {
+    ) -> Result<(tempfile::TempDir, LogStore, Applier), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let store = RaftStore {
             log: Arc::new(SegmentLog::open(&dir.path().join("log")).unwrap()),
             ..RaftStore::in_memory()
         };
-        let (log, machine) = stores(store);
-        Ok((dir, log, machine))
+        let (log, applier) = stores(store);
+        Ok((dir, log, applier))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openraft_accepts_the_store_in_memory() {
-    Suite::<TypeConfig, LogStore, Machine, InMemory, ()>::test_all(InMemory)
+    Suite::<TypeConfig, LogStore, Applier, InMemory, ()>::test_all(InMemory)
         .await
         .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openraft_accepts_the_store_on_disk() {
-    type OnDiskSuite = Suite<TypeConfig, LogStore, Machine, OnDisk, tempfile::TempDir>;
+    type OnDiskSuite = Suite<TypeConfig, LogStore, Applier, OnDisk, tempfile::TempDir>;
     OnDiskSuite::test_all(OnDisk).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openraft_accepts_the_store_in_segments() {
-    type InSegmentsSuite = Suite<TypeConfig, LogStore, Machine, InSegments, tempfile::TempDir>;
+    type InSegmentsSuite = Suite<TypeConfig, LogStore, Applier, InSegments, tempfile::TempDir>;
     InSegmentsSuite::test_all(InSegments).await.unwrap();
 }
 

@@ -9,7 +9,7 @@ use crate::settings::{RaftStore, RaftTimings};
 use crate::tests::cluster::{Group, SOON, submit};
 
 /// Rolls a log back to an earlier head without its voter knowing.
-fn take_back(store: &RaftStore, to: LogHead) {
+fn roll_back(store: &RaftStore, to: LogHead) {
     let (_, last) = to.entries.expect("entries");
     let committed = to.committed.expect("a commit mark");
     let ops = [LogOp::TruncateFrom(last + 1), LogOp::Committed(committed)];
@@ -19,7 +19,7 @@ fn take_back(store: &RaftStore, to: LogHead) {
 /// A voter that restarts without entries it acknowledged stops and cannot start again. The leader stays in its term,
 /// even with debug assertions enabled, and the cluster keeps serving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_forgets_does_not_vote_again() {
+async fn voter_that_lost_acked_entries_stops_permanently() {
     // Only the leader that received the ack can detect the loss, so it must stay leader even on a busy machine.
     let timings = RaftTimings {
         election_min: Millis::from_secs(5),
@@ -40,7 +40,7 @@ async fn who_forgets_does_not_vote_again() {
     group.all_agree_at(index).await;
     let term = group.node(leader).status().term;
     group.crash(victim).await;
-    take_back(&group.store(victim), before);
+    roll_back(&group.store(victim), before);
     group.start(victim).await;
 
     let reason = timeout(SOON, group.node(victim).death()).await;

@@ -49,9 +49,9 @@ const KINDS: [&str; 10] = [
 ];
 
 /// A seeded random number generator.
-struct Draw(blake3::OutputReader);
+struct TestRng(blake3::OutputReader);
 
-impl Draw {
+impl TestRng {
     fn of(seed: Seed) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&seed.0.to_le_bytes());
@@ -214,16 +214,16 @@ pub(crate) async fn answer(
 /// A follower receives 10,000 corrupted copies of each request from a node other than the sender they name. It rejects
 /// them all, and the group keeps all acknowledged data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_gets_nothing_but_refusals() {
+async fn corrupt_requests_from_a_non_member_are_rejected() {
     let group = Group::of(3, RaftTimings::patient()).await;
     group.propose(submit(3, 10)).await;
     let victim = group.followers(group.leader().await)[0];
     let node = group.node(victim);
     for (number, kind) in (0..).zip(KINDS.into_iter().chain([IN_STREAM])) {
         let message = message(victim, request(kind));
-        let mut draw = Draw::of(Seed(1).derive("stranger", number));
+        let mut rng = TestRng::of(Seed(1).derive("stranger", number));
         for n in 0..MESSAGES {
-            let bytes = draw.mutate(&message);
+            let bytes = rng.mutate(&message);
             let reply = answer(node, STRANGER, bytes.clone()).await;
             // Any peer allowed on the Raft lane may request a read index.
             assert!(
@@ -258,14 +258,14 @@ pub(crate) async fn member() -> RaftNode {
 /// Corrupted requests from the sender they name, as a faulty voter might send, are served, rejected or stop the node
 /// with a reason. The handler never panics and never hangs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_voter_stops_a_node_at_most() {
+async fn corrupt_requests_from_a_voter_never_panic_or_hang() {
     for (number, kind) in (0..).zip(KINDS) {
         let message = message(4, request(kind));
-        let mut draw = Draw::of(Seed(1).derive("broken", number));
+        let mut rng = TestRng::of(Seed(1).derive("broken", number));
         let mut node = member().await;
         let (mut answered, mut refused, mut stops) = (0, 0, 0);
         for _ in 0..MESSAGES {
-            let bytes = draw.mutate(&message);
+            let bytes = rng.mutate(&message);
             match answer(&node, NodeId(1), bytes).await {
                 Ok(_) => answered += 1,
                 Err(Refused(reason)) if reason.starts_with("consensus has died") => {

@@ -55,12 +55,12 @@ fn remove(i: u64) -> MemberOrder {
 }
 
 /// Repeats `order` on the current leader until it is done. Returns the reasons given for waiting.
-async fn carried_out(group: &Group, order: MemberOrder) -> Vec<String> {
-    carried_out_by(group, &[1, 2, 3, 4], order).await
+async fn run_order(group: &Group, order: MemberOrder) -> Vec<String> {
+    run_order_among(group, &[1, 2, 3, 4], order).await
 }
 
-/// Like [`carried_out`], but looks for the leader only among `ids`.
-async fn carried_out_by(group: &Group, ids: &[u64], order: MemberOrder) -> Vec<String> {
+/// Like [`run_order`], but looks for the leader only among `ids`.
+async fn run_order_among(group: &Group, ids: &[u64], order: MemberOrder) -> Vec<String> {
     let deadline = Instant::now() + SOON;
     let mut waits = Vec::new();
     loop {
@@ -92,7 +92,7 @@ async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
         group.propose(submit(3, 10)).await;
     }
     let began = Instant::now();
-    let waits = carried_out(&group, add_voter(4)).await;
+    let waits = run_order(&group, add_voter(4)).await;
     assert!(
         waits.iter().any(|wait| wait.contains("steady for")),
         "{waits:?}"
@@ -104,16 +104,13 @@ async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
     );
     let leader = group.leader().await;
     assert_eq!(voters_of(&group, leader), [1, 2, 3, 4]);
-    assert_eq!(
-        carried_out(&group, add_voter(4)).await,
-        Vec::<String>::new()
-    );
+    assert_eq!(run_order(&group, add_voter(4)).await, Vec::<String>::new());
 
-    carried_out(&group, remove(leader)).await;
+    run_order(&group, remove(leader)).await;
     let next = group.leader_among(&group.followers(leader)).await;
     assert!(!voters_of(&group, next).contains(&leader));
     assert!(!group.node(next).status().joint);
-    carried_out(&group, remove(leader)).await;
+    run_order(&group, remove(leader)).await;
     let (index, _) = group.node(next).propose(submit(1, 1), SOON).await.unwrap();
     group.crash(leader).await;
     group.all_agree_at(index).await;
@@ -127,7 +124,7 @@ async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
 
 /// An order based on an outdated membership has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_order_for_members_of_yesterday_is_refused() {
+async fn order_with_stale_membership_index_is_rejected() {
     let group = three_of_four().await;
     let leader = group.node(group.leader().await);
     let seen = leader.status().members_index;
@@ -158,12 +155,12 @@ async fn an_order_for_members_of_yesterday_is_refused() {
 /// An isolated leader does not know that it was removed. If ordered to add itself as a voter, it must not report
 /// success from its stale membership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deposed_leader_does_not_say_that_all_is_as_ordered() {
+async fn deposed_leader_does_not_report_an_order_done() {
     let group = three_of_four().await;
     let old = group.leader().await;
     group.isolate(old);
     let others: Vec<u64> = (1..=3).filter(|i| *i != old).collect();
-    carried_out_by(&group, &others, remove(old)).await;
+    run_order_among(&group, &others, remove(old)).await;
     assert!(voters_of(&group, old).contains(&old), "it has not heard");
     let said = group.node(old).change_members(add_voter(old), None, SOON);
     let said = said.await;
@@ -208,7 +205,7 @@ async fn a_new_leader_finishes_a_joint_change() {
 /// Two of three voters are lost and the third is force-recovered. It continues alone with all its data, rejects the
 /// lost voters when they return, and adds a new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
+async fn forced_recovery_fences_off_the_lost_voters() {
     let mut group = three_of_four().await;
     let (index, _) = group.propose(submit(5, 10)).await;
     until("all three have it", || {
@@ -240,7 +237,7 @@ async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
     }
     let other = until("the lost ones have a leader that knows", || {
         let leads = |i: &u64| group.node(*i).status().role == RaftRole::Leader;
-        let knows = |i: &u64| group.node(*i).is_given_up();
+        let knows = |i: &u64| group.node(*i).is_superseded();
         (2..=3).filter(leads).find(knows)
     })
     .await;
@@ -261,7 +258,7 @@ async fn a_lost_quorum_is_given_up_and_the_lost_ones_are_refused() {
     })
     .await;
 
-    carried_out_by(&group, &[1], add_voter(4)).await;
+    run_order_among(&group, &[1], add_voter(4)).await;
     assert_eq!(voters_of(&group, 1), [1, 4]);
     assert!(*group.node(4).applied().borrow() >= index);
     assert_eq!(group.node(4).status().epoch, after.epoch);
@@ -356,7 +353,7 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
     .await;
     group.set_store(4, RaftStore::in_memory());
     group.start(4).await;
-    carried_out_by(&group, &[5], add_voter(4)).await;
+    run_order_among(&group, &[5], add_voter(4)).await;
     assert_eq!(voters_of(&group, 5), [4, 5]);
 }
 

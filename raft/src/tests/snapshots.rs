@@ -26,7 +26,7 @@ use crate::wire::{Request, Response, read_request};
 const BREAK_AT: u64 = 3 * PART_BYTES as u64;
 
 /// A node whose link breaks once, on receiving the snapshot part at [`BREAK_AT`].
-struct Fragile {
+struct FlakyFollower {
     node: RaftNode,
     network: MemoryNetwork,
     broke: AtomicBool,
@@ -34,7 +34,7 @@ struct Fragile {
     parts: Mutex<Vec<(bool, u64)>>,
 }
 
-impl Fragile {
+impl FlakyFollower {
     /// Returns true if this request breaks the link.
     fn breaks(&self, request: &Bytes) -> bool {
         let Ok((_, _, Request::Snapshot(part))) = read_request(request) else {
@@ -56,7 +56,7 @@ impl Fragile {
     }
 }
 
-impl Handler for Fragile {
+impl Handler for FlakyFollower {
     fn call(&self, from: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         if self.breaks(&request) {
             self.network.stop(self.node.node());
@@ -72,7 +72,7 @@ impl Handler for Fragile {
 
 /// The next attempt sends only what is missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_goes_on_where_it_broke_off() {
+async fn interrupted_snapshot_transfer_resumes() {
     // Prevent elections, so that one leader sends the whole snapshot.
     let timings = RaftTimings {
         election_min: Millis::from_secs(60),
@@ -102,19 +102,19 @@ async fn a_snapshot_goes_on_where_it_broke_off() {
     };
     let clock = Arc::new(SystemClock::start());
     let node = RaftNode::open(settings, link.clone(), clock).await.unwrap();
-    let fragile = Arc::new(Fragile {
+    let flaky = Arc::new(FlakyFollower {
         node: node.clone(),
         network: group.network.clone(),
         broke: AtomicBool::new(false),
         parts: Mutex::default(),
     });
-    link.serve(fragile.clone());
+    link.serve(flaky.clone());
     until("the link broke", || {
-        fragile.broke.load(Ordering::Relaxed).then_some(())
+        flaky.broke.load(Ordering::Relaxed).then_some(())
     })
     .await;
     let link = group.network.link(NodeId(away), address(away));
-    link.serve(fragile.clone());
+    link.serve(flaky.clone());
     let mut applied = node.applied();
     let caught_up = applied.wait_for(|applied| *applied >= last);
     tokio::time::timeout(SOON, caught_up)
@@ -122,7 +122,7 @@ async fn a_snapshot_goes_on_where_it_broke_off() {
         .expect("it catches up")
         .unwrap();
 
-    let (before, after) = (fragile.parts(false), fragile.parts(true));
+    let (before, after) = (flaky.parts(false), flaky.parts(true));
     assert_eq!(before.iter().max(), Some(&(BREAK_AT - PART_BYTES as u64)));
     assert!(after.iter().all(|begin| *begin >= BREAK_AT), "{after:?}");
     assert!(after.len() > 1, "the image is longer than that: {after:?}");
@@ -132,7 +132,7 @@ async fn a_snapshot_goes_on_where_it_broke_off() {
 
 /// A late snapshot whose last entry is already in the log must not discard the entries after it.
 #[tokio::test]
-async fn a_snapshot_that_ends_within_the_log_takes_nothing_from_it() {
+async fn late_snapshot_keeps_newer_entries() {
     let node = member().await;
     let send = async |request| {
         let answer = answer(&node, NodeId(1), message(4, request)).await;
@@ -155,12 +155,12 @@ async fn a_snapshot_that_ends_within_the_log_takes_nothing_from_it() {
 
 /// A snapshot slot with an adjustable size limit.
 #[derive(Default)]
-struct Narrow {
+struct LimitedSlot {
     slot: MemorySnapshots,
     max: AtomicUsize,
 }
 
-impl SnapshotSlot for Narrow {
+impl SnapshotSlot for LimitedSlot {
     fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError> {
         self.check_size(image)?;
         self.slot.save(meta, image)
@@ -186,10 +186,10 @@ impl SnapshotSlot for Narrow {
 /// All voters have the same state, so stopping on an oversized snapshot would stop the whole cluster, even after
 /// restarts. The voter keeps its old snapshot and its log instead, and snapshots again once the state fits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_has_outgrown_its_snapshots_ends_no_voter() {
+async fn oversized_snapshot_does_not_stop_the_voter() {
     let mut group = Group::of(1, RaftTimings::default()).await;
     group.crash(1).await;
-    let slot = Arc::new(Narrow::default());
+    let slot = Arc::new(LimitedSlot::default());
     let mut store = group.store(1);
     store.snapshots = slot.clone();
     group.set_store(1, store);
@@ -217,12 +217,12 @@ async fn a_state_that_has_outgrown_its_snapshots_ends_no_voter() {
 
 /// A recovery that cannot succeed must not raise the epoch, because the lost voters could then never rejoin.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovery_without_room_for_the_state_gives_nobody_up() {
+async fn recovery_with_oversized_state_changes_nothing() {
     let mut group = Group::of(1, RaftTimings::default()).await;
     group.propose(submit(1, 10)).await;
     group.crash(1).await;
     let mut store = group.store(1);
-    store.snapshots = Arc::new(Narrow::default());
+    store.snapshots = Arc::new(LimitedSlot::default());
     let before = recovery::holdings(&store).unwrap();
     recovery::recover(&store, NodeId(1), String::new(), 7).unwrap_err();
     assert_eq!(recovery::holdings(&store).unwrap(), before);
