@@ -205,7 +205,9 @@ async fn check(
         // The writers have stopped, so the voters soon reach the same index.
         if seen.iter().any(|(index, ..)| *index != seen[0].0) {
             if Instant::now() > deadline {
-                return Err(format!("the voters do not meet within {CONVERGE_MAX:?}"));
+                return Err(format!(
+                    "the voters did not converge within {CONVERGE_MAX:?}"
+                ));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;

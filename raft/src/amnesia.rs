@@ -76,9 +76,9 @@ impl Loss {
             format!("nothing after entry {last}")
         });
         format!(
-            "the disk of this voter had said that entry {acknowledged} was kept, and holds {last}. A voter that forgets can \
-             undo what others were promised, so it does not vote again. Find out what is wrong with the disk, then start \
-             this node on an empty directory without --bootstrap-expect, and give it the vote of the old one: \
+            "this voter acknowledged entry {acknowledged} as durable, but its disk holds {last}. Lost writes can \
+             undo committed entries, so it does not vote again. Find out what is wrong with the disk, then start \
+             this node on an empty directory without --bootstrap-expect, and replace the old voter with it: \
              `riftmesh raft remove-voter {node}`, `riftmesh raft add-voter NEW`"
         )
     }

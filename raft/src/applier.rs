@@ -343,7 +343,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Frozen {
             Err(error @ StorageError::TooLarge { .. }) => {
                 tracing::error!(
                     %error,
-                    "the cluster's state has outgrown its snapshots, and the log grows until it is smaller: cancel jobs that wait in the queue (`riftmesh queue status`)"
+                    "the state is too large for a snapshot, so the log cannot be purged: cancel queued jobs (`riftmesh queue status`)"
                 );
                 self.applier.last_snapshot(&meta).await
             }

@@ -77,7 +77,7 @@ impl Network {
                 return Ok(response);
             }
         }
-        let reason = format!("{} deals with another life of this node", NodeId(to));
+        let reason = format!("{} accepts a different run of this node", NodeId(to));
         Err(WireError::Unreachable(reason))
     }
 
@@ -124,7 +124,7 @@ impl Network {
         let reason = match other {
             Ok(None) => return Ok(()),
             Ok(Some(_)) => format!("another process with the id of {} answered", NodeId(node)),
-            Err(error) => format!("it cannot be noted who answered: {error}"),
+            Err(error) => format!("could not record the responder's run: {error}"),
         };
         Err(WireError::Unreachable(reason))
     }

@@ -32,7 +32,7 @@ pub enum RecoverError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The store has no entries to recover from.
-    #[error("it holds no entries: there is nothing to begin from")]
+    #[error("it holds no entries: there is nothing to recover")]
     Empty,
     /// The target of a restore already holds data.
     #[error("it holds a log already; restore into an empty directory")]
@@ -67,7 +67,7 @@ pub enum ProposeError {
         retry_after: Millis,
     },
     /// Not applied, because the command exceeds the size limit. Do not retry.
-    #[error("a command of {bytes} bytes is over the bound of {max}")]
+    #[error("a command of {bytes} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The encoded size of the command in bytes.
         bytes: usize,

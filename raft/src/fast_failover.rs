@@ -145,11 +145,11 @@ impl RaftNode {
             return;
         }
         let leader = NodeId(silent.leader);
-        tracing::info!(%leader, "the leader's host says that its process is gone; standing for election");
+        tracing::info!(%leader, "the leader's port is closed; starting an election");
         let request = TransferLeaderRequest::new(silent.vote, self.0.node.0, None);
         match self.0.core.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
-            Ok(Err(reason)) => tracing::debug!(%reason, "no election"),
+            Ok(Err(reason)) => tracing::debug!(%reason, "fast failover did not start an election"),
             Err(fatal) => tracing::debug!(%fatal, "consensus has died"),
         }
     }

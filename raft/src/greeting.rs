@@ -69,7 +69,7 @@ impl RaftNode {
             self.greet_all(others.collect()).await;
         };
         if timeout(STARTUP_GREETINGS_MAX, greetings).await.is_err() {
-            tracing::info!("not every voter has answered yet");
+            tracing::info!("starting before every voter has answered the greeting");
         }
         self.0.network.runs().enter();
     }
@@ -81,7 +81,7 @@ impl RaftNode {
             return false;
         }
         if let Err(error) = self.0.network.runs().turn().await {
-            tracing::warn!(%error, "the turn of this life cannot be written");
+            tracing::warn!(%error, "could not save this run's turn counter");
         }
         self.greet_all(others).await;
         true
@@ -102,7 +102,7 @@ impl RaftNode {
         match greeting.await {
             Ok(response) => matches!(response, Response::Greeted),
             Err(error) => {
-                tracing::debug!(voter = %riftmesh_base::NodeId(voter), %error, "not greeted");
+                tracing::debug!(voter = %riftmesh_base::NodeId(voter), %error, "greeting failed");
                 false
             }
         }
@@ -125,7 +125,7 @@ impl RaftNode {
     async fn stop_as_copy(&self, copied: Copied) {
         let epoch = self.0.epoch.get();
         if let Err(error) = self.0.network.runs().record().note_copied(epoch, copied) {
-            tracing::error!(%error, "this voter would start again on the copied directory");
+            tracing::error!(%error, "could not mark the directory as a copy; a restart will not be blocked");
         }
         let reason = copied.explain(self.0.node);
         self.0.dying.send_replace(Some(reason));

@@ -132,9 +132,9 @@ impl Copied {
             ),
             None => format!(
                 "a data directory was copied, or put back from a backup: voter {node} has run elsewhere, or later, than this directory \
-                 knows. Here, at {here}, it lacks what it promised since, so it does not vote from this directory any more. Start it on the \
+                 knows. Here, at {here}, it lacks its later votes and acknowledged entries, so it does not vote from this directory any more. Start it on the \
                  directory that it used last. If that one is lost, start this node on an empty directory without --bootstrap-expect, and \
-                 give it the vote of the old one: `riftmesh raft remove-voter {node}`, `riftmesh raft add-voter NEW`"
+                 replace the old voter with it: `riftmesh raft remove-voter {node}`, `riftmesh raft add-voter NEW`"
             ),
         }
     }
@@ -392,7 +392,7 @@ impl RunTracker {
         }
         let is_early = !self.has_entered.load(Ordering::Relaxed);
         is_early.then(|| {
-            "this voter has just started and looks whether another process has its id".to_owned()
+            "this voter has just started and is checking for another process with its id".to_owned()
         })
     }
 

@@ -172,9 +172,9 @@ impl Actor {
         if status.members_index > status.committed {
             return;
         }
-        tracing::warn!(members = ?status.members_index, "finishing a change of the members that was left half done");
+        tracing::warn!(members = ?status.members_index, "finishing an incomplete joint membership change");
         if let Err(error) = self.apply(node, membership_write::finish()).await {
-            tracing::warn!(%error, "finishing a change of the members");
+            tracing::warn!(%error, "could not finish the joint membership change");
         }
     }
 
@@ -211,7 +211,7 @@ impl Actor {
             Verdict::Wait(message) => Ok(MemberProgress::Waiting(message)),
             Verdict::HandOver => {
                 let successor = node.transfer_leader(None, HANDOVER_MAX).await?;
-                tracing::info!(%successor, "handed over, to be removed");
+                tracing::info!(%successor, "transferred leadership before being removed");
                 Err(MemberError::NotLeader { hint: node.hint() })
             }
             Verdict::Move(to) => {

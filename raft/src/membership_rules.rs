@@ -177,7 +177,7 @@ pub(crate) fn judge(
 }
 
 fn no_learner(node: NodeId) -> MemberError {
-    MemberError::Refused(format!("{node} is no member; add it as a learner first"))
+    MemberError::Refused(format!("{node} is not a member; add it as a learner first"))
 }
 
 /// Turns a due promotion of `by` into a joint change that also demotes `gone`.
@@ -268,7 +268,9 @@ fn voter_removal(status: &RaftStatus, node: NodeId) -> Result<Verdict, MemberErr
     Ok(Verdict::Change {
         change: membership_write::demote(node),
         then: Then::Wait,
-        message: format!("{node} votes no more, and leaves when it has heard so"),
+        message: format!(
+            "{node} is no longer a voter and is removed once it has received that change"
+        ),
     })
 }
 
@@ -280,7 +282,7 @@ fn learner_removal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
         .contact_age
         .is_some_and(|age| age < LEARNER_REMOVAL_SILENCE_MAX);
     if listens && caught_up(learner) && learner.matched < status.members_index {
-        return Verdict::Wait(format!("{node} has not heard yet that it votes no more"));
+        return Verdict::Wait(format!("{node} has not received its demotion yet"));
     }
     Verdict::Change {
         change: membership_write::remove_learner(node),
@@ -310,7 +312,7 @@ pub(crate) fn transfer_target(
         MemberError::Refused(match wanted {
             Some(node) => {
                 format!(
-                    "{node} is no other voter that answers and is within {TRANSFER_LAG_MAX} entries of the leader"
+                    "{node} is not a responsive voting follower within {TRANSFER_LAG_MAX} entries of the leader"
                 )
             }
             None => format!(

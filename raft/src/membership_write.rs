@@ -115,7 +115,7 @@ fn refusal_text(refusal: &ChangeMembershipErrorOf<TypeConfig>) -> String {
         }
         E::EmptyMembership(_) => "the last voter cannot be removed".to_owned(),
         E::LearnerNotFound(missing) => {
-            format!("{} is no member; add it first", NodeId(missing.node_id))
+            format!("{} is not a member; add it first", NodeId(missing.node_id))
         }
         other => other.to_string(),
     }

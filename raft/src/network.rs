@@ -179,7 +179,7 @@ impl Network {
             "this node belongs to epoch {here} of the cluster, which was given up for epoch {there}: start it on an empty directory and add it again"
         );
         if self.successors().insert(by, successor) != Some(successor) {
-            tracing::error!(by = %NodeId(by), "{reason}; until then it serves nobody");
+            tracing::error!(by = %NodeId(by), "{reason}; until then it rejects all requests");
         }
         WireError::Refused(reason)
     }
@@ -251,7 +251,7 @@ fn until_refused<'s>(
 }
 
 fn unexpected(response: &Response) -> RpcError {
-    WireError::Protocol(format!("a reply of another kind: {response:?}")).into()
+    WireError::Protocol(format!("unexpected response: {response:?}")).into()
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -329,8 +329,8 @@ impl PeerClient {
     async fn remind(&self, known: Acknowledged, deadline: Duration) -> RpcError {
         let (follower, entry) = (NodeId(self.to), known.last.index);
         let answer = self.call(Request::Remind(known), deadline).await;
-        tracing::error!(%follower, entry, ?answer, "a follower denies what it had acknowledged");
-        let reason = format!("{follower} has forgotten what it had acknowledged");
+        tracing::error!(%follower, entry, ?answer, "a follower rejected entries that it had acknowledged");
+        let reason = format!("{follower} has lost entries that it had acknowledged");
         WireError::Unreachable(reason).into()
     }
 
@@ -350,7 +350,7 @@ impl PeerClient {
         if place > 0 && response.is_conflict() {
             // This result is only used if all earlier appends succeeded. The conflict then means that this append
             // overtook them, not that the logs differ.
-            let reason = "an append came before the one that it goes on from";
+            let reason = "an append arrived before its predecessor";
             return Err(WireError::Protocol(reason.to_owned()).into());
         }
         let result = response.into_stream_result(from, last.or(from));
@@ -407,7 +407,7 @@ impl PeerClient {
             .disk
             .run(move || BlobHash::of(&image[..length]));
         let failed =
-            |e: io::Error| WireError::Unreachable(format!("the image was not hashed: {e}"));
+            |e: io::Error| WireError::Unreachable(format!("could not hash the snapshot: {e}"));
         Ok(hashed.await.map_err(failed)?)
     }
 

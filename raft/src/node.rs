@@ -202,7 +202,7 @@ impl RaftNode {
         }
         let outcome = self.0.proposer.propose(&command, deadline).await;
         if self.is_superseded() {
-            let reason = "this node's group was given up for another one meanwhile";
+            let reason = "a forced recovery superseded this node's epoch during the proposal";
             return Err(ProposeError::Unknown(reason.to_owned()));
         }
         outcome.map_err(|error| match error {

@@ -65,7 +65,7 @@ impl RaftNode {
         if let Some(other) = self.check_run(peer, header).await? {
             return Ok(encode(&Response::OtherLife(other)));
         }
-        let unwritten = |e| Refused(format!("it cannot be written who was met: {e}"));
+        let unwritten = |e| Refused(format!("could not record the sender's run: {e}"));
         if matches!(request, Request::Greet) {
             let noted = runs.note_turn(peer.0, header.from).await;
             noted.map_err(unwritten)?;
@@ -87,7 +87,7 @@ impl RaftNode {
         if header.to.is_some_and(|meant| !runs.is_in_history(meant)) {
             // A single request must not stop this node, so it checks with the other voters itself.
             runs.request_greeting();
-            let reason = format!("{peer} deals with another life of {}", self.0.node);
+            let reason = format!("{peer} accepts a different run of {}", self.0.node);
             return Err(Refused(reason));
         }
         match judge(runs.of(peer.0), header) {
@@ -100,7 +100,7 @@ impl RaftNode {
                     runs.note_peer_address(peer.0, place);
                 }
                 let other = network.switch_run(peer.0, known, header.from).await;
-                other.map_err(|e| Refused(format!("it cannot be written who was met: {e}")))
+                other.map_err(|e| Refused(format!("could not record the sender's run: {e}")))
             }
         }
     }
@@ -130,11 +130,15 @@ impl RaftNode {
                 Ok(None)
             }
             Admission::Refuse(_) if epoch::count(theirs) < epoch::count(own) => {
-                tracing::warn!(own, theirs, "a raft request of an epoch that was given up");
+                tracing::warn!(
+                    own,
+                    theirs,
+                    "rejected a raft request from a superseded epoch"
+                );
                 Ok(Some(Response::GivenUp { epoch: own }))
             }
             Admission::Refuse(reason) => {
-                tracing::warn!(own, theirs, "a raft request of another epoch");
+                tracing::warn!(own, theirs, "rejected a raft request from another epoch");
                 Err(Refused(reason))
             }
         }
@@ -158,13 +162,13 @@ impl RaftNode {
                 Response::Transfer(response.map_err(|e| dead(&e))?)
             }
             Request::InEpoch { .. } | Request::Claimed(_) => {
-                let reason = "a request within a request within a request";
+                let reason = "invalid nested request";
                 return Err(Refused(reason.to_owned()));
             }
             Request::Greet => Response::Greeted,
             Request::WhichLife => {
                 let own = self.0.network.runs().own();
-                let none = || Refused("this node has no life of its own".to_owned());
+                let none = || Refused("this node has no recorded run".to_owned());
                 Response::OfLife(own.ok_or_else(none)?)
             }
             Request::Snapshot(part) => self.receive_part(part).await?,
@@ -214,7 +218,7 @@ impl RaftNode {
             .ok_or_else(|| Refused("nothing is missing here".to_owned()))?;
         let reason = loss.explain(self.0.node);
         if let Err(error) = self.0.amnesia.note(self.0.epoch.get(), loss) {
-            tracing::error!(%error, "this voter would vote again after a restart");
+            tracing::error!(%error, "could not record the lost writes; this voter may vote again after a restart");
         }
         self.0.dying.send_replace(Some(reason));
         self.halt().await;
@@ -248,7 +252,7 @@ impl RaftNode {
         let node = self.clone();
         let taken = move || node.0.inbox.take(&part, install);
         let taken = self.0.disk.run(taken).await;
-        let taken = taken.map_err(|e| Refused(format!("a part could not be taken: {e}")))?;
+        let taken = taken.map_err(|e| Refused(format!("could not store a snapshot part: {e}")))?;
         match taken.map_err(Refused)? {
             Taken::Part => Ok(Response::PartTaken),
             Taken::Installing(installed) => {

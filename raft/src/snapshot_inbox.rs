@@ -56,14 +56,17 @@ impl Arrived {
     fn join(&mut self, part: &SnapshotPart) -> Result<(), String> {
         if part.total > SNAPSHOT_BYTES_MAX as u64 {
             return Err(format!(
-                "a snapshot of {} bytes is over the bound",
+                "a snapshot of {} bytes exceeds the size limit",
                 part.total
             ));
         }
         let here = self.bytes.len() as u64;
         let end = part.offset.saturating_add(part.bytes.0.len() as u64);
         if end > part.total {
-            return Err(format!("{end} bytes came for an image of {}", part.total));
+            return Err(format!(
+                "{end} bytes received for a snapshot of {}",
+                part.total
+            ));
         }
         if end <= here
             && here < part.total
@@ -130,7 +133,7 @@ impl SnapshotInbox {
             return Ok(Taken::Part);
         }
         if arrived.hash() != part.hash {
-            return Err("the image does not hash to its name".to_owned());
+            return Err("snapshot hash mismatch".to_owned());
         }
         let installed = install(SnapshotBytes(Arc::new(arrived.bytes))).shared();
         let phase = Phase::Installing(part.vote, installed.clone());

@@ -59,7 +59,7 @@ fn update_campaigning(core: &Core, campaigns: bool) -> bool {
     if may != campaigns {
         tracing::warn!(
             may,
-            "campaigning for leadership depends on how far the state lags"
+            "toggled campaigning because the apply lag crossed its limit"
         );
         core.runtime_config().elect(may);
     }

@@ -34,7 +34,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
     format!(
-        "sled cannot make sense of it ({}). {}",
+        "sled panicked while reading it ({}). {}",
         text.unwrap_or_default(),
         StorageError::REPLACE
     )
@@ -50,7 +50,7 @@ mod tests {
         let number = 7;
         let outcome: Result<(), _> = catch_panic(Path::new("log"), || panic!("page {number}"));
         let error = outcome.unwrap_err().to_string();
-        let begin = "log is damaged: sled cannot make sense of it (page 7). Remove this node";
+        let begin = "log is damaged: sled panicked while reading it (page 7). Remove this node";
         assert!(error.starts_with(begin), "{error}");
         assert!(!is_caught());
         assert!(catch_panic(Path::new("log"), || Ok(is_caught())).unwrap());

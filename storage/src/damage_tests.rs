@@ -125,7 +125,7 @@ fn flipped_bit_never_loses_data_silently() {
     println!("sled: {refused} refused, {whole} harmless");
     assert_eq!(
         less, 0,
-        "sled lost something in silence; {refused} refused, {whole} whole"
+        "sled lost data silently; {refused} refused, {whole} whole"
     );
     assert!(refused > 0, "no flip did any harm");
 }
@@ -159,11 +159,14 @@ fn sled_panic_on_corruption_becomes_an_error() {
         }
         fs::write(main_file(&image), bytes).unwrap();
         let refused = sled(&image).err().map(|error| error.to_string());
-        panics += usize::from(refused.is_some_and(|error| error.contains("sled cannot make")));
+        panics += usize::from(refused.is_some_and(|error| error.contains("sled panicked")));
         fs::remove_dir_all(&image).unwrap();
     }
     println!("sled panicked at {panics} of 10 damaged logs");
-    assert!(panics > 0, "nothing was caught: the catching can go");
+    assert!(
+        panics > 0,
+        "sled never panicked, so the panic guard may be unnecessary"
+    );
 }
 
 /// Shows why the watermark file is needed. If this test fails because sled detects the damage itself, the watermark can
@@ -192,7 +195,7 @@ fn an_overwritten_tail_is_refused() {
         "segments"
     );
     let [_, _, less] = count_outcomes(sled, 20, nothing, overwrite);
-    assert_eq!(less, 0, "sled lost something in silence");
+    assert_eq!(less, 0, "sled lost data silently");
 }
 
 /// Each engine rejects the other engine's directory and leaves it unchanged.

@@ -42,10 +42,10 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// The caller made an invalid change, such as appending an entry that leaves a gap. Nothing was written.
-    #[error("the log cannot take this: {0}")]
+    #[error("invalid log operation: {0}")]
     Misuse(String),
     /// A value exceeds its size limit. Nothing was written.
-    #[error("{what} of {bytes} bytes is over the bound of {max}")]
+    #[error("{what} of {bytes} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The kind of value, such as `blob`.
         what: &'static str,

@@ -109,9 +109,9 @@ impl DiskSnapshots {
         let (meta, rest) = open(META_MAGIC, VERSION, &bytes)
             .map_err(|e| StorageError::damaged(file, format!("meta section: {e}")))?;
         let (image, rest) = open(IMAGE_MAGIC, VERSION, rest)
-            .map_err(|e| StorageError::damaged(file, format!("image section: {e}")))?;
+            .map_err(|e| StorageError::damaged(file, format!("state section: {e}")))?;
         if !rest.is_empty() {
-            let reason = format!("{} bytes left over behind the image", rest.len());
+            let reason = format!("{} bytes left over after the state section", rest.len());
             return Err(StorageError::damaged(file, reason));
         }
         Ok(Some(SavedSnapshot {

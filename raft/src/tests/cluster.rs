@@ -81,7 +81,7 @@ pub(crate) async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) ->
         if let Some(found) = fact() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         sleep(Duration::from_millis(5)).await;
     }
 }
@@ -576,7 +576,7 @@ async fn disk_error_stops_the_node_with_a_reason() {
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome}");
     let reason = tokio::time::timeout(SOON, node.death())
         .await
-        .expect("death is told");
+        .expect("the failure is reported");
     assert!(reason.contains("on fire"), "{reason}");
     let status = node.status();
     assert!(status.dead.is_some() && !status.has_quorum, "{status:?}");

@@ -44,7 +44,7 @@ async fn voter_that_lost_acked_entries_stops_permanently() {
     group.start(victim).await;
 
     let reason = timeout(SOON, group.node(victim).death()).await;
-    let reason = reason.expect("it is told");
+    let reason = reason.expect("the voter stops");
     assert!(reason.contains("does not vote again"), "{reason}");
     group.propose(submit(1, 10)).await;
     let status = group.node(leader).status();

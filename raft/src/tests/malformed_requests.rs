@@ -290,7 +290,7 @@ async fn corrupt_requests_from_a_voter_never_panic_or_hang() {
         eprintln!("{kind}: {answered} answered, {refused} refused, {stops} stops");
         assert!(
             refused > MESSAGES / 3,
-            "{kind}: mutants are not that harmless"
+            "{kind}: too few corrupted requests were rejected"
         );
     }
 }

@@ -125,7 +125,10 @@ async fn interrupted_snapshot_transfer_resumes() {
     let (before, after) = (flaky.parts(false), flaky.parts(true));
     assert_eq!(before.iter().max(), Some(&(BREAK_AT - PART_BYTES as u64)));
     assert!(after.iter().all(|begin| *begin >= BREAK_AT), "{after:?}");
-    assert!(after.len() > 1, "the image is longer than that: {after:?}");
+    assert!(
+        after.len() > 1,
+        "expected several parts after the break: {after:?}"
+    );
     let hash = |node: &RaftNode| node.read(|_, state| state.hash());
     assert_eq!(hash(&node), hash(&leader));
 }
@@ -145,7 +148,7 @@ async fn late_snapshot_keeps_newer_entries() {
     let covered = applied.wait_for(|applied| *applied >= LogIndex(9));
     tokio::time::timeout(SOON, covered).await.unwrap().unwrap();
     let hash = node.read(|_, state| state.hash());
-    assert_ne!(hash, State::new().hash(), "the image took its place");
+    assert_ne!(hash, State::new().hash(), "the snapshot replaced the state");
     let more = send(Request::Append(append(11..12))).await;
     assert!(
         matches!(more, Response::Append(AppendEntriesResponse::Success)),

@@ -142,7 +142,7 @@ pub fn unexpected_sector(
             format!("holds a part of batch {batch} instead of {expected}")
         }
         Sector::Missing => format!("is empty, and belongs to batch {expected}"),
-        Sector::Damaged => "does not fit its checksum".to_owned(),
+        Sector::Damaged => "has a checksum mismatch".to_owned(),
     };
     StorageError::damaged(
         &segment.path,

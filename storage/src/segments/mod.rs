@@ -103,7 +103,7 @@ impl SegmentLog {
         let numbers = segment_numbers(&*disk, directory)?;
         let found = replay(&*disk, directory, &numbers, true)?;
         let log = Self::from_replay(disk, directory, SEGMENT_BYTES, found);
-        lock(&log.writer).stopped = Some("it was opened for looking only".to_owned());
+        lock(&log.writer).stopped = Some("it was opened read-only".to_owned());
         Ok(log)
     }
 
@@ -136,7 +136,7 @@ impl SegmentLog {
         if last.file_len > last.end {
             tracing::warn!(
                 file = %segment.path.display(), offset = last.end, bytes = last.file_len - last.end,
-                "cutting off a write that a crash interrupted"
+                "truncating a write torn by a crash"
             );
             segment.file.cut(last.end).map_err(failed("cut"))?;
         }
@@ -324,9 +324,7 @@ fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>, 
             .filter(|number| *number > 0)
             .ok_or_else(|| StorageError::Foreign {
                 path: directory.to_owned(),
-                reason: format!(
-                    "it holds `{name}`, which is no file of a segmented log; move that elsewhere"
-                ),
+                reason: format!("it holds `{name}`, which is not a log segment; move it elsewhere"),
             })?;
         numbers.push(number);
     }

@@ -86,7 +86,7 @@ pub fn opening(number: u64, head: &LogHead) -> Vec<u8> {
 pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), DecodeFailure> {
     let mut rest = Reader { payload, at: 0 };
     if rest.take(4)? != MAGIC {
-        return Err("it is no file of a log".to_owned());
+        return Err("it is not a log segment".to_owned());
     }
     let [low, high] = rest.array()?;
     let version = u16::from_le_bytes([low, high]);
@@ -174,7 +174,7 @@ impl<'a> Reader<'a> {
     fn finish(&self) -> Result<(), DecodeFailure> {
         match self.payload.len() - self.at {
             0 => Ok(()),
-            left => Err(format!("{left} bytes left over behind the log's head")),
+            left => Err(format!("{left} bytes left over after the log's head")),
         }
     }
 }

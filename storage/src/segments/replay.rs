@@ -114,7 +114,7 @@ impl Replayed {
         };
         if !is_last || (torn == 0 && only) {
             let reason =
-                format!("the batch at offset {torn} is cut off where no crash can have done it");
+                format!("the batch at offset {torn} is truncated, and a crash cannot explain it");
             return Err(StorageError::damaged(&segment.path, reason));
         }
         if torn == 0 {
@@ -243,7 +243,7 @@ impl<'a> Scan<'a> {
                 return Ok(None);
             }
             let reason = format!(
-                "a part of the batch at offset {hole} is missing, and batch {batch} behind it, at offset {offset}, is not"
+                "a part of the batch at offset {hole} is missing, but the later batch {batch} exists at offset {offset}"
             );
             return Err(StorageError::damaged(&self.segment.path, reason));
         }

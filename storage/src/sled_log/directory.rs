@@ -72,7 +72,7 @@ impl Watermark {
         }
         Err(StorageError::damaged(
             &self.path,
-            "it does not fit its checksum",
+            "it has a checksum mismatch",
         ))
     }
 }
@@ -119,7 +119,7 @@ impl OpenSled {
             return Ok(());
         }
         let reason = format!(
-            "sled finds {writes} of the {durable} writes that were acknowledged; what was behind the damage is lost. {}",
+            "sled finds {writes} of the {durable} writes that were acknowledged; the writes after the damage are lost. {}",
             StorageError::REPLACE
         );
         Err(StorageError::damaged(&self.path.join("db"), reason))

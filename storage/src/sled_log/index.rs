@@ -56,8 +56,7 @@ impl SledIndex {
                 }
                 _ if part == 0 => index.replay(open.replace((write, 1, value.to_vec())), path)?,
                 _ => {
-                    let reason =
-                        format!("what is in front of part {part} of write {write} is gone");
+                    let reason = format!("the part before part {part} of write {write} is missing");
                     return Err(StorageError::damaged(path, reason));
                 }
             }
@@ -95,7 +94,7 @@ impl SledIndex {
         if held == Some(first) && self.entries.len() as u64 == last - first + 1 {
             return Ok(());
         }
-        let reason = format!("entries {first} to {last} belong to it, and some of them are gone");
+        let reason = format!("some of entries {first} to {last} are missing");
         Err(StorageError::damaged(path, reason))
     }
 

@@ -132,7 +132,7 @@ impl SledLog {
         let fresh = match self.smaller_copy(sled.as_ref().ok_or_else(rewrite_failed_error)?) {
             Ok(fresh) => fresh,
             Err(error) => {
-                tracing::warn!(%error, "the log directory stays as large as it is until the node starts again");
+                tracing::warn!(%error, "could not shrink the log directory; will retry at the next start");
                 self.rewrite_failed.store(true, Ordering::Relaxed);
                 // Remove the partial copy to free space. If that fails, the next start removes it.
                 directory_swap::begin(&self.path).ok();
