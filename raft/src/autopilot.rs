@@ -8,7 +8,7 @@
 use riftmesh_base::{Millis, NodeId};
 use tokio::time::Instant;
 
-use crate::membership_rules::{ConditionTimers, answers, caught_up};
+use crate::membership_rules::{ConditionTimers, caught_up, is_responsive};
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftStatus};
 

@@ -136,7 +136,7 @@ pub struct StoppedState {
 /// # Errors
 /// [`OpenError::Content`] when it cannot be read.
 pub fn snapshot(saved: &SavedSnapshot) -> Result<StoppedState, OpenError> {
-    Replica::of(saved).map(replayed)
+    Replica::of(saved).map(stopped_state)
 }
 
 /// Returns the state after applying all later log entries, committed or not, to a snapshot. `read` must behave like a
@@ -149,7 +149,7 @@ pub fn state(
     entries: Option<(u64, u64)>,
     read: impl Fn(u64, u64, usize) -> Result<Vec<(u64, Vec<u8>)>, StorageError>,
 ) -> Result<StoppedState, RecoverError> {
-    replay(saved, entries, read).map(replayed)
+    replay(saved, entries, read).map(stopped_state)
 }
 
 fn stopped_state(replica: Replica) -> StoppedState {

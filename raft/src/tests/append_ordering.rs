@@ -16,7 +16,6 @@ use tokio::sync::Barrier;
 use tokio::time::timeout;
 
 use crate::append_ordering::Append;
-use crate::client::{Envelope, Request, Response};
 use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::lives::{LifeRecord, RunTracker};
@@ -24,6 +23,7 @@ use crate::network::{Answer, Network};
 use crate::tests::cluster::{SOON, address};
 use crate::tests::malformed_requests::{answer, append, id, member, message};
 use crate::types::{Address, TypeConfig, Vote};
+use crate::wire::{Envelope, Request, Response};
 
 fn is_success(reply: &Result<Bytes, Refused>) -> bool {
     let response = reply.as_ref().map(|bytes| decode(bytes).unwrap());

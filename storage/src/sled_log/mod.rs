@@ -22,13 +22,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
-use crate::caught::caught;
+use crate::caught::catch_panic;
 use crate::directory_swap;
 use crate::error::StorageError;
 use crate::log::{LogEngine, LogHead, LogOp};
 
 use directory::{OpenSled, engine_error};
-pub(crate) use directory::{is_here, size_on_disk, wait_for_release};
+pub(crate) use directory::{exists_in, size_on_disk, wait_for_release};
 use index::{SledIndex, SledLocation};
 use writes::{key, pack, parts};
 
