@@ -6,7 +6,7 @@ use std::str::FromStr;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord};
+use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use serde::{Deserialize, Serialize};
 
@@ -194,7 +194,7 @@ impl HistoryLook {
     }
 
     /// Adds the job to the page if it matches. Returns true if the page is full.
-    fn visit(&mut self, record: &JobRecord) -> bool {
+    fn visit(&mut self, record: &StoredJob) -> bool {
         if let Some(skip_through) = self.skip_through {
             if record.id == skip_through {
                 self.skip_through = None;
@@ -203,7 +203,7 @@ impl HistoryLook {
         }
         let id_matches = self.job.is_none_or(|job| job == record.id);
         if id_matches && self.filter.admits(record) {
-            self.answer.jobs.push(record.clone());
+            self.answer.jobs.push(record.rendered());
         }
         self.answer.jobs.len() >= self.filter.limit
     }

@@ -91,7 +91,7 @@ fn invalid_cursors_are_refused() {
     let nowhere = scan(&from("j5000"), &state, &files).unwrap_err();
     assert_eq!(nowhere, "j5000 is nowhere in the history; begin anew");
     let again = JobId(299);
-    let reply = apply_one(&mut state, Body::Requeue { job: again });
+    let reply = apply_one(&mut state, Body::requeue(again));
     assert_eq!(reply, Reply::Done);
     let live = scan(&from("j299"), &state, &files).unwrap_err();
     assert!(live.starts_with("j299 is tried again"), "{live}");

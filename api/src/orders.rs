@@ -9,13 +9,13 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::{Body, Command, Origin, Sequence};
-use riftmesh_statemachine::hold::HoldVerb;
 use riftmesh_statemachine::lock::LockVerb;
+use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::{RotationPhase, RotationVerb};
 use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_statemachine::submission::{NewJob, Submission};
-use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
+use riftmesh_statemachine::terms::{JobRequest, TenantShare};
 use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use serde::{Deserialize, Serialize};
 
@@ -276,18 +276,6 @@ impl Levels {
     }
 }
 
-/// Returns the oldest command that can express the submission, so that older builds understand it where possible.
-fn submission(jobs: Vec<JobRequest>, give_way: bool) -> Body {
-    if give_way {
-        return Body::Hold(HoldVerb::SubmitYielding { jobs });
-    }
-    if jobs.iter().any(|job| job.terms != Terms::default()) {
-        return Body::SubmitWith { jobs };
-    }
-    let jobs = jobs.into_iter().map(|job| job.spec).collect();
-    Body::Submit { jobs }
-}
-
 /// Checks that a worker of this build can run each job of a submission.
 ///
 /// # Errors
@@ -338,9 +326,9 @@ impl Order {
     fn body(self, levels: &Levels) -> Body {
         match self {
             Self::RaiseLevel => levels.raise(),
-            Self::CancelJob(job) => Body::Cancel { job },
-            Self::RetryJob(job) => Body::Requeue { job },
-            Self::TakeJobBack(job) => Body::TakeBack { job },
+            Self::CancelJob(job) => Body::cancel(job),
+            Self::RetryJob(job) => Body::requeue(job),
+            Self::TakeJobBack(job) => Body::take_back(job),
             Self::JudgeModel {
                 configuration,
                 model,
@@ -357,40 +345,29 @@ impl Order {
             } => Body::RejectModel {
                 configuration,
                 model,
-                reason,
+                reason: Note::Text(reason),
             },
             Self::RollBackModel {
-                configuration,
-                model,
-                expected: None,
-                reason,
-            } => Body::Rollback {
-                configuration,
-                model,
-                reason,
-            },
-            Self::RollBackModel {
-                configuration,
-                model,
-                expected: Some(expected),
-                reason,
-            } => Body::PutBack {
                 configuration,
                 model,
                 expected,
                 reason,
+            } => Body::Rollback {
+                configuration,
+                model,
+                expected,
+                reason: Note::Text(reason),
             },
             Self::WriteSetting(write) => Body::WriteSetting(write),
             Self::Lock(verb) => Body::Lock(verb),
             Self::SetTenant { tenant, share } => Body::SetTenant { tenant, share },
             Self::CreateToken(new) => Body::Trust(TrustVerb::CreateToken(new)),
             Self::RevokeToken(id) => Body::Trust(TrustVerb::RevokeToken { id }),
-            Self::DrainNode {
+            Self::DrainNode { node, within } => Body::DrainNode {
                 node,
-                within: Some(grace),
-            } => Body::DrainWithin { node, grace },
-            Self::DrainNode { node, within: None } => Body::DrainNode { node, drain: true },
-            Self::UndrainNode(node) => Body::DrainNode { node, drain: false },
+                grace: within,
+            },
+            Self::UndrainNode(node) => Body::UndrainNode { node },
             Self::ForgetNode(node) => Body::ForgetNode { node },
             Self::ForceRotation(phase) => {
                 let (force, at) = (true, wall_clock());
@@ -400,8 +377,8 @@ impl Order {
                     at,
                 }))
             }
-            Self::SubmitJobs { jobs, give_way } => submission(jobs, give_way),
-            Self::SubmitJobsWith { jobs, give_way } => Body::SubmitJobs(Submission {
+            Self::SubmitJobs { jobs, give_way } => Body::submit_with(jobs, give_way),
+            Self::SubmitJobsWith { jobs, give_way } => Body::Submit(Submission {
                 jobs,
                 yielding: give_way,
                 ordered_at: None,

@@ -125,7 +125,7 @@ impl Writer {
                 client: self.round << 16 | self.number as u64 | 1 << 63,
                 seq,
             }),
-            body: Body::Submit { jobs: vec![job] },
+            body: Body::submit(vec![job]),
         });
         let until = Instant::now() + OUTCOME_MAX;
         let mut to = self.number;

@@ -207,7 +207,7 @@ mod tests {
     fn cancel(index: u64) -> Vec<u8> {
         let command = Command {
             origin: None,
-            body: Body::Cancel { job: JobId(index) },
+            body: Body::cancel(JobId(index)),
         };
         let batch = Batch::new(Millis(index), vec![command]);
         let payload = EntryPayload::Normal(Payload(batch.to_bytes().into()));

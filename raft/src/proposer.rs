@@ -313,7 +313,7 @@ mod tests {
     fn a_packed_entry_is_a_batch() {
         let command = |job| Command {
             origin: None,
-            body: Body::Cancel { job: JobId(job) },
+            body: Body::cancel(JobId(job)),
         };
         for count in [0, 1, 3, 200] {
             let commands: Vec<Command> = (0..count).map(command).collect();

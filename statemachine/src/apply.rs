@@ -3,13 +3,13 @@
 use riftmesh_base::LogIndex;
 
 use crate::attempt::AttemptEnd;
-use crate::clients::Seen;
+use crate::cause::Cause;
+use crate::clients::{Seen, StoredReply};
 use crate::command::{Batch, Body, Command};
 use crate::effect::Effect;
-use crate::models::RejectReason;
+use crate::outcome::Outcome;
 use crate::reply::{Refusal, Reply};
 use crate::state::{State, Turn};
-use crate::terms::{Offer, Terms};
 
 impl State {
     /// Applies the entry at `index`: one reply per command, in order, and what happened.
@@ -53,20 +53,21 @@ impl State {
 
     fn apply_one(&mut self, turn: &mut Turn, ordinal: u32, command: &Command) -> Reply {
         let Some(origin) = command.origin else {
-            return self.run(turn, &command.body);
+            return self.run(turn, &command.body).into_reply(self.level());
         };
-        if let Some(since) = self.forgotten(origin) {
+        if let Some(since) = self.clients.forgotten(origin, self.head.bounds.clients_max) {
             return Reply::Refused(Refusal::Forgotten { since });
         }
         match self.clients.seen(origin) {
             Seen::New => {
-                let reply = self.run(turn, &command.body);
+                let outcome = self.run(turn, &command.body);
+                let stored = StoredReply::of(&outcome, self.level());
                 let at = (turn.index, ordinal);
                 self.clients
-                    .store(origin, &reply, at, self.head.bounds.clients_max);
-                reply
+                    .store(origin, stored, at, self.head.bounds.clients_max);
+                outcome.into_reply(self.level())
             }
-            Seen::Repeat(stored) => stored.reply(&self.queue),
+            Seen::Repeat(stored) => stored.reply(&self.queue, self.level()),
             Seen::Stale { last } => Reply::Refused(Refusal::StaleSequence {
                 seq: origin.seq,
                 last,
@@ -74,36 +75,17 @@ impl State {
         }
     }
 
-    fn run(&mut self, turn: &mut Turn, body: &Body) -> Reply {
-        self.dispatch(turn, body).unwrap_or_else(Reply::Refused)
+    fn run(&mut self, turn: &mut Turn, body: &Body) -> Outcome {
+        self.dispatch(turn, body).unwrap_or_else(Outcome::Refused)
     }
 
-    fn dispatch(&mut self, turn: &mut Turn, body: &Body) -> Result<Reply, Refusal> {
+    fn dispatch(&mut self, turn: &mut Turn, body: &Body) -> Result<Outcome, Cause> {
         self.check_level(body)?;
-        match body {
+        let reply = match body {
             Body::FoundCluster { cluster } => self.found(turn, *cluster),
             Body::AdmitNode(record) => self.admit(turn, record),
             Body::ForgetNode { node } => self.forget(turn, *node),
-            Body::OpenSession {
-                node,
-                generation,
-                slots,
-                cuda,
-            } => {
-                let offer = Offer {
-                    slots: *slots,
-                    cuda: *cuda,
-                    ..Offer::default()
-                };
-                self.open_session(turn, *node, *generation, &offer)
-            }
             Body::ExpireSession { session, reason } => self.expire(turn, *session, *reason),
-            Body::Submit { jobs } => {
-                let terms = Terms::default();
-                let jobs: Vec<_> = jobs.iter().map(|spec| (spec, &terms)).collect();
-                self.submit(turn, &jobs)
-            }
-            Body::Order(order) => self.carry_out(turn, order),
             Body::Claim {
                 session,
                 kinds,
@@ -133,8 +115,8 @@ impl State {
                 self.fail(turn, *job, *token, AttemptEnd::TimedOut, true)
             }
             Body::Release { job, token, reason } => self.release(turn, *job, *token, *reason),
-            Body::Cancel { job } => self.cancel(turn, *job),
-            Body::Requeue { job } => self.requeue(turn, *job),
+            Body::Cancel { job, ordered_at } => self.cancel(turn, *job, *ordered_at),
+            Body::Requeue { job, ordered_at } => self.requeue(turn, *job, *ordered_at),
             Body::RegisterModel {
                 configuration,
                 model,
@@ -148,41 +130,31 @@ impl State {
                 configuration,
                 model,
                 expected,
-            } => self.promote(turn, configuration, *model, *expected),
+            } => return self.promote(turn, configuration, *model, *expected),
             Body::Rollback {
-                configuration,
-                model,
-                reason,
-            } => self.roll_back(turn, configuration, *model, None, reason),
-            Body::PutBack {
                 configuration,
                 model,
                 expected,
                 reason,
-            } => self.roll_back(turn, configuration, *model, Some(*expected), reason),
+            } => self.roll_back(turn, configuration, *model, *expected, reason),
             Body::AddHolder { blob, node } => self.add_holder(turn, *blob, *node),
             Body::Tick => Ok(Reply::Done),
-            Body::DrainNode { node, drain } => self.drain(turn, *node, *drain),
+            Body::DrainNode { node, grace: None } => self.drain(turn, *node, true),
+            Body::DrainNode {
+                node,
+                grace: Some(grace),
+            } => self.drain_within(turn, *node, *grace),
+            Body::UndrainNode { node } => self.drain(turn, *node, false),
             Body::Lock(verb) => self.lock(turn, verb),
             Body::WriteSetting(write) => self.write_setting(turn, write),
-            Body::TakeBack { job } => self.take_back(turn, *job),
+            Body::TakeBack { job, ordered_at } => self.take_back(turn, *job, *ordered_at),
             Body::RejectModel {
                 configuration,
                 model,
                 reason,
-            } => {
-                let why = RejectReason::Ordered;
-                self.reject_candidate(turn, configuration, *model, reason, why)
-            }
-            Body::RejectFor {
-                configuration,
-                model,
-                why,
-                reason,
-            } => self.reject_candidate(turn, configuration, *model, reason, *why),
-            Body::SubmitWith { jobs } => self.submit_with(turn, jobs),
-            Body::SubmitJobs(submission) => self.submit_jobs(turn, submission),
-            Body::OpenWorker {
+            } => self.reject_candidate(turn, configuration, *model, reason),
+            Body::Submit(submission) => self.submit_jobs(turn, submission),
+            Body::OpenSession {
                 node,
                 generation,
                 offer,
@@ -190,8 +162,12 @@ impl State {
             Body::SetTenant { tenant, share } => self.set_tenant(turn, tenant, *share),
             Body::UpgradeTo { level, advertised } => self.upgrade(turn, *level, advertised),
             Body::Trust(verb) => self.change_trust(turn, verb),
-            Body::Hold(verb) => self.hold(turn, verb),
-            Body::DrainWithin { node, grace } => self.drain_within(turn, *node, *grace),
-        }
+            Body::Checkpoint {
+                job,
+                token,
+                checkpoint,
+            } => self.note_checkpoint(turn, *job, *token, checkpoint),
+        };
+        reply.map(Outcome::Reply)
     }
 }

@@ -13,15 +13,18 @@ use crate::bounds::{
     ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_COPIES, ARCHIVE_OUTBOX_MAX, ARCHIVE_PATIENCE,
 };
 use crate::effect::Effect;
-use crate::job::JobRecord;
+use crate::job::StoredJob;
 use crate::ledger::add_holder;
 use crate::queue::weight;
 use crate::roster::Role;
+use crate::snapshot::open_any;
 use crate::state::{State, Turn};
 
 const MAGIC: [u8; 4] = *b"RMja";
-/// Rises with the meaning or the bytes of a batch; older batches stay readable.
-const VERSION: u16 = 1;
+/// The newest format of a batch, in which the notes of jobs may be values.
+const VERSION: u16 = 2;
+/// The format of a batch whose notes are all text, as at level 7.
+const TEXT_VERSION: u16 = 1;
 
 /// Jobs that are over for good, in the order in which they left the ring.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +38,7 @@ pub struct ArchiveBatch {
     /// Cluster time at which it was closed.
     pub closed: Millis,
     /// The jobs.
-    pub jobs: Vec<JobRecord>,
+    pub jobs: Vec<StoredJob>,
 }
 
 /// The next link to look at, from the newest batch to the first.
@@ -85,7 +88,9 @@ pub enum ArchiveError {
 impl ArchiveBatch {
     /// Its bytes, whose hash names it.
     pub fn to_bytes(&self) -> Vec<u8> {
-        codec::seal(MAGIC, VERSION, &encode(self))
+        let has_values = self.jobs.iter().any(|job| job.note.value().is_some());
+        let version = if has_values { VERSION } else { TEXT_VERSION };
+        codec::seal(MAGIC, version, &encode(self))
     }
 
     /// Reads the batch that `link` asks for.
@@ -103,7 +108,8 @@ impl ArchiveBatch {
             });
         }
         let unreadable = |error| ArchiveError::Decode { number, error };
-        let (payload, rest) = codec::open(MAGIC, VERSION, bytes).map_err(unreadable)?;
+        let (_, payload, rest) =
+            open_any(MAGIC, TEXT_VERSION..=VERSION, bytes).map_err(unreadable)?;
         if !rest.is_empty() {
             return Err(unreadable(DecodeError::Trailing(rest.len())));
         }
@@ -156,7 +162,7 @@ pub(crate) struct Archive {
     /// Jobs in all batches.
     jobs: u64,
     /// Jobs that have left the ring since, oldest first.
-    open: Vec<JobRecord>,
+    open: Vec<StoredJob>,
     /// Batches that too few nodes have said to have, by number.
     outbox: BTreeMap<u64, Outgoing>,
 }
@@ -179,7 +185,7 @@ impl Archive {
         self.jobs
     }
 
-    pub fn open(&self) -> &[JobRecord] {
+    pub fn open(&self) -> &[StoredJob] {
         &self.open
     }
 
@@ -235,7 +241,7 @@ impl State {
     /// that they were gone.
     pub(crate) fn trim_ring(&mut self, turn: &mut Turn) {
         while self.queue.is_ring_over(&self.head.bounds) {
-            if self.has_archive() && !self.archive.has_room() {
+            if !self.archive.has_room() {
                 return;
             }
             let Some(record) = self.queue.forget_oldest() else {
@@ -244,9 +250,6 @@ impl State {
             self.holds.forget(record.id);
             self.attempts.forget_job(record.id);
             self.options.forget(record.id);
-            if !self.has_archive() {
-                continue;
-            }
             self.archive.open.push(record);
             if self.archive.is_due() {
                 let link = self.archive.close(self.head.cluster, turn.now);
@@ -281,7 +284,7 @@ impl State {
 
     /// One copy of each batch has to do if no second one came for long.
     pub(crate) fn end_archive_wait(&mut self, turn: &mut Turn) {
-        if self.makes_do_with_one() && self.archive.is_stuck(turn.now) {
+        if self.archive.is_stuck(turn.now) {
             self.settle_outbox(turn);
         }
     }
@@ -290,7 +293,7 @@ impl State {
     fn settle_outbox(&mut self, turn: &mut Turn) {
         let voters = self.nodes.roster.values();
         let voters = voters.filter(|entry| entry.record.role == Role::Voter);
-        let is_stuck = self.makes_do_with_one() && self.archive.is_stuck(turn.now);
+        let is_stuck = self.archive.is_stuck(turn.now);
         let wanted = if is_stuck { 1 } else { ARCHIVE_COPIES };
         let enough = voters.count().clamp(1, wanted);
         self.archive.outbox.retain(|number, outgoing| {

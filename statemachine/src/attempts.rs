@@ -18,6 +18,7 @@ use crate::command::Loss;
 use crate::effect::Effect;
 use crate::job::{JobKind, JobState};
 use crate::nodes::Session;
+use crate::note::JobEvent;
 use crate::queue::{Class, class};
 use crate::state::{State, Turn};
 
@@ -173,7 +174,7 @@ impl Attempts {
 impl State {
     /// Notes how the grant of a held job ended. From level 8 on; before that nothing is remembered.
     pub(crate) fn note_attempt(&mut self, turn: &mut Turn, job: JobId, end: AttemptEnd) {
-        let record = self.queue.get(job).filter(|_| self.keeps_attempts());
+        let record = self.queue.get(job).filter(|_| self.has_level_8());
         let Some(lease) = record.and_then(|record| record.state.lease()) else {
             return;
         };
@@ -334,8 +335,9 @@ impl State {
             Millis(RETURN_BACKOFF.0 << doublings).min(RETURN_BACKOFF_MAX)
         };
         let until = turn.now + wait;
+        let note = self.job_note(JobEvent::Returned(reason));
         self.queue.change(job, turn.now, |record| {
-            record.note = format!("given back: {reason}");
+            record.note = note;
             record.state = JobState::Delayed { until };
         });
         self.prefer_others(job, until);

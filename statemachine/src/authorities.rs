@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use riftmesh_base::{BlobHash, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::AUTHORITY_BYTES_MAX;
+use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::rotation::{
     AuthorityChange, AuthorityRecord, RotationEvent, RotationPhase, RotationVerb, RotationView,
 };
@@ -46,11 +46,7 @@ fn tell(turn: &mut Turn, event: RotationEvent) {
 }
 
 impl State {
-    pub(crate) fn rotate(
-        &mut self,
-        turn: &mut Turn,
-        verb: &RotationVerb,
-    ) -> Result<Reply, Refusal> {
+    pub(crate) fn rotate(&mut self, turn: &mut Turn, verb: &RotationVerb) -> Result<Reply, Cause> {
         match verb {
             RotationVerb::Begin(change) => self.begin_rotation(turn, change),
             RotationVerb::Adopt {
@@ -69,7 +65,7 @@ impl State {
         &mut self,
         turn: &mut Turn,
         change: &AuthorityChange,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         check_certificates(change)?;
         let present = AuthorityRecord::new(&change.present);
         let next = AuthorityRecord::new(&change.next);
@@ -77,19 +73,17 @@ impl State {
             if (&rotation.present, &rotation.next) == (&present, &next) {
                 return Ok(Reply::Done);
             }
-            return Err(Refusal::Conflict(format!(
-                "a rotation to authority {} is under way",
-                rotation.next.fingerprint.short()
-            )));
+            return Err(Cause::RotationRunning {
+                authority: rotation.next.fingerprint,
+            });
         }
         if let Some(known) = self.authorities.present.as_ref()
             && *known != present
         {
-            return Err(Refusal::Conflict(format!(
-                "authority {} is in force, not {}",
-                known.fingerprint.short(),
-                present.fingerprint.short()
-            )));
+            return Err(Cause::AuthorityChanged {
+                authority: known.fingerprint,
+                expected: present.fingerprint,
+            });
         }
         tell(
             turn,
@@ -113,23 +107,20 @@ impl State {
         node: NodeId,
         authority: BlobHash,
         step: RotationPhase,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         if !self.nodes.roster.contains_key(&node) && !self.trust.is_certified(node) {
-            return Err(Refusal::Unknown(format!("node {node}")));
+            return Err(Cause::UnknownNode { node });
         }
         let rotation = self.authorities.rotation.as_mut();
         let rotation = rotation.filter(|rotation| rotation.next.fingerprint == authority);
         let Some(rotation) = rotation else {
-            return Err(Refusal::Conflict(format!(
-                "there is no rotation to authority {}",
-                authority.short()
-            )));
+            return Err(Cause::NoRotation { authority });
         };
         if step > rotation.phase {
-            return Err(Refusal::Conflict(format!(
-                "the rotation is {}: {step} comes later",
-                rotation.phase
-            )));
+            return Err(Cause::RotationStepTooEarly {
+                current: rotation.phase,
+                step,
+            });
         }
         if rotation.adopted.get(&node).is_none_or(|had| *had < step) {
             rotation.adopted.insert(node, step);
@@ -144,7 +135,7 @@ impl State {
         phase: RotationPhase,
         force: bool,
         at: Millis,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let under_way = self.authorities.rotation.as_ref();
         if under_way.is_none_or(|rotation| rotation.phase > phase) {
             return Ok(Reply::Done);
@@ -154,26 +145,23 @@ impl State {
             return Ok(Reply::Done);
         };
         if rotation.phase < phase {
-            return Err(Refusal::Conflict(format!(
-                "the rotation is {}, not {phase}",
-                rotation.phase
-            )));
+            return Err(Cause::RotationPhaseDiffers {
+                current: rotation.phase,
+                phase,
+            });
         }
         if let (false, Some(first)) = (force, awaited.first()) {
-            return Err(Refusal::Conflict(format!(
-                "{} nodes are waited for, among them {first}",
-                awaited.len()
-            )));
+            return Err(Cause::RotationWaiting {
+                nodes: awaited.len(),
+                first: *first,
+            });
         }
         // Without its key nobody could be certified by it, and the one in force would run out.
         let roster = &self.nodes.roster;
         let votes = |node| roster.get(node).map(|entry| entry.record.role) == Some(Role::Voter);
         let done = rotation.adopted.iter().filter(|(_, step)| **step >= phase);
         if !done.clone().any(|(node, _)| votes(node)) {
-            return Err(Refusal::Conflict(
-                "no voter has reported yet; one at least must have the next authority's key"
-                    .to_owned(),
-            ));
+            return Err(Cause::NoVoterHasKey);
         }
         match phase {
             RotationPhase::Trusting => {
@@ -197,14 +185,13 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn abort_rotation(&mut self, turn: &mut Turn) -> Result<Reply, Refusal> {
+    fn abort_rotation(&mut self, turn: &mut Turn) -> Result<Reply, Cause> {
         match &self.authorities.rotation {
             None => Ok(Reply::Done),
             Some(rotation) if rotation.phase > RotationPhase::Trusting => {
-                Err(Refusal::Conflict(format!(
-                    "nodes have certificates of authority {} already; go on instead",
-                    rotation.next.fingerprint.short()
-                )))
+                Err(Cause::RotationNotAbortable {
+                    authority: rotation.next.fingerprint,
+                })
             }
             Some(rotation) => {
                 let next = rotation.next.fingerprint;
@@ -268,19 +255,11 @@ impl State {
     }
 }
 
-fn check_certificates(change: &AuthorityChange) -> Result<(), Refusal> {
-    for certificate in [&change.present, &change.next] {
-        let bytes = certificate.len();
-        if !(1..=AUTHORITY_BYTES_MAX).contains(&bytes) {
-            return Err(Refusal::Invalid(format!(
-                "an authority's certificate of {bytes} bytes: 1 to {AUTHORITY_BYTES_MAX} are allowed"
-            )));
-        }
-    }
+fn check_certificates(change: &AuthorityChange) -> Result<(), Cause> {
+    Quantity::AuthorityBytes.check(change.present.len())?;
+    Quantity::AuthorityBytes.check(change.next.len())?;
     if change.present == change.next {
-        return Err(Refusal::Invalid(
-            "an authority cannot replace itself".to_owned(),
-        ));
+        return Err(Cause::SameAuthority);
     }
     Ok(())
 }

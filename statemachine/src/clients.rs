@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::command::Origin;
 use crate::hold::JobCheckpoint;
 use crate::job::Grant;
+use crate::level::BASE_LEVEL;
+use crate::outcome::Outcome;
 use crate::queue::Queue;
 use crate::reply::Reply;
 use crate::submission::JobOption;
@@ -45,6 +47,8 @@ pub(crate) enum StoredReply {
         Vec<(JobId, JobCheckpoint)>,
         Vec<(JobId, Vec<JobOption>)>,
     ),
+    /// A refusal or a verdict as a value. Level 7 stores their sentences in `Other` instead.
+    Value(Outcome),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +60,12 @@ pub(crate) struct StoredGrant {
 }
 
 impl StoredReply {
-    fn of(reply: &Reply) -> Self {
+    pub fn of(outcome: &Outcome, level: u32) -> Self {
+        let reply = match outcome {
+            Outcome::Reply(reply) => reply,
+            _ if level > BASE_LEVEL => return Self::Value(outcome.clone()),
+            _ => return Self::Other(outcome.clone().into_reply(level)),
+        };
         match reply {
             Reply::Granted { grants } => Self::Granted(stored(grants)),
             Reply::GrantedFrom {
@@ -73,8 +82,9 @@ impl StoredReply {
     }
 
     /// The reply as it was. A grant whose job has left even the ring of finished jobs is left out: it is over.
-    pub fn reply(&self, queue: &Queue) -> Reply {
+    pub fn reply(&self, queue: &Queue, level: u32) -> Reply {
         match self {
+            Self::Value(outcome) => outcome.clone().into_reply(level),
             Self::Other(reply) => reply.clone(),
             Self::Granted(grants) => Reply::Granted {
                 grants: restored(grants, queue),
@@ -148,11 +158,11 @@ impl Clients {
     }
 
     /// Remembers the reply to `origin`, the command at `at`.
-    pub fn store(&mut self, origin: Origin, reply: &Reply, at: Position, clients_max: usize) {
+    pub fn store(&mut self, origin: Origin, reply: StoredReply, at: Position, clients_max: usize) {
         let entry = ClientEntry {
             seq: origin.seq,
             at,
-            reply: StoredReply::of(reply),
+            reply,
         };
         if let Some(before) = self.entries.insert(origin.client, entry) {
             self.oldest.remove(&before.at);

@@ -7,16 +7,19 @@ use riftmesh_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::hold::HoldVerb;
-use crate::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
+use crate::hold::JobCheckpoint;
+use crate::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::lock::LockVerb;
-use crate::models::RejectReason;
-use crate::order::JobOrder;
+use crate::note::{ModelReason, Note};
 use crate::roster::NodeRecord;
 use crate::setting::SettingWrite;
 use crate::submission::Submission;
-use crate::terms::{JobRequest, Offer, TenantShare};
+use crate::terms::{Offer, TenantShare};
 use crate::trust::TrustVerb;
+
+mod encoding;
+
+use encoding::EncodedBody;
 
 pub use crate::origin::{Origin, Sequence};
 
@@ -129,6 +132,7 @@ pub struct Command {
 
 /// What to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedBody", into = "EncodedBody")]
 pub enum Body {
     /// First entry of a cluster: names it. Refused when the cluster has a name.
     FoundCluster {
@@ -148,10 +152,8 @@ pub enum Body {
         node: NodeId,
         /// The node's generation in the mesh; must not be lower than that of its last session.
         generation: u64,
-        /// Slots offered.
-        slots: u16,
-        /// Whether it has a CUDA device.
-        cuda: bool,
+        /// The slots, device and labels that the worker offers.
+        offer: Offer,
     },
     /// Ends a session; its jobs become ready again, with one loss more and no attempt burnt.
     ExpireSession {
@@ -160,11 +162,8 @@ pub enum Body {
         /// Why.
         reason: Loss,
     },
-    /// Enters jobs.
-    Submit {
-        /// At most `SUBMIT_JOBS_MAX`.
-        jobs: Vec<JobSpec>,
-    },
+    /// Adds jobs to the queue, all or none.
+    Submit(Submission),
     /// Asks for work.
     Claim {
         /// On behalf of this session.
@@ -218,11 +217,15 @@ pub enum Body {
     Cancel {
         /// Which.
         job: JobId,
+        /// The node at which an operator gave the order. The leader fills it in.
+        ordered_at: Option<NodeId>,
     },
     /// Makes a dead or cancelled job ready again with fresh counters.
     Requeue {
         /// Which.
         job: JobId,
+        /// The node at which an operator gave the order. The leader fills it in.
+        ordered_at: Option<NodeId>,
     },
     /// Enters a model from outside the loop as a candidate.
     RegisterModel {
@@ -256,8 +259,10 @@ pub enum Body {
         configuration: ConfigurationName,
         /// A model that was champion before.
         model: BlobHash,
-        /// Why.
-        reason: String,
+        /// If set, the command is refused unless this model is the champion.
+        expected: Option<BlobHash>,
+        /// An operator's text, or the scheduler's reason as a value.
+        reason: Note<ModelReason>,
     },
     /// A node has a copy of a blob.
     AddHolder {
@@ -269,12 +274,18 @@ pub enum Body {
     /// Lets time pass: delayed jobs whose time has come become ready. Every batch does that; this one only carries
     /// the time when there is nothing else to say.
     Tick,
-    /// Grants no more work to a node, or grants again. Running jobs go on.
+    /// Stops granting jobs to a node.
     DrainNode {
-        /// Which.
+        /// The node to drain.
         node: NodeId,
-        /// Whether it is to be left without new work.
-        drain: bool,
+        /// The cluster time after which its running jobs are taken back, at most `DRAIN_GRACE_MAX`. `None` lets them
+        /// finish.
+        grace: Option<Millis>,
+    },
+    /// Resumes granting jobs to a drained node.
+    UndrainNode {
+        /// The drained node.
+        node: NodeId,
     },
     /// Takes, holds or gives back a lock.
     Lock(LockVerb),
@@ -285,6 +296,8 @@ pub enum Body {
     TakeBack {
         /// Which.
         job: JobId,
+        /// The node at which an operator gave the order. The leader fills it in.
+        ordered_at: Option<NodeId>,
     },
     /// Rejects a candidate whatever its evidence: an operator's decision, or the leader's about one that fell below a floor.
     RejectModel {
@@ -292,22 +305,8 @@ pub enum Body {
         configuration: ConfigurationName,
         /// The candidate.
         model: BlobHash,
-        /// Why.
-        reason: String,
-    },
-    /// Enters jobs on terms of their own. Like [`Body::Submit`], whose jobs have the default terms.
-    SubmitWith {
-        /// At most `SUBMIT_JOBS_MAX`.
-        jobs: Vec<JobRequest>,
-    },
-    /// Begins a life of a worker that offers more than slots and a device. Like [`Body::OpenSession`] otherwise.
-    OpenWorker {
-        /// The admitted node.
-        node: NodeId,
-        /// The node's generation in the mesh; must not be lower than that of its last session.
-        generation: u64,
-        /// What it offers.
-        offer: Offer,
+        /// An operator's text, or the scheduler's reason as a value.
+        reason: Note<ModelReason>,
     },
     /// Gives a tenant its share of the cluster, or takes it away.
     SetTenant {
@@ -326,30 +325,16 @@ pub enum Body {
     },
     /// Changes who may join and who is trusted.
     Trust(TrustVerb),
-    /// Names a checkpoint, or enters jobs that give way to more urgent ones.
-    Hold(HoldVerb),
-    /// Grants no more work to a node, like [`Body::DrainNode`], and takes back what it still holds after a while.
-    DrainWithin {
-        /// Which.
-        node: NodeId,
-        /// Cluster time it has for the jobs it holds, at most `DRAIN_GRACE_MAX`.
-        grace: Millis,
+    /// Replaces the checkpoint of a running job. Later grants of the job carry it. The reply is that of `Progress`.
+    Checkpoint {
+        /// The running job.
+        job: JobId,
+        /// The fencing token of the job's lease.
+        token: Token,
+        /// The saved work from which another attempt can continue.
+        checkpoint: JobCheckpoint,
     },
-    /// An order about jobs, with the node where it was given. Like the plain command otherwise.
-    Order(JobOrder),
-    /// Like [`Body::Rollback`]. Compare-and-set: refused when the champion is not `expected`.
-    PutBack {
-        /// For which configuration.
-        configuration: ConfigurationName,
-        /// A model that was champion before.
-        model: BlobHash,
-        /// The champion the proposer saw.
-        expected: BlobHash,
-        /// Why.
-        reason: String,
-    },
-    /// Enters jobs with options. Like [`Body::SubmitWith`] otherwise. From level 8 on.
-    SubmitJobs(Submission),
+
     /// Ends an attempt that took longer than the job's time limit. Like [`Body::Fail`] otherwise: the job is tried again
     /// if its policy allows. From level 8 on.
     TimedOut {
@@ -357,18 +342,6 @@ pub enum Body {
         job: JobId,
         /// Its current token.
         token: Token,
-    },
-    /// Rejects a candidate for a reason that code can go by. The leader's; people use [`Body::RejectModel`]. From level 8
-    /// on.
-    RejectFor {
-        /// For which configuration.
-        configuration: ConfigurationName,
-        /// The candidate.
-        model: BlobHash,
-        /// Why.
-        why: RejectReason,
-        /// The same in words, for people.
-        reason: String,
     },
 }
 

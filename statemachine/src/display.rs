@@ -4,7 +4,7 @@
 
 use std::fmt::{Display, Formatter, Result};
 
-use riftmesh_base::{BlobHash, Token};
+use riftmesh_base::{BlobHash, NodeId, Token};
 
 use crate::command::{Body, Command, Origin};
 use crate::effect::Effect;
@@ -24,7 +24,7 @@ pub(crate) fn place(token: Token) -> impl Display {
 }
 
 /// A short hash, or `none`.
-fn short(hash: Option<BlobHash>) -> String {
+pub(crate) fn short(hash: Option<BlobHash>) -> String {
     hash.map_or_else(|| "none".to_owned(), |hash| hash.short())
 }
 
@@ -36,6 +36,11 @@ pub(crate) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     } else {
         texts.join(", ")
     }
+}
+
+/// Returns `, ordered at NODE`, or an empty string if no node is known.
+pub(crate) fn ordered(node: Option<NodeId>) -> String {
+    node.map_or_else(String::new, |node| format!(", ordered at {node}"))
 }
 
 impl Display for Origin {
@@ -68,20 +73,7 @@ impl Display for Body {
                 )
             }
             Self::ForgetNode { node } => write!(f, "forget {node}"),
-            Self::OpenSession {
-                node,
-                generation,
-                slots,
-                cuda,
-            } => {
-                let device = if *cuda { " and CUDA" } else { "" };
-                write!(
-                    f,
-                    "open a session of {node}, generation {generation}, {slots} slots{device}"
-                )
-            }
             Self::ExpireSession { session, reason } => write!(f, "expire {session}: {reason}"),
-            Self::Submit { jobs } => write!(f, "submit {}", list(jobs)),
             Self::Claim {
                 session,
                 kinds,
@@ -119,8 +111,8 @@ impl Display for Body {
             Self::Release { job, token, reason } => {
                 write!(f, "release {job} under {}: {reason}", place(*token))
             }
-            Self::Cancel { job } => write!(f, "cancel {job}"),
-            Self::Requeue { job } => write!(f, "requeue {job}"),
+            Self::Cancel { job, ordered_at } => write!(f, "cancel {job}{}", ordered(*ordered_at)),
+            Self::Requeue { job, ordered_at } => write!(f, "requeue {job}{}", ordered(*ordered_at)),
             Self::RegisterModel {
                 configuration,
                 model,
@@ -145,16 +137,17 @@ impl Display for Body {
             Self::Rollback {
                 configuration,
                 model,
+                expected: None,
                 reason,
             } => write!(
                 f,
                 "roll {configuration} back to {}: {reason}",
                 model.short()
             ),
-            Self::PutBack {
+            Self::Rollback {
                 configuration,
                 model,
-                expected,
+                expected: Some(expected),
                 reason,
             } => {
                 let (model, expected) = (model.short(), expected.short());
@@ -165,25 +158,23 @@ impl Display for Body {
             }
             Self::AddHolder { blob, node } => write!(f, "{node} holds {}", blob.short()),
             Self::Tick => f.write_str("tick"),
-            Self::DrainNode { node, drain: true } => write!(f, "drain {node}"),
-            Self::DrainNode { node, drain: false } => write!(f, "stop draining {node}"),
-            Self::DrainWithin { node, grace } => write!(f, "drain {node} within {grace}"),
+            Self::DrainNode { node, grace: None } => write!(f, "drain {node}"),
+            Self::UndrainNode { node } => write!(f, "stop draining {node}"),
+            Self::DrainNode {
+                node,
+                grace: Some(grace),
+            } => write!(f, "drain {node} within {grace}"),
             Self::Lock(verb) => verb.fmt(f),
             Self::WriteSetting(write) => write.fmt(f),
-            Self::TakeBack { job } => write!(f, "take {job} back"),
+            Self::TakeBack { job, ordered_at } => {
+                write!(f, "take {job} back{}", ordered(*ordered_at))
+            }
             Self::RejectModel {
                 configuration,
                 model,
                 reason,
-            }
-            | Self::RejectFor {
-                configuration,
-                model,
-                reason,
-                ..
             } => write!(f, "reject {} of {configuration}: {reason}", model.short()),
-            Self::SubmitWith { jobs } => write!(f, "submit {}", list(jobs)),
-            Self::OpenWorker {
+            Self::OpenSession {
                 node,
                 generation,
                 offer,
@@ -194,14 +185,17 @@ impl Display for Body {
             Self::UpgradeTo { level, advertised } => {
                 write!(f, "upgrade to level {level}, known to {}", list(advertised))
             }
-            Self::Hold(verb) => verb.fmt(f),
-            Self::Order(order) => order.fmt(f),
+            Self::Checkpoint {
+                job,
+                token,
+                checkpoint,
+            } => write!(f, "checkpoint {job} under {}: {checkpoint}", place(*token)),
             Self::SetTenant { tenant, share } => match share {
                 Some(share) => write!(f, "give {tenant} {share}"),
                 None => write!(f, "take its share from {tenant}"),
             },
             Self::Trust(verb) => verb.fmt(f),
-            Self::SubmitJobs(submission) => submission.fmt(f),
+            Self::Submit(submission) => submission.fmt(f),
             Self::TimedOut { job, token } => {
                 write!(f, "end {job} under {}: it timed out", place(*token))
             }
@@ -269,7 +263,7 @@ impl Display for JobState {
     }
 }
 
-impl Display for ModelState {
+impl<N: Display> Display for ModelState<N> {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
             Self::Candidate => f.write_str("candidate"),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use riftmesh_base::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::DRAIN_GRACE_MAX;
+use crate::cause::{Cause, Quantity};
 use crate::command::Loss;
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 
 /// When the jobs of draining nodes are taken back, in cluster time. A node that is drained without such a time may finish
@@ -48,12 +48,8 @@ impl State {
         turn: &mut Turn,
         node: NodeId,
         grace: Millis,
-    ) -> Result<Reply, Refusal> {
-        if grace > DRAIN_GRACE_MAX {
-            return Err(Refusal::Invalid(format!(
-                "a drain within {grace}: at most {DRAIN_GRACE_MAX} are allowed"
-            )));
-        }
+    ) -> Result<Reply, Cause> {
+        Quantity::DrainGrace.check(grace.0)?;
         let reply = self.drain(turn, node, true)?;
         self.drains.0.insert(node, turn.now + grace);
         self.end_drains(turn);

@@ -5,16 +5,22 @@ use std::collections::VecDeque;
 use riftmesh_base::{JobId, Millis};
 
 use crate::effect::Effect;
-use crate::job::{JobPhase, JobRecord, JobState};
-use crate::jobs::cut;
+use crate::job::{JobPhase, JobState, StoredJob};
+use crate::note::{JobEvent, Note};
 use crate::state::{State, Turn};
 use crate::terms::AfterPolicy;
 
 impl State {
     /// Ends a job that nobody holds. Jobs that wait for it become ready, or share its fate if it is not done and their
     /// terms say so. A recurring job is entered again.
-    pub(crate) fn finish(&mut self, turn: &mut Turn, job: JobId, end: JobState, note: &str) {
-        let mut ends = VecDeque::from([(job, end, note.to_owned())]);
+    pub(crate) fn finish(
+        &mut self,
+        turn: &mut Turn,
+        job: JobId,
+        end: JobState,
+        note: Note<JobEvent>,
+    ) {
+        let mut ends = VecDeque::from([(job, end, note)]);
         while let Some((job, end, note)) = ends.pop_front() {
             // A job that waits for two others that end together is met twice.
             if !self.queue.is_live(job) {
@@ -33,11 +39,15 @@ impl State {
             turn.tell(effect);
             self.queue.change(job, turn.now, |record| {
                 record.state = end.clone();
-                record.note = cut(&note);
+                record.note = note;
             });
             self.drop_checkpoint(turn, job);
             self.attempts.drop_preference(job);
-            let note = format!("{job}, which it waits for, is {}", end.phase());
+            self.purposes.remove(&job);
+            let note = self.job_note(JobEvent::DependencyEnded {
+                job,
+                phase: end.phase(),
+            });
             for dependant in self.queue.dependants(job) {
                 if end != JobState::Done && self.is_doomed(dependant) {
                     ends.push_back((dependant, end.clone(), note.clone()));
@@ -106,7 +116,7 @@ impl State {
 }
 
 /// The first time after `now` that is a whole number of periods after the job's own.
-fn next_time(record: &JobRecord, every: Millis, now: Millis) -> Millis {
+fn next_time(record: &StoredJob, every: Millis, now: Millis) -> Millis {
     let first = record.submitted.max(record.spec.not_before);
     let periods = now.since(first).0 / every.0.max(1) + 1;
     first + Millis(every.0.saturating_mul(periods))

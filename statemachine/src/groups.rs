@@ -8,7 +8,7 @@ use std::sync::Arc;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
-use crate::job::{JobKind, JobPhase, JobRecord};
+use crate::job::{JobKind, JobPhase, StoredJob};
 use crate::query::{JobCount, JobFilter};
 use crate::state::State;
 
@@ -21,7 +21,7 @@ pub(crate) struct JobGroups {
 }
 
 impl JobGroups {
-    pub fn add(&mut self, record: &JobRecord) {
+    pub fn add(&mut self, record: &StoredJob) {
         let name = &record.spec.configuration;
         if !self.groups.contains_key(name) {
             self.groups.insert(name.clone(), BTreeMap::new());
@@ -35,7 +35,7 @@ impl JobGroups {
     }
 
     /// Undoes [`JobGroups::add`] of the same record. Empty groups go, so that equal jobs give equal groups.
-    pub fn remove(&mut self, record: &JobRecord) {
+    pub fn remove(&mut self, record: &StoredJob) {
         let name = &record.spec.configuration;
         if let Some(groups) = self.groups.get_mut(name) {
             if let Some(jobs) = groups.get_mut(&key(record)) {
@@ -95,7 +95,7 @@ impl JobGroups {
     }
 }
 
-fn key(record: &JobRecord) -> (JobKind, JobPhase) {
+fn key(record: &StoredJob) -> (JobKind, JobPhase) {
     (record.spec.kind, record.state.phase())
 }
 
@@ -118,7 +118,7 @@ impl State {
     }
 
     /// Jobs that match, newest first. Takes time for those that it gives, not for all there are.
-    pub fn jobs(&self, filter: &JobFilter) -> Vec<&JobRecord> {
+    pub fn jobs(&self, filter: &JobFilter) -> Vec<&StoredJob> {
         let newest = self.groups().newest(filter);
         let records = newest.filter_map(|job| self.queue.get(job));
         let matching = records.filter(|record| filter.admits(record));
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// The same, shared with the state and not copied: their payloads may be long.
-    pub fn shared_jobs(&self, filter: &JobFilter) -> Vec<Arc<JobRecord>> {
+    pub fn shared_jobs(&self, filter: &JobFilter) -> Vec<Arc<StoredJob>> {
         let newest = self.groups().newest(filter);
         let records = newest.filter_map(|job| self.queue.shared(job));
         let matching = records.filter(|record| filter.admits(record));
@@ -191,7 +191,7 @@ impl State {
 
     /// Unfinished jobs whose unique keys, among those of the whole cluster, begin with `prefix`, in the order of the keys.
     /// Reads no others.
-    pub fn jobs_keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a JobRecord> {
+    pub fn jobs_keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a StoredJob> {
         let jobs = self.queue.keyed(prefix);
         jobs.filter_map(|job| self.queue.get(job))
     }

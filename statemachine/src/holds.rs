@@ -6,21 +6,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{JobId, Millis, Token};
 use serde::{Deserialize, Serialize};
 
 use crate::attempt::AttemptEnd;
 use crate::bounds::{YIELD_GRACE, YIELD_HEADS_MAX};
+use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
-use crate::hold::{HoldVerb, JobCheckpoint, Yielding};
-use crate::job::{JobKind, JobRecord, JobState};
+use crate::hold::{JobCheckpoint, Yielding};
+use crate::job::{JobKind, JobState, StoredJob};
 use crate::leases::Held;
 use crate::nodes::Session;
+use crate::note::JobEvent;
 use crate::queue::{Awaiting, Class, Rank, class, rank};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
-use crate::terms::JobRequest;
 
 /// What is kept of jobs that can stop and go on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +104,7 @@ impl Holds {
     }
 
     /// Somebody holds a job now.
-    pub fn grant(&mut self, record: &JobRecord) {
+    pub fn grant(&mut self, record: &StoredJob) {
         if self
             .kept_place()
             .is_some_and(|place| place.job == record.id)
@@ -117,7 +117,7 @@ impl Holds {
     }
 
     /// Nobody holds a job any more, so nobody is asked for it.
-    pub fn give_back(&mut self, record: &JobRecord) {
+    pub fn give_back(&mut self, record: &StoredJob) {
         self.held.remove(&(rank(record), record.id));
         self.withdraw(record.id);
     }
@@ -137,7 +137,7 @@ impl Holds {
     /// What `held` must be, given the jobs.
     pub fn derived<'a>(
         &self,
-        records: impl Iterator<Item = &'a JobRecord>,
+        records: impl Iterator<Item = &'a StoredJob>,
     ) -> BTreeSet<(Rank, JobId)> {
         let held =
             records.filter(|record| record.state.lease().is_some() && self.yields(record.id));
@@ -145,49 +145,21 @@ impl Holds {
     }
 
     /// Builds what is not part of the image.
-    pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a JobRecord>) {
+    pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
         self.held = self.derived(records);
     }
 }
 
 impl State {
-    pub(crate) fn hold(&mut self, turn: &mut Turn, verb: &HoldVerb) -> Result<Reply, Refusal> {
-        match verb {
-            HoldVerb::Checkpoint {
-                job,
-                token,
-                checkpoint,
-            } => self.note_checkpoint(turn, *job, *token, checkpoint),
-            HoldVerb::SubmitYielding { jobs } => self.submit_yielding(turn, jobs),
-        }
-    }
-
-    /// Enters jobs that give way, all or none.
-    pub(crate) fn submit_yielding(
-        &mut self,
-        turn: &mut Turn,
-        jobs: &[JobRequest],
-    ) -> Result<Reply, Refusal> {
-        let entered = self.queue.entered();
-        let reply = self.submit_with(turn, jobs)?;
-        (entered + 1..=self.queue.entered()).for_each(|job| self.holds.set_yielding(JobId(job)));
-        Ok(reply)
-    }
-
-    fn note_checkpoint(
+    pub(crate) fn note_checkpoint(
         &mut self,
         turn: &mut Turn,
         job: JobId,
         token: Token,
         checkpoint: &JobCheckpoint,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
-        if !(1..=BLOB_BYTES_MAX).contains(&checkpoint.bytes) {
-            return Err(Refusal::Invalid(format!(
-                "a checkpoint of {} bytes: 1 to {BLOB_BYTES_MAX} are allowed",
-                checkpoint.bytes
-            )));
-        }
+        Quantity::CheckpointBytes.check(checkpoint.bytes)?;
         let blob = checkpoint.blob;
         let before = self.holds.checkpoints.insert(job, checkpoint.clone());
         turn.tell(Effect::JobCheckpointed { job, token, blob });
@@ -215,7 +187,7 @@ impl State {
     /// Whether a job that somebody was asked for still waits for a place. Who has heard of it may give way all the same.
     fn needs_place(&self, urgent: JobId) -> bool {
         let record = self.queue.get(urgent);
-        !self.keeps_order() || record.is_some_and(|record| record.state == JobState::Ready)
+        record.is_some_and(|record| record.state == JobState::Ready)
     }
 
     /// A job is over: nobody will start from its checkpoint.
@@ -234,14 +206,13 @@ impl State {
             return false;
         };
         self.give_back(turn, job, AttemptEnd::GaveWay);
-        if self.keeps_places() {
-            self.holds.way = Way::Made(KeptPlace {
-                job: asked.urgent,
-                until: turn.now + YIELD_GRACE,
-            });
-        }
+
+        self.holds.way = Way::Made(KeptPlace {
+            job: asked.urgent,
+            until: turn.now + YIELD_GRACE,
+        });
         turn.tell(Effect::JobGaveWay { job, token });
-        let note = format!("gave way to {}", asked.urgent);
+        let note = self.job_note(JobEvent::Preempted { by: asked.urgent });
         self.queue.change(job, turn.now, |record| {
             record.note = note;
             record.state = JobState::Ready;
@@ -276,7 +247,7 @@ impl State {
     }
 
     /// The job that a place was made for, while it waits and its tenant may have it.
-    fn next_in_place(&self) -> Option<&JobRecord> {
+    fn next_in_place(&self) -> Option<&StoredJob> {
         let place = self.holds.kept_place()?;
         let record = self.queue.get(place.job);
         let record = record.filter(|record| record.state == JobState::Ready)?;
@@ -331,7 +302,7 @@ impl State {
     /// The most urgent job that fits nowhere and would fit where a less urgent one runs, with that one, if it `will` do.
     fn next_urgent(&self, will: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
         let (last, _) = self.holds.held.last()?;
-        let could = |class: &Class| !self.keeps_order() || self.suits_somebody(class);
+        let could = |class: &Class| self.suits_somebody(class);
         let (max, awaiting) = (YIELD_HEADS_MAX, self.awaiting_share());
         let heads = self
             .queue
@@ -344,9 +315,6 @@ impl State {
 
     /// Jobs that wait for room in their tenants' shares, from the level on at which others wait behind them.
     pub(crate) fn awaiting_share(&self) -> Awaiting {
-        if !self.keeps_order() {
-            return Awaiting::new();
-        }
         let could = |class: &Class| self.suits_somebody(class);
         self.queue.awaiting_share(&self.tenants, could)
     }
@@ -387,7 +355,7 @@ impl State {
             let JobState::Leased(lease) = &record.state else {
                 return None;
             };
-            if self.keeps_places() && self.tenants.pass(&record.terms.tenant) < turn {
+            if self.tenants.pass(&record.terms.tenant) < turn {
                 return None;
             }
             let session = self.nodes.sessions.get(&lease.session);

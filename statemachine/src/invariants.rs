@@ -7,7 +7,7 @@ use riftmesh_base::{
 };
 
 use crate::bounds::CANCEL_GRACE;
-use crate::job::{DeviceNeed, JobRecord, JobState};
+use crate::job::{DeviceNeed, JobState, StoredJob};
 use crate::models::ModelState;
 use crate::queue::key_of;
 use crate::state::{Configuration, State};
@@ -190,9 +190,9 @@ pub enum Violation {
     /// Only nodes of the roster have a record.
     #[error("node {0} is unknown and has a record of its work")]
     WorkRecord(NodeId),
-    /// Only a candidate that was rejected has a reason for that.
-    #[error("{0} has a reason to be rejected, and is unknown or was not")]
-    Rejection(BlobHash),
+    /// Only unfinished jobs have a purpose.
+    #[error("{0} has a purpose, but is finished or unknown")]
+    Purpose(JobId),
     /// The dates are in order.
     #[error("the dates of cluster time are not in order")]
     Dates,
@@ -369,7 +369,7 @@ impl State {
             }
             let too_long = matches!(record.state, JobState::Cancelling(_))
                 && record.changed + CANCEL_GRACE <= self.head.now;
-            if too_long && self.has_cancel_grace() {
+            if too_long {
                 found.push(Violation::CancelledTooLong(job));
             }
             if live && self.is_exhausted(record) {
@@ -378,7 +378,7 @@ impl State {
         }
     }
 
-    fn is_exhausted(&self, record: &JobRecord) -> bool {
+    fn is_exhausted(&self, record: &StoredJob) -> bool {
         record.failures >= record.spec.retry.attempts_max
             || record.losses >= self.head.bounds.losses_max
     }

@@ -8,6 +8,7 @@ use riftmesh_base::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::note::{JobEvent, Note};
 use crate::terms::Terms;
 
 /// The kind of work. The worker agent has one runner for each.
@@ -465,7 +466,7 @@ pub struct MatchRecord {
 
 /// A job as the cluster knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobRecord {
+pub struct JobRecord<N = String> {
     /// Its id.
     pub id: JobId,
     /// The token of its last grant, none when it was never granted. Kept after the end, so that a repeated
@@ -486,10 +487,33 @@ pub struct JobRecord {
     /// Cluster time of the last change of state.
     pub changed: Millis,
     /// The last error or reason, cut to `NOTE_BYTES_MAX`.
-    pub note: String,
+    pub note: N,
     /// What it made, once done.
     pub outputs: Vec<Output>,
     /// The terms it was submitted on.
     #[serde(default)]
     pub terms: Terms,
+}
+
+/// A job as the state stores it, with its note as a value.
+pub type StoredJob = JobRecord<Note<JobEvent>>;
+
+impl StoredJob {
+    /// Returns the job as clients see it, with its note as a sentence.
+    pub fn rendered(&self) -> JobRecord {
+        JobRecord {
+            id: self.id,
+            last_token: self.last_token,
+            spec: self.spec.clone(),
+            state: self.state.clone(),
+            failures: self.failures,
+            losses: self.losses,
+            progress: self.progress,
+            submitted: self.submitted,
+            changed: self.changed,
+            note: self.note.to_string(),
+            outputs: self.outputs.clone(),
+            terms: self.terms.clone(),
+        }
+    }
 }

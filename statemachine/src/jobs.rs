@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use riftmesh_base::limits::{JOB_PAYLOAD_BYTES_MAX, NOTE_BYTES_MAX, SUBMIT_JOBS_MAX};
-use riftmesh_base::{ConfigurationName, JobId, Millis};
+use riftmesh_base::limits::NOTE_BYTES_MAX;
+use riftmesh_base::{ConfigurationName, JobId, Millis, NodeId};
 
-use crate::bounds::{
-    AFTER_MAX, ARCHIVE_OUTBOX_MAX, ATTEMPTS_MAX, NAME_BYTES_MAX, RETRY_AFTER, SLOTS_MAX,
-};
+use crate::bounds::ARCHIVE_OUTBOX_MAX;
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
-use crate::job::{JobPhase, JobRecord, JobSpec, JobState};
+use crate::job::{JobPhase, JobSpec, JobState, StoredJob};
+use crate::note::JobEvent;
+use crate::order::Ordered;
 use crate::queue::spec_weight;
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{Configuration, State, Turn};
 use crate::tenants::check_terms;
-use crate::terms::{AfterPolicy, JobRequest, Terms};
+use crate::terms::{AfterPolicy, Terms};
 
 impl State {
     /// Enters all of `specs` or none.
@@ -22,13 +23,8 @@ impl State {
         &mut self,
         turn: &mut Turn,
         specs: &[(&JobSpec, &Terms)],
-    ) -> Result<Reply, Refusal> {
-        if specs.len() > SUBMIT_JOBS_MAX {
-            return Err(Refusal::Invalid(format!(
-                "{} jobs in one submission, at most {SUBMIT_JOBS_MAX} are allowed",
-                specs.len()
-            )));
-        }
+    ) -> Result<Reply, Cause> {
+        Quantity::SubmittedJobs.check(specs.len())?;
         for (spec, terms) in specs {
             check_job(spec, terms)?;
             self.check_after(spec, terms.after)?;
@@ -42,16 +38,6 @@ impl State {
             .map(|(spec, terms)| self.enter(turn, spec, terms))
             .collect();
         Ok(Reply::Submitted { jobs })
-    }
-
-    /// Enters jobs on their own terms, all or none.
-    pub(crate) fn submit_with(
-        &mut self,
-        turn: &mut Turn,
-        jobs: &[JobRequest],
-    ) -> Result<Reply, Refusal> {
-        let jobs: Vec<_> = jobs.iter().map(|job| (&job.spec, &job.terms)).collect();
-        self.submit(turn, &jobs)
     }
 
     pub(crate) fn enter(&mut self, turn: &mut Turn, spec: &JobSpec, terms: &Terms) -> JobId {
@@ -96,27 +82,25 @@ impl State {
     }
 
     /// Whether a new job can ever have what it waits for.
-    fn check_after(&self, spec: &JobSpec, policy: AfterPolicy) -> Result<(), Refusal> {
+    fn check_after(&self, spec: &JobSpec, policy: AfterPolicy) -> Result<(), Cause> {
         let mut hopeless = 0;
         for job in &spec.after {
             let Some(record) = self.queue.get(*job) else {
-                return Err(Refusal::Unknown(format!("job {job} to run after")));
+                return Err(Cause::UnknownDependency { job: *job });
             };
             let phase = record.state.phase();
             if matches!(phase, JobPhase::Dead | JobPhase::Cancelled) {
                 hopeless += 1;
                 let last_hope = hopeless == spec.after.len();
                 if policy == AfterPolicy::AllDone || policy == AfterPolicy::AnyDone && last_hope {
-                    return Err(Refusal::Conflict(format!(
-                        "nothing can run after {job}: it is {phase}"
-                    )));
+                    return Err(Cause::DependencyEnded { job: *job, phase });
                 }
             }
         }
         Ok(())
     }
 
-    fn check_room(&self, specs: &[(&JobSpec, &Terms)]) -> Result<(), Refusal> {
+    fn check_room(&self, specs: &[(&JobSpec, &Terms)]) -> Result<(), Cause> {
         let bounds = &self.head.bounds;
         let fresh = specs.iter().copied();
         let fresh = fresh.filter(|(spec, terms)| self.queue.by_key(spec, terms).is_none());
@@ -128,18 +112,17 @@ impl State {
             bytes += spec_weight(spec, terms);
             configurations.insert(&spec.configuration);
         }
-        check_full("the queue", jobs as u64, bounds.jobs_live_max as u64)?;
-        check_full("the queue's memory", bytes, bounds.jobs_live_bytes_max)?;
+        check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
+        check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
         check_full(
-            "the list of configurations",
+            Capacity::Configurations,
             configurations.len() as u64,
             bounds.configurations_max as u64,
         )?;
         if !fresh.is_empty() && self.queue.is_ring_over(bounds) {
-            return Err(Refusal::Full {
-                what: "the archive's outbox: too few voters have copied it".to_owned(),
+            return Err(Cause::Full {
+                table: Capacity::ArchiveOutbox,
                 max: ARCHIVE_OUTBOX_MAX as u64,
-                retry_after: RETRY_AFTER,
             });
         }
         self.check_shares(&fresh)
@@ -149,11 +132,11 @@ impl State {
     pub(crate) fn configuration_mut(
         &mut self,
         name: &ConfigurationName,
-    ) -> Result<&mut Configuration, Refusal> {
+    ) -> Result<&mut Configuration, Cause> {
         let known = self.configurations.contains_key(name);
         let after = self.configurations.len() + usize::from(!known);
         let max = self.head.bounds.configurations_max;
-        check_full("the list of configurations", after as u64, max as u64)?;
+        check_full(Capacity::Configurations, after as u64, max as u64)?;
         Ok(self.configurations.entry(name.clone()).or_default())
     }
 
@@ -170,11 +153,21 @@ impl State {
         turn.tell(Effect::JobReady { job });
     }
 
-    pub(crate) fn cancel(&mut self, turn: &mut Turn, job: JobId) -> Result<Reply, Refusal> {
+    pub(crate) fn cancel(
+        &mut self,
+        turn: &mut Turn,
+        job: JobId,
+        ordered_at: Option<NodeId>,
+    ) -> Result<Reply, Cause> {
         let record = self.job(job)?;
         match &record.state {
             JobState::Waiting | JobState::Delayed { .. } | JobState::Ready => {
-                self.finish(turn, job, JobState::Cancelled, "cancelled");
+                self.finish(
+                    turn,
+                    job,
+                    JobState::Cancelled,
+                    self.job_note(JobEvent::Cancelled),
+                );
             }
             JobState::Leased(lease) => {
                 let lease = lease.clone();
@@ -188,20 +181,26 @@ impl State {
                     record.state = JobState::Cancelling(lease);
                 });
             }
-            JobState::Cancelling(_) | JobState::Cancelled => {}
+            JobState::Cancelling(_) | JobState::Cancelled => return Ok(Reply::Done),
             JobState::Done | JobState::Dead => {
                 let phase = record.state.phase();
-                return Err(Refusal::Conflict(format!("{job} is {phase} already")));
+                return Err(Cause::JobFinished { job, phase });
             }
         }
+        self.note_order(turn, ordered_at, Ordered::Cancelled, vec![job]);
         Ok(Reply::Done)
     }
 
-    pub(crate) fn requeue(&mut self, turn: &mut Turn, job: JobId) -> Result<Reply, Refusal> {
+    pub(crate) fn requeue(
+        &mut self,
+        turn: &mut Turn,
+        job: JobId,
+        ordered_at: Option<NodeId>,
+    ) -> Result<Reply, Cause> {
         let record = self.job(job)?;
         self.check_requeue(record)?;
         let mut spec = record.spec.clone();
-        if self.keeps_order() && record.last_token.is_some() {
+        if record.last_token.is_some() {
             // What it waited for it has had.
             spec.after.clear();
         }
@@ -216,69 +215,52 @@ impl State {
         if ready {
             turn.tell(Effect::JobReady { job });
         }
+        self.note_order(turn, ordered_at, Ordered::Requeued, vec![job]);
         Ok(Reply::Done)
     }
 
-    fn check_requeue(&self, record: &JobRecord) -> Result<(), Refusal> {
+    fn check_requeue(&self, record: &StoredJob) -> Result<(), Cause> {
         let (job, phase) = (record.id, record.state.phase());
         if !matches!(phase, JobPhase::Dead | JobPhase::Cancelled) {
-            return Err(Refusal::Conflict(format!(
-                "{job} is {phase}: only dead and cancelled jobs are requeued"
-            )));
+            return Err(Cause::NotRequeueable { job, phase });
         }
         let (spec, terms) = (&record.spec, &record.terms);
         if let Some(other) = self.queue.by_key(spec, terms) {
-            return Err(Refusal::Conflict(format!(
-                "{other} has the unique key of {job} now"
-            )));
+            return Err(Cause::UniqueKeyTaken { job, other });
         }
         // A job that was granted once had all it waits for, even if the ring has forgotten that.
         if record.last_token.is_none() {
             let mut spec = spec.clone();
-            if self.keeps_order() {
-                // Of those that are forgotten nobody knows what they came to, and none will run again.
-                spec.after
-                    .retain(|parent| self.queue.get(*parent).is_some());
-            }
+
+            // Of those that are forgotten nobody knows what they came to, and none will run again.
+            spec.after
+                .retain(|parent| self.queue.get(*parent).is_some());
             self.check_after(&spec, terms.after)?;
         }
         self.check_room(&[(spec, terms)])
     }
 
-    pub(crate) fn job(&self, job: JobId) -> Result<&JobRecord, Refusal> {
-        self.queue
-            .get(job)
-            .ok_or_else(|| Refusal::Unknown(format!("job {job}")))
+    pub(crate) fn job(&self, job: JobId) -> Result<&StoredJob, Cause> {
+        self.queue.get(job).ok_or(Cause::UnknownJob { job })
     }
 }
 
 /// Whether a table that would have `wanted` entries keeps to its bound.
-pub(crate) fn check_full(what: &str, wanted: u64, max: u64) -> Result<(), Refusal> {
+pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), Cause> {
     if wanted <= max {
         return Ok(());
     }
-    Err(Refusal::Full {
-        what: what.to_owned(),
-        max,
-        retry_after: RETRY_AFTER,
-    })
+    Err(Cause::Full { table, max })
 }
 
-/// Whether a name is 1 to [`NAME_BYTES_MAX`] bytes of printable ASCII without spaces: it is typed on command lines.
+/// Whether a name is 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces: it is typed on command lines.
 ///
 /// # Errors
-/// [`Refusal::Invalid`], which says `what` it is the name of.
-pub fn check_name(what: &str, name: &str) -> Result<(), Refusal> {
-    let bytes = name.len();
-    if !(1..=NAME_BYTES_MAX).contains(&bytes) {
-        return Err(Refusal::Invalid(format!(
-            "{what} has {bytes} bytes: 1 to {NAME_BYTES_MAX} are allowed"
-        )));
-    }
+/// [`Cause`], which says `what` it is the name of.
+pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
+    Quantity::NameBytes(kind).check(name.len())?;
     if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Refusal::Invalid(format!(
-            "{what} must be printable ASCII without spaces"
-        )));
+        return Err(Cause::NameNotPrintable { kind });
     }
     Ok(())
 }
@@ -286,44 +268,19 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Refusal> {
 /// Whether a job keeps to its bounds, whatever else is in the state: whoever enters it can know that beforehand.
 ///
 /// # Errors
-/// [`Refusal::Invalid`], which says what is out of bounds.
-pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Refusal> {
+/// [`Cause`], which says what is out of bounds.
+pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     check_spec(spec)?;
     check_terms(spec, terms)
 }
 
-fn check_spec(spec: &JobSpec) -> Result<(), Refusal> {
+fn check_spec(spec: &JobSpec) -> Result<(), Cause> {
     let key_bytes = spec.unique_key.as_ref().map_or(0, String::len);
-    let checks = [
-        (
-            "payload bytes",
-            spec.payload.len(),
-            0,
-            JOB_PAYLOAD_BYTES_MAX,
-        ),
-        ("bytes in the unique key", key_bytes, 0, NAME_BYTES_MAX),
-        ("jobs to run after", spec.after.len(), 0, AFTER_MAX),
-        (
-            "slots",
-            usize::from(spec.needs.slots),
-            1,
-            usize::from(SLOTS_MAX),
-        ),
-        (
-            "attempts",
-            spec.retry.attempts_max as usize,
-            1,
-            ATTEMPTS_MAX as usize,
-        ),
-    ];
-    for (what, value, min, max) in checks {
-        if !(min..=max).contains(&value) {
-            return Err(Refusal::Invalid(format!(
-                "a job with {value} {what}: {min} to {max} are allowed"
-            )));
-        }
-    }
-    Ok(())
+    Quantity::PayloadBytes.check(spec.payload.len())?;
+    Quantity::UniqueKeyBytes.check(key_bytes)?;
+    Quantity::Dependencies.check(spec.after.len())?;
+    Quantity::JobSlots.check(spec.needs.slots)?;
+    Quantity::Attempts.check(spec.retry.attempts_max)
 }
 
 /// A note cut to its bound, between characters.

@@ -7,15 +7,16 @@ use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId, SessionId, Token};
 
 use crate::attempt::AttemptEnd;
-use crate::bounds::{NAME_BYTES_MAX, OUTPUTS_MAX};
+use crate::cause::{Cause, Quantity};
 use crate::command::Loss;
 use crate::effect::Effect;
-use crate::job::{Grant, JobKind, JobRecord, JobState, Lease, Output, RetryPolicy};
-use crate::jobs::cut;
+use crate::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
 use crate::nodes::Session;
+use crate::note::{JobEvent, Note};
+use crate::order::Ordered;
 use crate::pairs::check_match;
 use crate::queue::{Class, Head};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 
 impl State {
@@ -30,9 +31,9 @@ impl State {
         session: SessionId,
         kinds: &[JobKind],
         jobs_max: u16,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let Some(claimant) = self.nodes.sessions.get(&session) else {
-            return Err(Refusal::SessionOver(session));
+            return Err(Cause::SessionOver(session));
         };
         let kinds = &each_once(kinds);
         let node = self.nodes.roster.get(&claimant.record.node);
@@ -93,9 +94,7 @@ impl State {
         let record = self.queue.get(job)?;
         claimant.reserve(job, record.spec.needs, &record.terms);
         let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
-        let keeps_order = self.keeps_order();
-        self.tenants
-            .charge(&tenant, slots, in_turn, keeps_order, &self.queue);
+        self.tenants.charge(&tenant, slots, in_turn, &self.queue);
         self.queue.change(job, turn.now, |record| {
             record.state = JobState::Leased(lease);
             record.last_token = Some(token);
@@ -137,7 +136,7 @@ impl State {
     }
 
     /// The job of one of `kinds` that `node` would be granted first if it claimed some now.
-    pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&JobRecord> {
+    pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&StoredJob> {
         let entry = self.nodes.roster.get(&node);
         let session = entry.filter(|entry| !entry.draining)?.session?;
         let session = self.nodes.sessions.get(&session)?;
@@ -149,12 +148,12 @@ impl State {
     }
 
     /// The fence: whether the grant `token` of `job` still holds, and whether it is being cancelled.
-    pub(crate) fn fence(&self, job: JobId, token: Token) -> Result<Held, Refusal> {
+    pub(crate) fn fence(&self, job: JobId, token: Token) -> Result<Held, Cause> {
         let state = self.queue.get(job).map(|record| &record.state);
         match state {
             Some(JobState::Leased(lease)) if lease.token == token => Ok(Held::Leased),
             Some(JobState::Cancelling(lease)) if lease.token == token => Ok(Held::Cancelling),
-            Some(_) | None => Err(Refusal::Fenced { job }),
+            Some(_) | None => Err(Cause::Fenced { job }),
         }
     }
 
@@ -177,10 +176,10 @@ impl State {
         token: Token,
         done: u64,
         total: u64,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
         if done > total {
-            return Err(Refusal::Invalid(format!("{done} done out of {total}")));
+            return Err(Cause::ProgressBeyondTotal { done, total });
         }
         self.queue.set_progress(job, (done, total));
         Ok(self.holder_reply(job, token, held))
@@ -192,7 +191,7 @@ impl State {
         job: JobId,
         token: Token,
         outputs: &[Output],
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         if self.is_repeat(job, token, outputs) {
             return Ok(Reply::Done);
         }
@@ -206,7 +205,7 @@ impl State {
         self.give_back(turn, job, AttemptEnd::Done);
         self.queue
             .change(job, turn.now, |record| record.outputs = outputs.to_vec());
-        self.finish(turn, job, JobState::Done, "");
+        self.finish(turn, job, JobState::Done, Note::default());
         for output in outputs {
             match output {
                 Output::Segment(segment) => self.accept(turn, &configuration, job, segment),
@@ -233,11 +232,14 @@ impl State {
         token: Token,
         end: AttemptEnd,
         retry: bool,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         if self.fence(job, token)? == Held::Cancelling {
             return Ok(self.end_cancelled(turn, job));
         }
-        let error = end.to_string();
+        let note = match &end {
+            AttemptEnd::Failed(error) => Note::text(error),
+            _ => self.job_note(JobEvent::TimedOut),
+        };
         turn.tell(Effect::JobFailed { job, token });
         self.give_back(turn, job, end);
         let record = self.job(job)?;
@@ -246,11 +248,11 @@ impl State {
         let again = retry && failures < policy.attempts_max;
         self.queue.change(job, turn.now, |record| {
             record.failures = failures;
-            record.note = cut(&error);
+            record.note = note.clone();
             record.state = JobState::Delayed { until };
         });
         if !again {
-            self.finish(turn, job, JobState::Dead, &error);
+            self.finish(turn, job, JobState::Dead, note);
             return Ok(Reply::Done);
         }
         self.prefer_others(job, until);
@@ -266,7 +268,7 @@ impl State {
         job: JobId,
         token: Token,
         reason: Loss,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
         if self.give_way(turn, job, token) {
             return Ok(Reply::Done);
@@ -283,15 +285,19 @@ impl State {
     }
 
     /// Loses a job on an operator's word, without the token that only its holder knows.
-    pub(crate) fn take_back(&mut self, turn: &mut Turn, job: JobId) -> Result<Reply, Refusal> {
+    pub(crate) fn take_back(
+        &mut self,
+        turn: &mut Turn,
+        job: JobId,
+        ordered_at: Option<NodeId>,
+    ) -> Result<Reply, Cause> {
         let record = self.job(job)?;
         if record.state.lease().is_none() {
             let phase = record.state.phase();
-            return Err(Refusal::Conflict(format!(
-                "{job} is {phase}: nobody holds it"
-            )));
+            return Err(Cause::NotRunning { job, phase });
         }
         self.lose(turn, job, Loss::TakenBack);
+        self.note_order(turn, ordered_at, Ordered::TakenBack, vec![job]);
         Ok(Reply::Done)
     }
 
@@ -316,25 +322,42 @@ impl State {
         let losses = record.losses + 1;
         turn.tell(Effect::JobLost { job, token, reason });
         self.give_back(turn, job, AttemptEnd::Lost(reason));
+        let note = self.job_note(JobEvent::Lost(reason));
         self.queue.change(job, turn.now, |record| {
             record.losses = losses;
-            record.note = format!("lost: {reason}");
+            record.note = note;
             record.state = JobState::Ready;
         });
         if losses >= self.head.bounds.losses_max {
-            let note = format!("quarantined after {losses} losses, the last one: {reason}");
-            self.finish(turn, job, JobState::Dead, &note);
+            let note = self.job_note(JobEvent::Quarantined {
+                losses,
+                last: reason,
+            });
+            self.finish(turn, job, JobState::Dead, note);
         } else {
             self.prefer_others(job, turn.now);
             turn.tell(Effect::JobReady { job });
         }
     }
 
+    /// Ends a cancelled job whose worker has stopped it or is gone.
     fn end_cancelled(&mut self, turn: &mut Turn, job: JobId) -> Reply {
-        self.give_back(turn, job, AttemptEnd::Cancelled);
-        let note = self.cancellation_note(job, " while it ran");
-        self.finish(turn, job, JobState::Cancelled, &note);
+        self.stop(turn, job, false);
         Reply::Cancelled { job }
+    }
+
+    /// Ends cancelled jobs whose workers have not answered within the grace period.
+    pub(crate) fn end_cancellations(&mut self, turn: &mut Turn) {
+        for job in self.queue.cancelled_too_long(turn.now) {
+            self.stop(turn, job, true);
+        }
+    }
+
+    fn stop(&mut self, turn: &mut Turn, job: JobId, timed_out: bool) {
+        self.give_back(turn, job, AttemptEnd::Cancelled);
+        let node = self.cancelled_at(job);
+        let note = self.job_note(JobEvent::Stopped { node, timed_out });
+        self.finish(turn, job, JobState::Cancelled, note);
     }
 }
 
@@ -358,39 +381,23 @@ fn backoff(policy: RetryPolicy, failures: u32) -> Millis {
     Millis(wait.min(policy.backoff_max.0))
 }
 
-fn check_outputs(kind: JobKind, outputs: &[Output]) -> Result<(), Refusal> {
-    if outputs.len() > OUTPUTS_MAX {
-        return Err(Refusal::Invalid(format!(
-            "{} outputs, at most {OUTPUTS_MAX} are allowed",
-            outputs.len()
-        )));
-    }
+fn check_outputs(kind: JobKind, outputs: &[Output]) -> Result<(), Cause> {
+    Quantity::Outputs.check(outputs.len())?;
     outputs
         .iter()
         .try_for_each(|output| check_output(kind, output))
 }
 
-fn check_output(kind: JobKind, output: &Output) -> Result<(), Refusal> {
+fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
     match (kind, output) {
         (JobKind::Selfplay, Output::Segment(segment)) if segment.games == 0 => {
-            Err(Refusal::Invalid("a segment without games".to_owned()))
+            Err(Cause::EmptySegment)
         }
         (JobKind::Selfplay, Output::Segment(_)) => Ok(()),
-        (JobKind::Train, Output::Model(model)) => check_shape(&model.shape),
+        (JobKind::Train, Output::Model(model)) => Quantity::ShapeBytes.check(model.shape.len()),
         (JobKind::Evaluate, Output::Match(result)) => check_match(result),
-        (JobKind::Selfplay | JobKind::Train | JobKind::Evaluate, _) => Err(Refusal::Invalid(
-            format!("a {kind} job does not make that kind of output"),
-        )),
+        (JobKind::Selfplay | JobKind::Train | JobKind::Evaluate, _) => {
+            Err(Cause::WrongOutput { kind })
+        }
     }
-}
-
-/// Whether the name of a network shape keeps to its bound.
-pub(crate) fn check_shape(shape: &str) -> Result<(), Refusal> {
-    if shape.len() <= NAME_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Refusal::Invalid(format!(
-        "a network shape of {} bytes, at most {NAME_BYTES_MAX} are allowed",
-        shape.len()
-    )))
 }

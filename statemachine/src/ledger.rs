@@ -7,9 +7,10 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::HOLDERS_MAX;
+use crate::cause::Cause;
 use crate::effect::Effect;
 use crate::job::SegmentRecord;
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 
 /// Every segment is counted once: a job completes once, and a hash that is listed is not accepted again. The newest
@@ -192,9 +193,9 @@ impl State {
         turn: &mut Turn,
         blob: BlobHash,
         node: NodeId,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         if !self.nodes.roster.contains_key(&node) {
-            return Err(Refusal::Unknown(format!("node {node} in the roster")));
+            return Err(Cause::NotInRoster { node });
         }
         let mut known = self.add_archive_holder(turn, blob, node);
         for configuration in self.configurations.values_mut() {
@@ -210,7 +211,7 @@ impl State {
         if known {
             Ok(Reply::Done)
         } else {
-            Err(Refusal::Unknown(format!("segment or model {blob}")))
+            Err(Cause::UnknownBlob { blob })
         }
     }
 }

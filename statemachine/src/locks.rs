@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_base::{Millis, Token};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{LOCK_TTL_MAX, LOCK_TTL_MIN, LOCKS_MAX};
+use crate::bounds::LOCKS_MAX;
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
 use crate::jobs::{check_full, check_name};
 use crate::lock::{LockGuard, LockRecord, LockVerb};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 
 /// The locks that are held. A free lock has no entry: its next token is higher anyway, since log positions rise.
@@ -67,7 +68,7 @@ impl Locks {
 }
 
 impl State {
-    pub(crate) fn lock(&mut self, turn: &mut Turn, verb: &LockVerb) -> Result<Reply, Refusal> {
+    pub(crate) fn lock(&mut self, turn: &mut Turn, verb: &LockVerb) -> Result<Reply, Cause> {
         match verb {
             LockVerb::Acquire { name, owner, ttl } => self.acquire(turn, name, owner, *ttl),
             LockVerb::Renew { name, token, ttl } => self.renew(turn, name, *token, *ttl),
@@ -81,21 +82,20 @@ impl State {
         name: &str,
         owner: &str,
         ttl: Millis,
-    ) -> Result<Reply, Refusal> {
-        check_name("the name of a lock", name)?;
-        check_name("the owner of a lock", owner)?;
-        check_ttl(ttl)?;
+    ) -> Result<Reply, Cause> {
+        check_name(NameKind::Lock, name)?;
+        check_name(NameKind::LockOwner, owner)?;
+        Quantity::LockTtl.check(ttl.0)?;
         if let Some(held) = self.locks.get(name) {
-            return Err(Refusal::LockHeld {
+            return Err(Cause::LockHeld {
                 name: name.to_owned(),
                 owner: held.owner.clone(),
                 retry_after: held.until.since(turn.now),
             });
         }
         let after = self.locks.held.len() + 1;
-        check_full("the table of locks", after as u64, LOCKS_MAX as u64)?;
-        let ordinal = u16::try_from(turn.grants)
-            .map_err(|_| Refusal::Invalid("too many grants in one entry".to_owned()))?;
+        check_full(Capacity::Locks, after as u64, LOCKS_MAX as u64)?;
+        let ordinal = u16::try_from(turn.grants).map_err(|_| Cause::TooManyGrants)?;
         turn.grants += 1;
         let token = Token::new(turn.index, ordinal);
         let until = turn.now + ttl;
@@ -119,8 +119,8 @@ impl State {
         name: &str,
         token: Token,
         ttl: Millis,
-    ) -> Result<Reply, Refusal> {
-        check_ttl(ttl)?;
+    ) -> Result<Reply, Cause> {
+        Quantity::LockTtl.check(ttl.0)?;
         self.check_held(name, token)?;
         let mut until = turn.now + ttl;
         if let Some(mut record) = self.locks.take(name) {
@@ -131,7 +131,7 @@ impl State {
         Ok(Reply::Locked { token, until })
     }
 
-    fn unlock(&mut self, turn: &mut Turn, name: &str, token: Token) -> Result<Reply, Refusal> {
+    fn unlock(&mut self, turn: &mut Turn, name: &str, token: Token) -> Result<Reply, Cause> {
         self.check_held(name, token)?;
         self.locks.take(name);
         turn.tell(Effect::LockReleased {
@@ -142,16 +142,16 @@ impl State {
     }
 
     /// The fence of locks: anything but the token of the present holder is refused.
-    fn check_held(&self, name: &str, token: Token) -> Result<(), Refusal> {
+    fn check_held(&self, name: &str, token: Token) -> Result<(), Cause> {
         match self.locks.get(name) {
             Some(record) if record.token == token => Ok(()),
-            Some(_) | None => Err(Refusal::LockLost {
+            Some(_) | None => Err(Cause::LockLost {
                 name: name.to_owned(),
             }),
         }
     }
 
-    pub(crate) fn check_guard(&self, guard: Option<&LockGuard>) -> Result<(), Refusal> {
+    pub(crate) fn check_guard(&self, guard: Option<&LockGuard>) -> Result<(), Cause> {
         guard.map_or(Ok(()), |guard| self.check_held(&guard.name, guard.token))
     }
 
@@ -164,13 +164,4 @@ impl State {
             });
         }
     }
-}
-
-fn check_ttl(ttl: Millis) -> Result<(), Refusal> {
-    if (LOCK_TTL_MIN..=LOCK_TTL_MAX).contains(&ttl) {
-        return Ok(());
-    }
-    Err(Refusal::Invalid(format!(
-        "a lock for {ttl}: {LOCK_TTL_MIN} to {LOCK_TTL_MAX} are allowed"
-    )))
 }

@@ -4,7 +4,8 @@ use riftmesh_base::{BlobHash, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::job::ModelRecord;
-use crate::sprt;
+use crate::level7;
+use crate::note::{ModelReason, Note};
 
 /// Why a candidate was rejected. The text beside it is for people; nothing depends on its words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -19,41 +20,15 @@ pub enum RejectReason {
     /// Nobody has its weights any more.
     WeightsLost,
     /// It beats the champion and does worse than that against others.
-    Unlearned,
+    Regressed,
     /// Somebody ordered it.
     Ordered,
-}
-
-/// What the leader says of a candidate that later networks stand for.
-pub const PASSED_OVER: &str = "passed over: later networks stand for it";
-/// What it says of one whose weights are gone.
-pub const WEIGHTS_LOST: &str = "nobody has its weights any more";
-
-impl RejectReason {
-    /// The reason of a rejection from before level 8, when there was but a text.
-    fn of_text(text: &str, evidence: Evidence) -> Self {
-        let Evidence { wins, losses, .. } = evidence;
-        let has_played = wins.saturating_add(losses) > 0;
-        if text == PASSED_OVER {
-            Self::PassedOver
-        } else if text == WEIGHTS_LOST {
-            Self::WeightsLost
-        } else if text.starts_with("overtaken: ") && text.ends_with(" was promoted first") {
-            Self::Overtaken
-        } else if has_played && text.starts_with(&sprt::words(wins, losses)) {
-            Self::Outplayed
-        } else if text.starts_with("beats the champion, but ") {
-            Self::Unlearned
-        } else {
-            Self::Ordered
-        }
-    }
 }
 
 /// Where a model stands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum ModelState {
+pub enum ModelState<N = String> {
     /// Waiting for evidence.
     Candidate,
     /// The champion.
@@ -61,50 +36,76 @@ pub enum ModelState {
     /// Refused by the promotion rule.
     Rejected {
         /// The rule's words.
-        reason: String,
+        reason: N,
     },
     /// Was champion until a better one came.
     Superseded,
     /// Was champion until an operator or a regression took it back.
     RolledBack {
         /// Why.
-        reason: String,
+        reason: N,
     },
 }
 
 /// A model in the registry. Its rating is not part of the state: see [`Rating`](crate::query::Rating).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ModelEntry {
+pub struct ModelEntry<N = String> {
     /// As registered.
     pub record: ModelRecord,
     /// Rises by one with every model of a configuration; for people.
     pub number: u32,
     /// Where it stands.
-    pub state: ModelState,
+    pub state: ModelState<N>,
     /// Games won and lost against the champion it challenges, the evidence of the promotion rule.
     pub evidence: Evidence,
     /// The last words of the promotion rule about it, empty before it was judged.
-    pub verdict: String,
+    pub verdict: N,
     /// Nodes known to have the weights, at most `HOLDERS_MAX`, the longest known first.
     pub holders: Vec<NodeId>,
     /// Cluster time of registration.
     pub registered: Millis,
     /// Cluster time of the last change of state.
     pub changed: Millis,
-    /// Why it was rejected, if it was. Not encoded with it: images have these in a section of their own.
-    #[serde(skip)]
-    pub rejected_for: Option<RejectReason>,
 }
 
-impl ModelEntry {
-    /// Notes why it was rejected. What is not `known` is told from the text.
-    pub(crate) fn note_reason(&mut self, known: Option<RejectReason>) {
-        self.rejected_for = match &self.state {
-            ModelState::Rejected { reason } => {
-                Some(known.unwrap_or_else(|| RejectReason::of_text(reason, self.evidence)))
-            }
-            _ => None,
+/// A model as the state stores it, with its verdict as a value.
+pub type StoredModel = ModelEntry<Note<ModelReason>>;
+
+impl StoredModel {
+    /// Returns the kind of rejection, if the model was rejected.
+    pub fn rejected_for(&self) -> Option<RejectReason> {
+        let ModelState::Rejected { reason } = &self.state else {
+            return None;
         };
+        Some(match reason {
+            Note::Value(reason) => reason.kind(),
+            Note::Text(text) => level7::reject_reason(text, self.evidence),
+        })
+    }
+
+    /// Returns the model as clients see it, with its verdict as a sentence.
+    pub fn rendered(self) -> ModelEntry {
+        let state = match self.state {
+            ModelState::Candidate => ModelState::Candidate,
+            ModelState::Promoted => ModelState::Promoted,
+            ModelState::Superseded => ModelState::Superseded,
+            ModelState::Rejected { reason } => ModelState::Rejected {
+                reason: reason.to_string(),
+            },
+            ModelState::RolledBack { reason } => ModelState::RolledBack {
+                reason: reason.to_string(),
+            },
+        };
+        ModelEntry {
+            record: self.record,
+            number: self.number,
+            state,
+            evidence: self.evidence,
+            verdict: self.verdict.to_string(),
+            holders: self.holders,
+            registered: self.registered,
+            changed: self.changed,
+        }
     }
 }
 

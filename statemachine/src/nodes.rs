@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::limits::{NODE_NAME_BYTES_MAX, SESSION_TTL};
+use riftmesh_base::limits::SESSION_TTL;
 use riftmesh_base::{ClusterId, JobId, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{NAME_BYTES_MAX, RETRY_AFTER, SLOTS_MAX};
+use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::job::{DeviceNeed, Needs};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::roster::{NodeEntry, NodeRecord, SessionRecord};
 use crate::state::{State, Turn};
 use crate::tenants::check_labels;
@@ -98,12 +98,10 @@ impl Session {
 }
 
 impl State {
-    pub(crate) fn found(&mut self, turn: &mut Turn, cluster: ClusterId) -> Result<Reply, Refusal> {
+    pub(crate) fn found(&mut self, turn: &mut Turn, cluster: ClusterId) -> Result<Reply, Cause> {
         match self.head.cluster {
             Some(known) if known == cluster => Ok(Reply::Done),
-            Some(known) => Err(Refusal::Conflict(format!(
-                "this is cluster {known} already"
-            ))),
+            Some(known) => Err(Cause::AlreadyFounded { cluster: known }),
             None => {
                 self.head.cluster = Some(cluster);
                 turn.tell(Effect::ClusterFounded { cluster });
@@ -112,19 +110,19 @@ impl State {
         }
     }
 
-    pub(crate) fn admit(&mut self, turn: &mut Turn, record: &NodeRecord) -> Result<Reply, Refusal> {
-        check_record(record)?;
+    pub(crate) fn admit(&mut self, turn: &mut Turn, record: &NodeRecord) -> Result<Reply, Cause> {
+        Quantity::NodeNameBytes.check(record.name.len())?;
+        Quantity::AddressBytes.check(record.address.len())?;
         self.trust
             .check_welcome(record.id)
-            .map_err(Refusal::NotWelcome)?;
+            .map_err(Cause::NotWelcome)?;
         let nodes_max = self.head.bounds.nodes_max;
         if let Some(entry) = self.nodes.roster.get_mut(&record.id) {
             entry.record = record.clone();
         } else if self.nodes.roster.len() >= nodes_max {
-            return Err(Refusal::Full {
-                what: "the roster".to_owned(),
+            return Err(Cause::Full {
+                table: Capacity::Roster,
                 max: nodes_max as u64,
-                retry_after: RETRY_AFTER,
             });
         } else {
             let entry = NodeEntry {
@@ -140,11 +138,11 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn node_mut(&mut self, node: NodeId) -> Result<&mut NodeEntry, Refusal> {
+    fn node_mut(&mut self, node: NodeId) -> Result<&mut NodeEntry, Cause> {
         self.nodes
             .roster
             .get_mut(&node)
-            .ok_or_else(|| Refusal::Unknown(format!("node {node} in the roster")))
+            .ok_or(Cause::NotInRoster { node })
     }
 
     pub(crate) fn drain(
@@ -152,7 +150,7 @@ impl State {
         turn: &mut Turn,
         node: NodeId,
         drain: bool,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let entry = self.node_mut(node)?;
         if entry.draining != drain {
             entry.draining = drain;
@@ -163,11 +161,9 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn forget(&mut self, turn: &mut Turn, node: NodeId) -> Result<Reply, Refusal> {
+    pub(crate) fn forget(&mut self, turn: &mut Turn, node: NodeId) -> Result<Reply, Cause> {
         if let Some(session) = self.node_mut(node)?.session {
-            return Err(Refusal::Conflict(format!(
-                "node {node} still has session {session}"
-            )));
+            return Err(Cause::SessionOpen { node, session });
         }
         self.nodes.roster.remove(&node);
         self.drains.clear(node);
@@ -188,23 +184,18 @@ impl State {
         node: NodeId,
         generation: u64,
         offer: &Offer,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         let slots = offer.slots;
-        if slots > SLOTS_MAX {
-            return Err(Refusal::Invalid(format!(
-                "{slots} slots offered, at most {SLOTS_MAX} are allowed"
-            )));
-        }
+        Quantity::OfferedSlots.check(slots)?;
         check_labels(&offer.labels)?;
-        self.trust
-            .check_welcome(node)
-            .map_err(Refusal::NotWelcome)?;
+        self.trust.check_welcome(node).map_err(Cause::NotWelcome)?;
         let entry = self.node_mut(node)?;
         if generation < entry.generation {
-            return Err(Refusal::Conflict(format!(
-                "generation {generation} of node {node} is older than its last one, {}",
-                entry.generation
-            )));
+            return Err(Cause::StaleGeneration {
+                node,
+                generation,
+                last: entry.generation,
+            });
         }
         if let Some(older) = entry.session {
             self.end_session(turn, older, Loss::Replaced);
@@ -237,9 +228,9 @@ impl State {
         turn: &mut Turn,
         session: SessionId,
         reason: Loss,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         if !self.nodes.sessions.contains_key(&session) {
-            return Err(Refusal::SessionOver(session));
+            return Err(Cause::SessionOver(session));
         }
         self.end_session(turn, session, reason);
         Ok(Reply::Done)
@@ -265,20 +256,4 @@ impl State {
             entry.session = None;
         }
     }
-}
-
-fn check_record(record: &NodeRecord) -> Result<(), Refusal> {
-    let name = record.name.len();
-    if !(1..=NODE_NAME_BYTES_MAX).contains(&name) {
-        return Err(Refusal::Invalid(format!(
-            "a node name of {name} bytes: it must have 1 to {NODE_NAME_BYTES_MAX}"
-        )));
-    }
-    let address = record.address.len();
-    if address > NAME_BYTES_MAX {
-        return Err(Refusal::Invalid(format!(
-            "an address of {address} bytes: it must have at most {NAME_BYTES_MAX}"
-        )));
-    }
-    Ok(())
 }

@@ -6,43 +6,14 @@ use riftmesh_base::{JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::Body;
-use crate::display::list;
 use crate::effect::Effect;
-use crate::hold::HoldVerb;
-use crate::job::JobRecord;
-use crate::jobs::cut;
-use crate::reply::{Refusal, Reply};
+use crate::level7;
+use crate::note::{JobEvent, Note};
+
+use crate::job::JobSpec;
 use crate::state::{State, Turn};
-use crate::submission::Submission;
+use crate::submission::{NewJob, Submission};
 use crate::terms::{JobRequest, Terms};
-
-/// An order about jobs and the node where somebody gave it. Clients send the plain commands; the leader, which knows who
-/// calls it, puts them like this.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobOrder {
-    /// Where it was given.
-    pub node: NodeId,
-    /// What is to be done.
-    pub verb: OrderVerb,
-}
-
-/// What can be ordered about jobs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OrderVerb {
-    /// As [`Body::SubmitWith`], or as [`HoldVerb::SubmitYielding`] if they give way.
-    Submit {
-        /// At most `SUBMIT_JOBS_MAX`.
-        jobs: Vec<JobRequest>,
-        /// Whether they give way to more urgent ones.
-        yielding: bool,
-    },
-    /// As [`Body::Cancel`].
-    Cancel(JobId),
-    /// As [`Body::Requeue`].
-    Requeue(JobId),
-    /// As [`Body::TakeBack`].
-    TakeBack(JobId),
-}
 
 /// What was done with jobs because somebody ordered it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,125 +40,107 @@ impl Display for Ordered {
     }
 }
 
-impl Display for JobOrder {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Written {
-        match &self.verb {
-            OrderVerb::Submit { jobs, yielding } => {
-                let way = if *yielding { ", which give way" } else { "" };
-                write!(f, "submit {}{way}", list(jobs))
-            }
-            OrderVerb::Cancel(job) => write!(f, "cancel {job}"),
-            OrderVerb::Requeue(job) => write!(f, "requeue {job}"),
-            OrderVerb::TakeBack(job) => write!(f, "take {job} back"),
-        }?;
-        write!(f, ", ordered at {}", self.node)
-    }
-}
-
 impl Body {
-    /// The same with the node where it was ordered, if it is an order about jobs; anything else as it is.
-    #[must_use]
-    pub fn ordered_at(self, node: NodeId) -> Self {
-        let submit = |jobs, yielding| OrderVerb::Submit { jobs, yielding };
-        let verb = match self {
-            Self::Submit { jobs } => {
-                let plain = |spec| JobRequest {
-                    spec,
-                    terms: Terms::default(),
-                };
-                submit(jobs.into_iter().map(plain).collect(), false)
-            }
-            Self::SubmitWith { jobs } => submit(jobs, false),
-            Self::Hold(HoldVerb::SubmitYielding { jobs }) => submit(jobs, true),
-            Self::Cancel { job } => OrderVerb::Cancel(job),
-            Self::Requeue { job } => OrderVerb::Requeue(job),
-            Self::TakeBack { job } => OrderVerb::TakeBack(job),
-            Self::SubmitJobs(submission) => {
-                return Self::SubmitJobs(Submission {
-                    ordered_at: Some(node),
-                    ..submission
-                });
-            }
-            other => return other,
+    /// Creates a submission of jobs with default terms that cannot be preempted.
+    pub fn submit(jobs: Vec<JobSpec>) -> Self {
+        let request = |spec| JobRequest {
+            spec,
+            terms: Terms::default(),
         };
-        Self::Order(JobOrder { node, verb })
+        Self::submit_with(jobs.into_iter().map(request).collect(), false)
+    }
+
+    /// Creates a submission of jobs without options. More urgent jobs may preempt them if `yielding` is set.
+    pub fn submit_with(jobs: Vec<JobRequest>, yielding: bool) -> Self {
+        Self::Submit(Submission {
+            jobs: jobs.into_iter().map(NewJob::from).collect(),
+            yielding,
+            ordered_at: None,
+        })
+    }
+
+    /// Creates a [`Body::Cancel`] as a client sends it.
+    pub fn cancel(job: JobId) -> Self {
+        Self::Cancel {
+            job,
+            ordered_at: None,
+        }
+    }
+
+    /// Creates a [`Body::Requeue`] as a client sends it.
+    pub fn requeue(job: JobId) -> Self {
+        Self::Requeue {
+            job,
+            ordered_at: None,
+        }
+    }
+
+    /// Creates a [`Body::TakeBack`] as a client sends it.
+    pub fn take_back(job: JobId) -> Self {
+        Self::TakeBack {
+            job,
+            ordered_at: None,
+        }
+    }
+
+    /// Records the node at which an order about jobs was given. Other commands are returned unchanged.
+    #[must_use]
+    pub fn ordered_at(mut self, node: NodeId) -> Self {
+        if let Self::Submit(Submission { ordered_at, .. })
+        | Self::Cancel { ordered_at, .. }
+        | Self::Requeue { ordered_at, .. }
+        | Self::TakeBack { ordered_at, .. } = &mut self
+        {
+            *ordered_at = Some(node);
+        }
+        self
     }
 }
 
 impl State {
-    /// Does what was ordered, tells who ordered it, and notes it with the jobs.
-    pub(crate) fn carry_out(
-        &mut self,
-        turn: &mut Turn,
-        order: &JobOrder,
-    ) -> Result<Reply, Refusal> {
-        let (entered, told) = (self.queue.entered(), turn.effects.len());
-        let (reply, what, jobs) = match &order.verb {
-            OrderVerb::Submit { jobs, yielding } => {
-                let reply = if *yielding {
-                    self.submit_yielding(turn, jobs)
-                } else {
-                    self.submit_with(turn, jobs)
-                }?;
-                // Those that their unique keys found are somebody else's.
-                let new = (entered + 1..=self.queue.entered()).map(JobId);
-                (reply, Ordered::Submitted, new.collect())
-            }
-            OrderVerb::Cancel(job) => {
-                let reply = self.cancel(turn, *job)?;
-                // Nothing happens to one that was cancelled before.
-                let news = turn.effects.len() > told;
-                let jobs = if news { vec![*job] } else { Vec::new() };
-                (reply, Ordered::Cancelled, jobs)
-            }
-            OrderVerb::Requeue(job) => (self.requeue(turn, *job)?, Ordered::Requeued, vec![*job]),
-            OrderVerb::TakeBack(job) => {
-                let reply = self.take_back(turn, *job)?;
-                (reply, Ordered::TakenBack, vec![*job])
-            }
-        };
-        self.note_order(turn, order.node, what, jobs);
-        Ok(reply)
-    }
-
-    /// Tells where something was ordered that was done with jobs, and notes it with them.
+    /// Writes into the notes of `jobs` at which node the order was given, if that is known.
     pub(crate) fn note_order(
         &mut self,
         turn: &mut Turn,
-        node: NodeId,
+        ordered_at: Option<NodeId>,
         what: Ordered,
         jobs: Vec<JobId>,
     ) {
-        if jobs.is_empty() {
+        let Some(node) = ordered_at.filter(|_| !jobs.is_empty()) else {
             return;
-        }
+        };
         let known = self.nodes.roster.get(&node);
         let name = known.map_or_else(|| node.to_string(), |entry| entry.record.name.clone());
         for job in &jobs {
-            if self.queue.get(*job).is_some() {
-                self.queue.change(*job, turn.now, |record| {
-                    record.note = cut(&match what {
-                        // What that came to is noted already.
-                        Ordered::TakenBack => format!("{}, ordered at {name}", record.note),
-                        Ordered::Submitted | Ordered::Cancelled | Ordered::Requeued => {
-                            format!("{what} at {name}")
-                        }
-                    });
-                });
-            }
+            let Some(record) = self.queue.get(*job) else {
+                continue;
+            };
+            let note = match (what, &record.note) {
+                (Ordered::TakenBack, Note::Text(outcome)) => {
+                    Note::text(&level7::taken_back(outcome, &name))
+                }
+                // The job has ended, and the cause of that matters more.
+                (Ordered::TakenBack, _) if record.state.phase().is_final() => continue,
+                _ => self.job_note(JobEvent::Ordered {
+                    what,
+                    node: name.clone(),
+                }),
+            };
+            self.queue
+                .change(*job, turn.now, |record| record.note = note);
         }
         turn.tell(Effect::JobsOrdered { jobs, node, what });
     }
 
-    /// What is noted of a job that was cancelled while somebody held it: where that was ordered, if it is known, and `how`
-    /// it ended.
-    pub(crate) fn cancellation_note(&self, job: JobId, how: &str) -> String {
-        let ordered = |record: &&JobRecord| self.has_orders() && record.note.starts_with(CANCELLED);
-        let record = self.queue.get(job).filter(ordered);
-        let note = record.map_or("cancelled", |record| record.note.as_str());
-        format!("{note}{how}")
+    /// Returns the name of the node at which a running job was cancelled, if an operator cancelled it.
+    pub(crate) fn cancelled_at(&self, job: JobId) -> Option<String> {
+        match &self.queue.get(job)?.note {
+            Note::Value(JobEvent::Ordered {
+                what: Ordered::Cancelled,
+                node,
+            }) => Some(node.clone()),
+            Note::Text(text) if !self.has_level_8() => level7::cancelled_at(text),
+            Note::Value(_) | Note::Text(_) => None,
+        }
     }
 }
-
-/// How the note begins that [`State::carry_out`] leaves.
-const CANCELLED: &str = "cancelled at ";

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use serde::{Deserialize, Serialize};
 
+use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
 use crate::job::{MatchRecord, Player};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 
 /// Most games in one match record.
-const MATCH_GAMES_MAX: u32 = 1_000_000;
+pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
 
 /// All games of a configuration, added up per pair of players. Bounded: the pair that has not played for longest is
 /// forgotten first.
@@ -123,18 +124,13 @@ impl MatchNames {
 }
 
 /// Whether a match record can be counted.
-pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Refusal> {
+pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
     let games = u64::from(result.wins) + u64::from(result.losses);
-    if !(1..=u64::from(MATCH_GAMES_MAX)).contains(&games) {
-        return Err(Refusal::Invalid(format!(
-            "a match of {games} games: 1 to {MATCH_GAMES_MAX} are allowed"
-        )));
-    }
+    Quantity::MatchGames.check(games)?;
     if result.candidate == result.opponent {
-        return Err(Refusal::Invalid(format!(
-            "a match of {} against itself",
-            result.candidate
-        )));
+        return Err(Cause::MatchAgainstSelf {
+            player: result.candidate.clone(),
+        });
     }
     Ok(())
 }
@@ -146,7 +142,7 @@ impl State {
         id: BlobHash,
         name: &ConfigurationName,
         result: &MatchRecord,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         check_match(result)?;
         self.configuration_mut(name)?;
         if self.matches.insert(id, self.head.bounds.matches_kept) {
@@ -162,12 +158,12 @@ impl State {
         name: &ConfigurationName,
         result: &MatchRecord,
     ) {
-        let (kept, keeps_budget) = (self.head.bounds.pairs_kept, self.keeps_order());
+        let kept = self.head.bounds.pairs_kept;
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         configuration.pairs.count(result, kept);
-        configuration.registry.count_evidence(result, keeps_budget);
+        configuration.registry.count_evidence(result);
         turn.tell(Effect::MatchCounted {
             configuration: name.clone(),
             games: result.wins + result.losses,

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::archive::ArchiveLink;
 pub use crate::groups::DeadJobs;
 use crate::hold::{JobCheckpoint, Yielding};
-use crate::job::{JobKind, JobPhase, JobRecord, Player};
+use crate::job::{JobKind, JobPhase, Player, StoredJob};
 pub use crate::ledger::{LedgerTotals, SegmentEntry};
 use crate::lock::LockRecord;
-use crate::models::{Evidence, ModelEntry, ModelState};
+use crate::models::{Evidence, ModelEntry, ModelState, RejectReason, StoredModel};
 use crate::nodes::Session;
 pub use crate::rating::Rating;
 use crate::roster::{NodeEntry, SessionRecord};
@@ -41,7 +41,7 @@ pub struct JobFilter {
 
 impl JobFilter {
     /// Whether a job passes, whatever the limit says.
-    pub fn admits(&self, record: &JobRecord) -> bool {
+    pub fn admits(&self, record: &StoredJob) -> bool {
         let spec = &record.spec;
         let node = record.state.lease().map(|lease| lease.node);
         self.phase.is_none_or(|p| p == record.state.phase())
@@ -103,6 +103,9 @@ pub struct ModelView {
     pub rating: Option<PlayerRating>,
     /// The evidence that counts: a candidate's games against the present champion, a judged model's as it was judged.
     pub evidence: Evidence,
+    /// The kind of rejection, if the model was rejected.
+    #[serde(default)]
+    pub rejected_for: Option<RejectReason>,
 }
 
 /// A participant and its rating.
@@ -259,12 +262,11 @@ impl State {
     /// grace is over, or that of a holder that was asked to give way, a node is drained or has rested, or a job has waited
     /// long enough for another node. So a leader with nothing else to propose knows when to propose a `Tick`.
     pub fn next_deadline(&self) -> Option<Millis> {
-        let cancellation = self.queue.next_cancellation();
         let deadlines = [
             self.queue.next_deadline(),
             self.locks.next_deadline(),
             self.drains.next_deadline(),
-            cancellation.filter(|_| self.has_cancel_grace()),
+            self.queue.next_cancellation(),
             self.yield_deadline(),
             self.attempts.next_deadline(self.now()),
         ];
@@ -292,7 +294,7 @@ impl State {
     }
 
     /// Finished jobs that are in no batch of the archive yet, the one that ended last first.
-    pub fn ended(&self) -> impl Iterator<Item = &JobRecord> {
+    pub fn ended(&self) -> impl Iterator<Item = &StoredJob> {
         let ring = self.queue.finished().iter().rev();
         let ring = ring.filter_map(|job| self.queue.get(*job));
         ring.chain(self.archive.open().iter().rev())
@@ -335,7 +337,7 @@ impl State {
     }
 
     /// A job, while it is live or in the ring of finished ones.
-    pub fn job_record(&self, job: JobId) -> Option<&JobRecord> {
+    pub fn job_record(&self, job: JobId) -> Option<&StoredJob> {
         self.queue.get(job)
     }
 
@@ -442,28 +444,28 @@ impl State {
     /// Whether a candidate would be promoted if a verdict were asked for now.
     pub fn is_favoured(&self, name: &ConfigurationName, model: BlobHash) -> bool {
         let known = self.configurations.get(name);
-        known.is_some_and(|known| known.registry.is_favoured(model, self.last_word()))
+        known.is_some_and(|known| known.registry.is_favoured(model))
     }
 
     /// A model of a configuration.
-    pub fn model(&self, name: &ConfigurationName, model: BlobHash) -> Option<&ModelEntry> {
+    pub fn model(&self, name: &ConfigurationName, model: BlobHash) -> Option<&StoredModel> {
         self.configurations.get(name)?.registry.get(model)
     }
 
     /// Models of a configuration, oldest first, without their ratings: those are fitted by [`State::configuration`].
-    pub fn models(&self, name: &ConfigurationName) -> impl Iterator<Item = &ModelEntry> {
+    pub fn models(&self, name: &ConfigurationName) -> impl Iterator<Item = &StoredModel> {
         let known = self.configurations.get(name).into_iter();
         known.flat_map(|known| known.registry.models())
     }
 
     /// A model, the one it was trained from, and so on, as far as the registry knows them.
-    pub fn lineage(&self, name: &ConfigurationName, model: BlobHash) -> Vec<&ModelEntry> {
+    pub fn lineage(&self, name: &ConfigurationName, model: BlobHash) -> Vec<&StoredModel> {
         let known = self.configurations.get(name);
         known.map_or_else(Vec::new, |known| known.registry.lineage(model))
     }
 
     /// Models waiting for evidence, oldest first.
-    pub fn candidates(&self, name: &ConfigurationName) -> impl Iterator<Item = &ModelEntry> {
+    pub fn candidates(&self, name: &ConfigurationName) -> impl Iterator<Item = &StoredModel> {
         self.models(name)
             .filter(|model| model.state == ModelState::Candidate)
     }

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, PASSED_OVER_MAX};
 use crate::groups::JobGroups;
-use crate::job::{DeviceNeed, JobKind, JobPhase, JobRecord, JobSpec, JobState};
+use crate::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, StoredJob};
 use crate::nodes::Session;
+use crate::note::Note;
 use crate::tenants::Tenants;
 use crate::terms::{KeyScope, Terms};
 
@@ -19,7 +20,7 @@ pub(crate) struct Queue {
     /// Jobs entered so far.
     entered: u64,
     /// Shared with what is frozen: a change copies a record that somebody else still looks at.
-    jobs: BTreeMap<JobId, Arc<JobRecord>>,
+    jobs: BTreeMap<JobId, Arc<StoredJob>>,
     /// The finished ones, the longest finished first.
     finished: VecDeque<JobId>,
     #[serde(skip)]
@@ -128,13 +129,13 @@ pub(crate) struct TenantUse {
 /// two jobs never changes, and their order is that of `since - priority * AGE_PER_PRIORITY`, whatever the time is.
 pub(crate) type Rank = u64;
 
-pub(crate) fn rank(record: &JobRecord) -> Rank {
+pub(crate) fn rank(record: &StoredJob) -> Rank {
     let since = record.submitted.max(record.spec.not_before);
     let handicap = u64::from(u8::MAX - record.spec.priority) * AGE_PER_PRIORITY.0;
     since.0.saturating_add(handicap)
 }
 
-pub(crate) fn class(record: &JobRecord) -> Class {
+pub(crate) fn class(record: &StoredJob) -> Class {
     Class::of(&record.spec, &record.terms)
 }
 
@@ -146,7 +147,7 @@ pub(crate) fn spec_weight(spec: &JobSpec, terms: &Terms) -> u64 {
     (200 + spec.payload.len() + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
 }
 
-pub(crate) fn weight(record: &JobRecord) -> u64 {
+pub(crate) fn weight(record: &StoredJob) -> u64 {
     spec_weight(&record.spec, &record.terms) + 150 * record.outputs.len() as u64
 }
 
@@ -159,15 +160,15 @@ pub(crate) enum Head {
 }
 
 impl Queue {
-    pub fn get(&self, job: JobId) -> Option<&JobRecord> {
+    pub fn get(&self, job: JobId) -> Option<&StoredJob> {
         self.jobs.get(&job).map(Arc::as_ref)
     }
 
-    pub fn shared(&self, job: JobId) -> Option<&Arc<JobRecord>> {
+    pub fn shared(&self, job: JobId) -> Option<&Arc<StoredJob>> {
         self.jobs.get(&job)
     }
 
-    pub fn records(&self) -> impl DoubleEndedIterator<Item = &JobRecord> {
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = &StoredJob> {
         self.jobs.values().map(Arc::as_ref)
     }
 
@@ -263,20 +264,6 @@ impl Queue {
         self.index.classes.contains_key(class)
     }
 
-    /// Puts together what an older image held.
-    pub fn from_parts(
-        entered: u64,
-        jobs: BTreeMap<JobId, Arc<JobRecord>>,
-        finished: VecDeque<JobId>,
-    ) -> Self {
-        Self {
-            entered,
-            jobs,
-            finished,
-            index: QueueIndex::default(),
-        }
-    }
-
     /// Whether `job` is known and not finished.
     pub fn is_live(&self, job: JobId) -> bool {
         self.get(job).is_some_and(|r| !r.state.phase().is_final())
@@ -320,7 +307,7 @@ impl Queue {
     pub fn enter(&mut self, spec: JobSpec, terms: Terms, state: JobState, now: Millis) -> JobId {
         self.entered += 1;
         let id = JobId(self.entered);
-        let record = JobRecord {
+        let record = StoredJob {
             id,
             last_token: None,
             spec,
@@ -330,7 +317,7 @@ impl Queue {
             progress: (0, 0),
             submitted: now,
             changed: now,
-            note: String::new(),
+            note: Note::default(),
             outputs: Vec::new(),
             terms,
         };
@@ -343,7 +330,7 @@ impl Queue {
     ///
     /// # Panics
     /// When there is no such job: callers hold ids they have just looked up.
-    pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut JobRecord)) {
+    pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut StoredJob)) {
         #[expect(clippy::expect_used, reason = "callers have just looked the job up")]
         let record = self.jobs.get_mut(&job).expect("a job that was looked up");
         let record = Arc::make_mut(record);
@@ -373,7 +360,7 @@ impl Queue {
     }
 
     /// Forgets the job that was finished first, and gives its record.
-    pub fn forget_oldest(&mut self) -> Option<JobRecord> {
+    pub fn forget_oldest(&mut self) -> Option<StoredJob> {
         let job = self.finished.pop_front()?;
         let record = self.jobs.remove(&job)?;
         self.index.remove(&record);
@@ -499,7 +486,7 @@ fn is_behind(awaiting: &Awaiting, class: &Class, first: &(Rank, JobId)) -> bool 
 }
 
 impl QueueIndex {
-    fn add(&mut self, record: &JobRecord) {
+    fn add(&mut self, record: &StoredJob) {
         let phase = record.state.phase();
         *self.counts.entry(phase).or_default() += 1;
         self.groups.add(record);
@@ -537,7 +524,7 @@ impl QueueIndex {
     }
 
     /// Undoes [`QueueIndex::add`] of the same record. Empty entries go, so that equal jobs give equal indexes.
-    fn remove(&mut self, record: &JobRecord) {
+    fn remove(&mut self, record: &StoredJob) {
         let phase = record.state.phase();
         drop_one(&mut self.counts, phase);
         self.groups.remove(record);
@@ -578,7 +565,7 @@ impl QueueIndex {
 }
 
 /// Slots that a job holds now.
-fn held_slots(record: &JobRecord) -> u64 {
+fn held_slots(record: &StoredJob) -> u64 {
     let held = record.state.lease().is_some();
     u64::from(held) * u64::from(record.spec.needs.slots)
 }

@@ -9,14 +9,15 @@ use std::collections::BTreeMap;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
 use crate::job::{MatchRecord, ModelRecord, Player};
-use crate::jobs::cut;
-use crate::leases::check_shape;
 use crate::ledger::add_holder;
-use crate::models::{Evidence, ModelEntry, ModelState, RejectReason, Verdict};
-use crate::reply::{Refusal, Reply};
-use crate::sprt::{self, LastWord};
+use crate::models::{Evidence, ModelState, StoredModel};
+use crate::note::{ModelReason, Note};
+use crate::outcome::Outcome;
+use crate::reply::Reply;
+use crate::sprt::{self};
 use crate::state::{State, Turn};
 
 /// Champions remembered for rollback.
@@ -28,7 +29,7 @@ pub(crate) struct Registry {
     /// Models registered so far.
     registered: u32,
     /// By number.
-    models: BTreeMap<u32, ModelEntry>,
+    models: BTreeMap<u32, StoredModel>,
     /// The champion last, before it the one it followed, and so on. Bounded by [`REIGNS_MAX`].
     champions: Vec<BlobHash>,
     #[serde(skip)]
@@ -37,15 +38,15 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Models, oldest first.
-    pub fn models(&self) -> impl DoubleEndedIterator<Item = &ModelEntry> {
+    pub fn models(&self) -> impl DoubleEndedIterator<Item = &StoredModel> {
         self.models.values()
     }
 
-    pub fn get(&self, model: BlobHash) -> Option<&ModelEntry> {
+    pub fn get(&self, model: BlobHash) -> Option<&StoredModel> {
         self.models.get(self.by_hash.get(&model)?)
     }
 
-    fn get_mut(&mut self, model: BlobHash) -> Option<&mut ModelEntry> {
+    fn get_mut(&mut self, model: BlobHash) -> Option<&mut StoredModel> {
         self.models.get_mut(self.by_hash.get(&model)?)
     }
 
@@ -64,8 +65,8 @@ impl Registry {
 
     /// A model, its parent, and so on until one that is not registered. Parents are what trainers said, so a circle is
     /// possible and ends the line.
-    pub fn lineage(&self, model: BlobHash) -> Vec<&ModelEntry> {
-        let mut line: Vec<&ModelEntry> = Vec::new();
+    pub fn lineage(&self, model: BlobHash) -> Vec<&StoredModel> {
+        let mut line: Vec<&StoredModel> = Vec::new();
         let mut next = self.get(model);
         while let Some(entry) = next {
             if line.iter().any(|known| known.number == entry.number) {
@@ -94,16 +95,15 @@ impl Registry {
         }
         self.registered += 1;
         let number = self.registered;
-        let entry = ModelEntry {
+        let entry = StoredModel {
             record: record.clone(),
             number,
             state: ModelState::Candidate,
             evidence: Evidence::default(),
-            verdict: String::new(),
+            verdict: Note::default(),
             holders: vec![record.holder],
             registered: now,
             changed: now,
-            rejected_for: None,
         };
         self.by_hash.insert(record.hash, number);
         self.models.insert(number, entry);
@@ -127,9 +127,9 @@ impl Registry {
     }
 
     /// Adds games to the evidence of the candidate, if they are of the kind the promotion rule asks for: a candidate
-    /// against the champion (the untrained start while there is none), both at the same budget. With `keeps_budget` that is the one of
+    /// against the champion (the untrained start while there is none), both at the same budget. The budget is the one of
     /// the first of these games.
-    pub fn count_evidence(&mut self, result: &MatchRecord, keeps_budget: bool) {
+    pub fn count_evidence(&mut self, result: &MatchRecord) {
         let Player::Model { model, simulations } = &result.candidate else {
             return;
         };
@@ -152,7 +152,7 @@ impl Registry {
         }
         let Evidence { wins, losses, .. } = entry.evidence;
         let has_begun = entry.evidence.opponent == champion && wins.saturating_add(losses) > 0;
-        if keeps_budget && has_begun && *simulations != entry.evidence.simulations {
+        if has_begun && *simulations != entry.evidence.simulations {
             return;
         }
         if entry.evidence.opponent != champion || entry.evidence.simulations != *simulations {
@@ -167,7 +167,7 @@ impl Registry {
     }
 
     /// The evidence that counts: a candidate's games against the present champion, a judged model's as it was judged.
-    pub fn evidence(&self, entry: &ModelEntry) -> Evidence {
+    pub fn evidence(&self, entry: &StoredModel) -> Evidence {
         let champion = self.champion();
         if entry.state != ModelState::Candidate || entry.evidence.opponent == champion {
             return entry.evidence;
@@ -179,39 +179,25 @@ impl Registry {
     }
 
     /// Whether a candidate's games against the present champion are enough to take its place.
-    pub fn is_favoured(&self, model: BlobHash, last: LastWord) -> bool {
+    pub fn is_favoured(&self, model: BlobHash) -> bool {
         let candidate = self.get(model);
         let candidate = candidate.filter(|entry| entry.state == ModelState::Candidate);
         candidate.is_some_and(|entry| {
             let evidence = self.evidence(entry);
-            let verdict = sprt::judge(evidence.wins, evidence.losses, last);
-            matches!(verdict, Verdict::Promoted { .. })
+            sprt::decide(evidence.wins, evidence.losses) == Some(true)
         })
     }
 
-    fn set_state(&mut self, model: BlobHash, state: ModelState, now: Millis) {
+    fn set_state(&mut self, model: BlobHash, state: ModelState<Note<ModelReason>>, now: Millis) {
         if let Some(entry) = self.get_mut(model) {
             entry.state = state;
             entry.changed = now;
         }
     }
 
-    fn note_reason(&mut self, model: BlobHash, known: Option<RejectReason>) {
+    fn set_verdict(&mut self, model: BlobHash, verdict: Note<ModelReason>) {
         if let Some(entry) = self.get_mut(model) {
-            entry.note_reason(known);
-        }
-    }
-
-    /// Notes the reasons of all rejections, which are not encoded with the models.
-    pub fn note_reasons(&mut self, known: impl Fn(BlobHash) -> Option<RejectReason>) {
-        for entry in self.models.values_mut() {
-            entry.note_reason(known(entry.record.hash));
-        }
-    }
-
-    fn set_verdict(&mut self, model: BlobHash, words: &str) {
-        if let Some(entry) = self.get_mut(model) {
-            words.clone_into(&mut entry.verdict);
+            entry.verdict = verdict;
         }
     }
 
@@ -269,8 +255,8 @@ impl State {
         turn: &mut Turn,
         name: &ConfigurationName,
         record: &ModelRecord,
-    ) -> Result<Reply, Refusal> {
-        check_shape(&record.shape)?;
+    ) -> Result<Reply, Cause> {
+        Quantity::ShapeBytes.check(record.shape.len())?;
         self.configuration_mut(name)?;
         self.enter_model(turn, name, record);
         Ok(Reply::Done)
@@ -296,7 +282,6 @@ impl State {
         }
         while let Some(model) = configuration.registry.retire(kept) {
             configuration.pairs.drop_model(model);
-            self.rejections.forget(name, model);
             turn.tell(Effect::ModelRetired {
                 configuration: name.clone(),
                 model,
@@ -304,10 +289,12 @@ impl State {
         }
     }
 
-    fn registry_mut(&mut self, name: &ConfigurationName) -> Result<&mut Registry, Refusal> {
+    fn registry_mut(&mut self, name: &ConfigurationName) -> Result<&mut Registry, Cause> {
         match self.configurations.get_mut(name) {
             Some(configuration) => Ok(&mut configuration.registry),
-            None => Err(Refusal::Unknown(format!("configuration {name}"))),
+            None => Err(Cause::UnknownConfiguration {
+                configuration: name.clone(),
+            }),
         }
     }
 
@@ -317,25 +304,23 @@ impl State {
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
-    ) -> Result<Reply, Refusal> {
-        let last = self.last_word();
+    ) -> Result<Outcome, Cause> {
         let registry = self.registry_mut(name)?;
-        let verdict = judge(registry, model, expected, last)?;
-        match &verdict {
-            Verdict::Undecided { reason } => registry.set_verdict(model, reason),
-            Verdict::Rejected { reason } => {
-                registry.set_verdict(model, reason);
-                let why = RejectReason::Outplayed;
-                self.reject(turn, name, model, reason.clone(), why)?;
-            }
-            Verdict::Promoted { reason } => {
-                registry.set_verdict(model, reason);
-                self.crown(turn, name, model)?;
-            }
+        let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
+        check_champion(registry, expected)?;
+        check_candidate(entry)?;
+        let Evidence { wins, losses, .. } = registry.evidence(entry);
+        let verdict = self.model_note(ModelReason::Tested { wins, losses });
+        self.registry_mut(name)?.set_verdict(model, verdict.clone());
+        match sprt::decide(wins, losses) {
+            Some(true) => self.crown(turn, name, model)?,
+            Some(false) => self.reject(turn, name, model, verdict)?,
+            None => {}
         }
-        Ok(Reply::Judged {
-            verdict,
-            champion: self.registry_mut(name)?.champion(),
+        Ok(Outcome::Judged {
+            wins,
+            losses,
+            champion: self.champion(name),
         })
     }
 
@@ -344,17 +329,11 @@ impl State {
         turn: &mut Turn,
         name: &ConfigurationName,
         model: BlobHash,
-        reason: String,
-        why: RejectReason,
-    ) -> Result<(), Refusal> {
-        // Before level 8 there is but the text, and what it says.
-        let why = self.keeps_attempts().then_some(why);
+        reason: Note<ModelReason>,
+    ) -> Result<(), Cause> {
         let registry = self.registry_mut(name)?;
+        registry.set_verdict(model, reason.clone());
         registry.set_state(model, ModelState::Rejected { reason }, turn.now);
-        registry.note_reason(model, why);
-        if let Some(why) = why {
-            self.rejections.note(name, model, why);
-        }
         turn.tell(Effect::ModelRejected {
             configuration: name.clone(),
             model,
@@ -367,15 +346,12 @@ impl State {
         turn: &mut Turn,
         name: &ConfigurationName,
         model: BlobHash,
-        reason: &str,
-        why: RejectReason,
-    ) -> Result<Reply, Refusal> {
+        reason: &Note<ModelReason>,
+    ) -> Result<Reply, Cause> {
         let registry = self.registry_mut(name)?;
-        let entry = registry.get(model).ok_or_else(|| unknown(model))?;
+        let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_candidate(entry)?;
-        let reason = cut(reason);
-        registry.set_verdict(model, &reason);
-        self.reject(turn, name, model, reason, why)?;
+        self.reject(turn, name, model, self.proposed_note(reason))?;
         Ok(Reply::Done)
     }
 
@@ -386,7 +362,7 @@ impl State {
         turn: &mut Turn,
         name: &ConfigurationName,
         model: BlobHash,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Cause> {
         let registry = self.registry_mut(name)?;
         let previous = registry.champion();
         let overtaken = registry.overtaken(model);
@@ -397,9 +373,8 @@ impl State {
             previous,
         });
         for older in overtaken {
-            let reason = format!("overtaken: {} was promoted first", model.short());
-            self.registry_mut(name)?.set_verdict(older, &reason);
-            self.reject(turn, name, older, reason, RejectReason::Overtaken)?;
+            let reason = self.model_note(ModelReason::Overtaken { by: model });
+            self.reject(turn, name, older, reason)?;
         }
         Ok(())
     }
@@ -410,27 +385,27 @@ impl State {
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
-        reason: &str,
-    ) -> Result<Reply, Refusal> {
+        reason: &Note<ModelReason>,
+    ) -> Result<Reply, Cause> {
         let registry = self.registry_mut(name)?;
-        let entry = registry.get(model).ok_or_else(|| unknown(model))?;
+        let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         if expected.is_some() {
             check_champion(registry, expected)?;
         }
         let from = match (&entry.state, registry.champion()) {
             (ModelState::Superseded | ModelState::RolledBack { .. }, Some(from)) => from,
             (ModelState::Promoted, _) => {
-                return Err(Refusal::Conflict(format!("{} is champion", model.short())));
+                return Err(Cause::AlreadyChampion { model });
             }
             (_, _) => {
-                return Err(Refusal::Conflict(format!(
-                    "{} was never champion of {name}",
-                    model.short()
-                )));
+                return Err(Cause::NeverChampion {
+                    model,
+                    configuration: name.clone(),
+                });
             }
         };
-        let reason = cut(reason);
-        registry.put_back(model, reason, turn.now);
+        let reason = self.proposed_note(reason);
+        self.registry_mut(name)?.put_back(model, reason, turn.now);
         turn.tell(Effect::ModelRolledBack {
             configuration: name.clone(),
             from,
@@ -442,7 +417,7 @@ impl State {
 
 impl Registry {
     /// Makes a former champion champion again and forgets the reigns after it.
-    fn put_back(&mut self, model: BlobHash, reason: String, now: Millis) {
+    fn put_back(&mut self, model: BlobHash, reason: Note<ModelReason>, now: Millis) {
         if let Some(from) = self.champions.pop() {
             self.set_state(from, ModelState::RolledBack { reason }, now);
         }
@@ -454,44 +429,20 @@ impl Registry {
     }
 }
 
-fn unknown(model: BlobHash) -> Refusal {
-    Refusal::Unknown(format!("model {model} in the registry"))
-}
-
-fn check_candidate(entry: &ModelEntry) -> Result<(), Refusal> {
+fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {
     if entry.state == ModelState::Candidate {
         return Ok(());
     }
-    Err(Refusal::Conflict(format!(
-        "{} is no candidate any more",
-        entry.record.hash.short()
-    )))
+    Err(Cause::NotCandidate {
+        model: entry.record.hash,
+    })
 }
 
 /// Whether the proposer's view of the champion is current.
-fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Refusal> {
+fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Cause> {
     let champion = registry.champion();
     if champion == expected {
         return Ok(());
     }
-    let name = |hash: Option<BlobHash>| hash.map_or("none".to_owned(), |hash| hash.short());
-    Err(Refusal::Conflict(format!(
-        "the champion is {}, not {}",
-        name(champion),
-        name(expected)
-    )))
-}
-
-/// What the promotion rule says of a candidate, if the proposer's view of the champion is current.
-fn judge(
-    registry: &Registry,
-    model: BlobHash,
-    expected: Option<BlobHash>,
-    last: LastWord,
-) -> Result<Verdict, Refusal> {
-    let entry = registry.get(model).ok_or_else(|| unknown(model))?;
-    check_champion(registry, expected)?;
-    check_candidate(entry)?;
-    let evidence = registry.evidence(entry);
-    Ok(sprt::judge(evidence.wins, evidence.losses, last))
+    Err(Cause::ChampionChanged { champion, expected })
 }

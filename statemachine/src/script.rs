@@ -35,6 +35,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis};
 
 use crate::bounds::Bounds;
 use crate::command::{Batch, Command, Origin};
+use crate::note::Note;
 use crate::query::JobFilter;
 use crate::state::State;
 
@@ -215,7 +216,7 @@ impl Script {
                 if let Some(limit) = self.state.time_limit(job.id) {
                     line += &format!(", within {limit}");
                 }
-                if !job.note.is_empty() {
+                if job.note != Note::default() {
                     line += &format!(" ({})", job.note);
                 }
                 line

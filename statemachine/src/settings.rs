@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{SETTING_BYTES_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX};
+use crate::cause::{Capacity, Cause, NameKind};
 use crate::effect::Effect;
 use crate::jobs::{check_full, check_name};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::setting::{Expected, SettingChange, SettingRecord, SettingWrite};
 use crate::state::{State, Turn};
 
@@ -68,24 +69,26 @@ impl State {
         &mut self,
         turn: &mut Turn,
         write: &SettingWrite,
-    ) -> Result<Reply, Refusal> {
-        check_name("the key of a setting", &write.key)?;
-        check_name("the author of a setting", &write.author)?;
+    ) -> Result<Reply, Cause> {
+        check_name(NameKind::SettingKey, &write.key)?;
+        check_name(NameKind::SettingAuthor, &write.author)?;
         let bytes = write.value.as_ref().map_or(0, String::len);
         if bytes > SETTING_BYTES_MAX {
-            return Err(Refusal::Invalid(format!(
-                "a value of {bytes} bytes for setting `{}`, at most {SETTING_BYTES_MAX} are allowed",
-                write.key
-            )));
+            return Err(Cause::SettingTooLong {
+                key: write.key.clone(),
+                bytes,
+            });
         }
         self.check_guard(write.guard.as_ref())?;
         let known = self.settings.get(&write.key);
         check_expected(write, known)?;
         if write.value.is_none() && known.is_none() {
-            return Err(Refusal::Unknown(format!("setting `{}`", write.key)));
+            return Err(Cause::UnknownSetting {
+                key: write.key.clone(),
+            });
         }
         let after = self.settings.records.len() + usize::from(known.is_none());
-        check_full("the table of settings", after as u64, SETTINGS_MAX as u64)?;
+        check_full(Capacity::Settings, after as u64, SETTINGS_MAX as u64)?;
         let revision = self.settings.revision + 1;
         self.settings.write(SettingChange {
             revision,
@@ -102,20 +105,24 @@ impl State {
     }
 }
 
-fn check_expected(write: &SettingWrite, known: Option<&SettingRecord>) -> Result<(), Refusal> {
+fn check_expected(write: &SettingWrite, known: Option<&SettingRecord>) -> Result<(), Cause> {
     let found = known.map(|record| record.revision);
     let (key, expected) = (&write.key, write.expected);
     match (expected, found) {
         (Expected::Any, _) | (Expected::Absent, None) => Ok(()),
         (Expected::Revision(wanted), Some(revision)) if wanted == revision => Ok(()),
-        (Expected::Absent, Some(revision)) => Err(Refusal::Conflict(format!(
-            "setting `{key}` exists with revision {revision}"
-        ))),
-        (Expected::Revision(wanted), Some(revision)) => Err(Refusal::Conflict(format!(
-            "setting `{key}` has revision {revision}, not {wanted}"
-        ))),
-        (Expected::Revision(wanted), None) => Err(Refusal::Conflict(format!(
-            "setting `{key}` does not exist, so it has no revision {wanted}"
-        ))),
+        (Expected::Absent, Some(revision)) => Err(Cause::SettingExists {
+            key: key.clone(),
+            revision,
+        }),
+        (Expected::Revision(wanted), Some(revision)) => Err(Cause::RevisionChanged {
+            key: key.clone(),
+            revision,
+            wanted,
+        }),
+        (Expected::Revision(wanted), None) => Err(Cause::SettingMissing {
+            key: key.clone(),
+            wanted,
+        }),
     }
 }

@@ -3,6 +3,9 @@
 //! Indexes are not part of the image; they are rebuilt from what they follow from, and the whole is validated before
 //! it replaces anything.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::de::DeserializeOwned;
@@ -11,42 +14,37 @@ use serde::{Deserialize, Serialize};
 use crate::attempts::Attempts;
 use crate::dates::Dates;
 use crate::invariants::Violation;
-use crate::level::{ATTEMPTS_SINCE, LEVEL};
-use crate::rejections::Rejections;
+use crate::level::LEVEL;
+
 use crate::state::State;
 use crate::submission::JobOptions;
-
-mod older;
-
-use older::{NodesV1, QueueV1};
 
 const MAGIC: [u8; 4] = *b"RMst";
 /// Rises with the meaning or the bytes of a section. A build that knows several reads the older ones too.
 const VERSION: u16 = 6;
-/// The version that a cluster below [`ATTEMPTS_SINCE`] writes, so that voters of older builds can read it.
-const VERSION_BEFORE_ATTEMPTS: u16 = 5;
-/// In the order they follow each other, each with the first version that has it. An older image lacks the later ones,
-/// and what they would hold is empty: nothing that was known then could have filled them.
-const SECTIONS: [(&str, u16); 15] = [
-    ("head", 1),
-    ("clients", 1),
-    ("nodes", 1),
-    ("queue", 1),
-    ("matches", 1),
-    ("configurations", 1),
-    ("locks", 2),
-    ("settings", 2),
-    ("tenants", 3),
-    ("level", 3),
-    ("trust", 4),
-    ("holds", 5),
-    ("archive", 5),
-    ("drains", 5),
-    ("authorities", 5),
+/// The version that a cluster below level 8 writes, so that voters of older builds can read it.
+const BASE_VERSION: u16 = 5;
+/// The sections of every snapshot, in order.
+const SECTIONS: [&str; 15] = [
+    "head",
+    "clients",
+    "nodes",
+    "queue",
+    "matches",
+    "configurations",
+    "locks",
+    "settings",
+    "tenants",
+    "level",
+    "trust",
+    "holds",
+    "archive",
+    "drains",
+    "authorities",
 ];
 /// Behind them from version 6 on, in this order, each only if it holds something. So a section can be added without
 /// another version: a build that lacks it reads every image in which it is not used yet, and names it in the others.
-const LATER_SECTIONS: [&str; 4] = ["attempts", "options", "dates", "rejections"];
+const LATER_SECTIONS: [&str; 4] = ["attempts", "options", "dates", "purposes"];
 
 /// What the header says of a section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,7 +130,7 @@ impl State {
             attempts: self.attempts.frozen(),
             options: self.options.clone(),
             dates: self.dates.clone(),
-            rejections: self.rejections.clone(),
+            purposes: self.purposes.clone(),
         })
     }
 
@@ -155,12 +153,12 @@ impl State {
             encode(&self.drains),
             encode(&self.authorities),
         ];
-        let sections = SECTIONS.iter().map(|(name, _)| *name).zip(sections);
+        let sections = SECTIONS.into_iter().zip(sections);
         let later = [
             used(&self.attempts),
             used(&self.options),
             used(&self.dates),
-            used(&self.rejections),
+            used(&self.purposes),
         ];
         let later = LATER_SECTIONS.into_iter().zip(later);
         let later = later.filter_map(|(name, bytes)| Some((name, bytes?)));
@@ -171,10 +169,10 @@ impl State {
             hash: BlobHash::of(bytes),
         });
         let headers: Vec<SectionHeader> = headers.collect();
-        let version = if self.level() < ATTEMPTS_SINCE {
-            VERSION_BEFORE_ATTEMPTS
-        } else {
+        let version = if self.has_level_8() {
             VERSION
+        } else {
+            BASE_VERSION
         };
         let mut image = codec::seal(MAGIC, version, &encode(&headers));
         sections.iter().for_each(|(_, bytes)| image.extend(bytes));
@@ -189,48 +187,40 @@ impl State {
         if image.len() > SNAPSHOT_BYTES_MAX {
             return Err(RestoreError::Large { found: image.len() });
         }
-        let (version, header, mut rest) = open(image)?;
+        let (version, header, mut rest) =
+            open_any(MAGIC, BASE_VERSION..=VERSION, image).map_err(RestoreError::Header)?;
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
-        let expected = SECTIONS.into_iter().filter(|(_, since)| *since <= version);
-        let expected: Vec<&'static str> = expected.map(|(name, _)| name).collect();
-        let (headers, later) = headers.split_at(headers.len().min(expected.len()));
+
+        let (headers, later) = headers.split_at(headers.len().min(SECTIONS.len()));
         let named = headers.iter().map(|header| header.name.as_str());
-        if !named.eq(expected.iter().copied()) || (version < VERSION && !later.is_empty()) {
+        if !named.eq(SECTIONS.iter().copied()) || (version < VERSION && !later.is_empty()) {
             return Err(RestoreError::Sections(format!(
                 "{} found, {} expected in version {version}",
                 headers.len() + later.len(),
-                expected.len()
+                SECTIONS.len()
             )));
         }
-        let mut headers = headers.iter().zip(expected);
+        let mut headers = headers.iter().zip(SECTIONS);
         let mut state = Self {
             head: section(&mut headers, &mut rest)?,
             clients: section(&mut headers, &mut rest)?,
-            nodes: if version < 3 {
-                section::<NodesV1>(&mut headers, &mut rest)?.into()
-            } else {
-                section(&mut headers, &mut rest)?
-            },
-            queue: if version < 3 {
-                section::<QueueV1>(&mut headers, &mut rest)?.into()
-            } else {
-                section(&mut headers, &mut rest)?
-            },
+            nodes: section(&mut headers, &mut rest)?,
+            queue: section(&mut headers, &mut rest)?,
             matches: section(&mut headers, &mut rest)?,
             configurations: section(&mut headers, &mut rest)?,
-            locks: later_section(&mut headers, &mut rest)?,
-            settings: later_section(&mut headers, &mut rest)?,
-            tenants: later_section(&mut headers, &mut rest)?,
-            level: later_section(&mut headers, &mut rest)?,
-            trust: later_section(&mut headers, &mut rest)?,
-            holds: later_section(&mut headers, &mut rest)?,
-            archive: later_section(&mut headers, &mut rest)?,
-            drains: later_section(&mut headers, &mut rest)?,
-            authorities: later_section(&mut headers, &mut rest)?,
+            locks: section(&mut headers, &mut rest)?,
+            settings: section(&mut headers, &mut rest)?,
+            tenants: section(&mut headers, &mut rest)?,
+            level: section(&mut headers, &mut rest)?,
+            trust: section(&mut headers, &mut rest)?,
+            holds: section(&mut headers, &mut rest)?,
+            archive: section(&mut headers, &mut rest)?,
+            drains: section(&mut headers, &mut rest)?,
+            authorities: section(&mut headers, &mut rest)?,
             attempts: Attempts::default(),
             options: JobOptions::default(),
             dates: Dates::default(),
-            rejections: Rejections::default(),
+            purposes: BTreeMap::new(),
         };
         let mut known = LATER_SECTIONS.into_iter();
         for header in later {
@@ -245,7 +235,7 @@ impl State {
                 "attempts" => state.attempts = section(header, &mut rest)?,
                 "options" => state.options = section(header, &mut rest)?,
                 "dates" => state.dates = section(header, &mut rest)?,
-                _ => state.rejections = section(header, &mut rest)?,
+                _ => state.purposes = section(header, &mut rest)?,
             }
         }
         if !rest.is_empty() {
@@ -276,12 +266,10 @@ impl State {
         self.locks.rebuild();
         self.attempts.rebuild();
         self.holds.rebuild(self.queue.records());
-        let rejections = &self.rejections;
-        for (name, configuration) in &mut self.configurations {
+
+        for configuration in self.configurations.values_mut() {
             configuration.ledger.rebuild();
             configuration.registry.rebuild();
-            let known = |model| rejections.get(name, model);
-            configuration.registry.note_reasons(known);
         }
         for record in self.queue.records() {
             let session = record.state.lease().map(|lease| lease.session);
@@ -297,28 +285,19 @@ fn used<T: Serialize + Default + PartialEq>(section: &T) -> Option<Vec<u8>> {
     (*section != T::default()).then(|| encode(section))
 }
 
-/// Version, header and sections of an image of any version that this build reads.
-fn open(image: &[u8]) -> Result<(u16, &[u8], &[u8]), RestoreError> {
-    let found = image.get(4..6).and_then(|bytes| bytes.try_into().ok());
-    let older = found
-        .map(u16::from_le_bytes)
-        .filter(|v| *v < VERSION && *v > 0);
-    let version = older.unwrap_or(VERSION);
-    match codec::open(MAGIC, version, image) {
-        Ok((header, rest)) => Ok((version, header, rest)),
-        Err(error) => Err(RestoreError::Header(error)),
+/// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.
+pub(crate) fn open_any(
+    magic: [u8; 4],
+    versions: RangeInclusive<u16>,
+    bytes: &[u8],
+) -> Result<(u16, &[u8], &[u8]), DecodeError> {
+    let open = |version| {
+        codec::open(magic, version, bytes).map(|(payload, rest)| (version, payload, rest))
+    };
+    match open(*versions.end()) {
+        Err(DecodeError::Version { found, .. }) if versions.contains(&found) => open(found),
+        opened => opened,
     }
-}
-
-/// Takes the next section off `rest`; empty when the image is older than that section.
-fn later_section<'h, T: DeserializeOwned + Default>(
-    headers: &mut impl ExactSizeIterator<Item = (&'h SectionHeader, &'static str)>,
-    rest: &mut &[u8],
-) -> Result<T, RestoreError> {
-    if headers.len() == 0 {
-        return Ok(T::default());
-    }
-    section(headers, rest)
 }
 
 /// Takes the next section off `rest`.

@@ -14,50 +14,18 @@
 //! as independent overstates the variance of the sum, so the errors are not larger than these.
 
 use crate::models::Verdict;
-use crate::rating;
 
 /// ln(p1 / p0), in millionths of a nat.
 const WIN: i64 = 95_673;
 /// ln((1 - p1) / (1 - p0)), in millionths of a nat.
 const LOSS: i64 = -105_804;
 /// ln 19, in millionths of a nat.
-const BOUND: i64 = 2_944_439;
+pub(crate) const BOUND: i64 = 2_944_439;
 /// Games after which the test ends.
 pub(crate) const GAMES_MAX: u32 = 400;
 
-/// What a candidate needs that the test has not decided about when it ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LastWord {
-    /// To be nearer to H1 than to H0, as it was up to level 4. So 15 % of equal candidates are promoted.
-    Lead,
-    /// A ratio that keeps alpha.
-    Proof,
-}
-
-impl LastWord {
-    /// The least ratio that is enough, in millionths of a nat.
-    fn bar(self) -> i64 {
-        match self {
-            Self::Lead => 1,
-            Self::Proof => 1_600_000,
-        }
-    }
-
-    fn words(self, promoted: bool) -> String {
-        match (self, promoted) {
-            (Self::Lead, true) => {
-                format!("nearer to +35 than to 0 Elo at the cap of {GAMES_MAX} games")
-            }
-            (Self::Lead, false) => {
-                format!("nearer to 0 than to +35 Elo at the cap of {GAMES_MAX} games")
-            }
-            (Self::Proof, _) => format!(
-                "at the cap of {GAMES_MAX} games, where {} decides",
-                nats(self.bar())
-            ),
-        }
-    }
-}
+/// The lowest ratio that promotes a candidate after [`GAMES_MAX`] games, in millionths of a nat.
+pub(crate) const BOUND_AT_CAP: i64 = 1_600_000;
 
 /// The log-likelihood ratio of H1 over H0, in millionths of a nat.
 pub(crate) fn log_likelihood_ratio(wins: u32, losses: u32) -> i64 {
@@ -65,48 +33,31 @@ pub(crate) fn log_likelihood_ratio(wins: u32, losses: u32) -> i64 {
 }
 
 /// Whether the candidate is promoted after so many games; none if it takes more to say.
-fn decide(wins: u32, losses: u32, last: LastWord) -> Option<bool> {
+pub(crate) fn decide(wins: u32, losses: u32) -> Option<bool> {
     let ratio = log_likelihood_ratio(wins, losses);
     let games = u64::from(wins) + u64::from(losses);
     if ratio.abs() >= BOUND {
         return Some(ratio > 0);
     }
-    (games >= u64::from(GAMES_MAX)).then_some(ratio >= last.bar())
+    (games >= u64::from(GAMES_MAX)).then_some(ratio >= BOUND_AT_CAP)
 }
 
-/// What the rule says after so many games.
-pub(crate) fn judge(wins: u32, losses: u32, last: LastWord) -> Verdict {
-    let ratio = log_likelihood_ratio(wins, losses);
-    let mut reason = words(wins, losses);
-    let promoted = decide(wins, losses, last);
-    if let Some(promoted) = promoted
-        && ratio.abs() < BOUND
-    {
-        reason = format!("{reason}, {}", last.words(promoted));
-    }
-    match promoted {
+/// Returns true if the cap on games ended the test, and not one of Wald's bounds.
+pub(crate) fn is_capped(wins: u32, losses: u32) -> bool {
+    decide(wins, losses).is_some() && log_likelihood_ratio(wins, losses).abs() < BOUND
+}
+
+/// Returns the verdict on a score, with `reason` as its explanation.
+pub(crate) fn verdict(wins: u32, losses: u32, reason: String) -> Verdict {
+    match decide(wins, losses) {
         Some(true) => Verdict::Promoted { reason },
         Some(false) => Verdict::Rejected { reason },
         None => Verdict::Undecided { reason },
     }
 }
 
-/// Such as `+133 Elo after 92 games (63-29), SPRT 2.95 of 2.94`.
-pub(crate) fn words(wins: u32, losses: u32) -> String {
-    let games = u64::from(wins) + u64::from(losses);
-    if games == 0 {
-        return "no games against the present champion yet".to_owned();
-    }
-    format!(
-        "{} Elo after {games} games ({wins}-{losses}), SPRT {} of {}",
-        rating::signed_elo(u64::from(wins), u64::from(losses)),
-        nats(log_likelihood_ratio(wins, losses)),
-        nats(BOUND)
-    )
-}
-
 /// A number of millionths with two decimals, cut towards zero.
-fn nats(micro: i64) -> String {
+pub(crate) fn nats(micro: i64) -> String {
     let hundredths = micro / 10_000;
     let sign = if hundredths < 0 { "-" } else { "" };
     let hundredths = hundredths.unsigned_abs();
@@ -118,6 +69,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn judge(wins: u32, losses: u32) -> Verdict {
+        let reason = crate::note::ModelReason::Tested { wins, losses };
+        verdict(wins, losses, reason.to_string())
+    }
 
     fn win_probability(elo: f64) -> f64 {
         1.0 / (1.0 + 10f64.powf(-elo / 400.0))
@@ -142,7 +98,7 @@ mod tests {
 
     /// How often a candidate of this strength is promoted, and after how many games the test ends: not tried, but summed over
     /// everything that can happen. The last look comes after `last_look` games, and before the cap there is one after each.
-    fn chances(elo: f64, last_look: u32, last: LastWord) -> (f64, f64) {
+    fn chances(elo: f64, last_look: u32) -> (f64, f64) {
         let win = win_probability(elo);
         // By the number of wins, how likely it is to have come so far without a decision.
         let mut open = vec![1.0];
@@ -157,7 +113,7 @@ mod tests {
             for (wins, chance) in (0..).zip(&mut next) {
                 if looks
                     && *chance > 0.0
-                    && let Some(up) = decide(wins, played - wins, last)
+                    && let Some(up) = decide(wins, played - wins)
                 {
                     promoted += if up { *chance } else { 0.0 };
                     games += *chance * f64::from(played);
@@ -174,7 +130,7 @@ mod tests {
     #[test]
     fn errors_are_those_that_were_promised() {
         for last_look in (GAMES_MAX..=GAMES_MAX + 80).chain([600, 800]) {
-            let (promoted, _) = chances(0.0, last_look, LastWord::Proof);
+            let (promoted, _) = chances(0.0, last_look);
             assert!(promoted < 0.05, "{promoted} after {last_look} games");
         }
         for (elo, least, games) in [
@@ -183,29 +139,25 @@ mod tests {
             (70.0, 0.98, 197.0),
             (120.0, 0.999, 106.0),
         ] {
-            let (promoted, mean) = chances(elo, GAMES_MAX, LastWord::Proof);
+            let (promoted, mean) = chances(elo, GAMES_MAX);
             assert!(
                 promoted > least && mean < games,
                 "{elo} Elo: {promoted} after {mean} games"
             );
         }
-        assert!(chances(-50.0, GAMES_MAX, LastWord::Proof).0 < 0.001);
-        // What the last word was before.
-        let (promoted, _) = chances(0.0, GAMES_MAX, LastWord::Lead);
-        assert!((0.147..0.148).contains(&promoted), "{promoted}");
+        assert!(chances(-50.0, GAMES_MAX).0 < 0.001);
     }
 
     proptest! {
         /// A win never makes a promoted candidate undecided, and no score is both promoted and refused.
         #[test]
-        fn more_wins_never_hurt(wins in 0u32..500, losses in 0u32..500, proof: bool) {
-            let last = if proof { LastWord::Proof } else { LastWord::Lead };
+        fn more_wins_never_hurt(wins in 0u32..500, losses in 0u32..500) {
             let rank = |verdict: &Verdict| match verdict {
                 Verdict::Rejected { .. } => 0,
                 Verdict::Undecided { .. } => 1,
                 Verdict::Promoted { .. } => 2,
             };
-            let (now, then) = (judge(wins, losses, last), judge(wins + 1, losses, last));
+            let (now, then) = (judge(wins, losses), judge(wins + 1, losses));
             // Reaching the cap may turn "more games are needed" into a refusal.
             let capped = wins + losses + 1 == GAMES_MAX;
             prop_assert!(capped || rank(&then) >= rank(&now));
@@ -215,12 +167,12 @@ mod tests {
     /// Reasons are for people.
     #[test]
     fn reasons_read_well() {
-        let reason = match judge(63, 29, LastWord::Proof) {
+        let reason = match judge(63, 29) {
             Verdict::Promoted { reason } => reason,
             other => panic!("{other:?}"),
         };
         assert_eq!(reason, "+133 Elo after 92 games (63-29), SPRT 2.95 of 2.94");
-        let reason = match judge(35, 62, LastWord::Proof) {
+        let reason = match judge(35, 62) {
             Verdict::Rejected { reason } => reason,
             other => panic!("{other:?}"),
         };

@@ -8,7 +8,7 @@ use riftmesh_base::{BlobHash, ConfigurationName};
 
 use crate::job::Player;
 use crate::ledger::LedgerTotals;
-use crate::models::{Evidence, ModelEntry};
+use crate::models::{Evidence, StoredModel};
 use crate::query::{ConfigurationView, ModelView, PlayerRating};
 use crate::rating::{Rating, fit};
 use crate::state::State;
@@ -54,7 +54,7 @@ pub struct ConfigurationCopy {
     previous: Option<BlobHash>,
     latest: Option<BlobHash>,
     /// Models, oldest first, with the evidence that counts.
-    models: Vec<(ModelEntry, Evidence)>,
+    models: Vec<(StoredModel, Evidence)>,
     rows_listed: u64,
 }
 
@@ -78,7 +78,8 @@ impl ConfigurationCopy {
             ModelView {
                 champion: self.champion == Some(hash),
                 rating: rated.map(|(player, rating)| player_rating(player, rating)),
-                entry,
+                rejected_for: entry.rejected_for(),
+                entry: entry.rendered(),
                 evidence,
             }
         });

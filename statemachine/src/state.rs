@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{ClusterId, ConfigurationName, LogIndex, Millis};
+use riftmesh_base::{ClusterId, ConfigurationName, JobId, LogIndex, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::Archive;
@@ -19,9 +19,9 @@ use crate::level::Level;
 use crate::locks::Locks;
 use crate::nodes::Nodes;
 use crate::pairs::{MatchNames, Pairs};
+use crate::purpose::JobPurpose;
 use crate::queue::Queue;
 use crate::registry::Registry;
-use crate::rejections::Rejections;
 use crate::settings::Settings;
 use crate::submission::JobOptions;
 use crate::tenants::Tenants;
@@ -50,7 +50,8 @@ pub struct State {
     pub(crate) attempts: Attempts,
     pub(crate) options: JobOptions,
     pub(crate) dates: Dates,
-    pub(crate) rejections: Rejections,
+    /// The purposes of the unfinished jobs that the scheduler submitted.
+    pub(crate) purposes: BTreeMap<JobId, JobPurpose>,
 }
 
 /// The few values the rest hangs on.
@@ -132,7 +133,7 @@ impl State {
             attempts: Attempts::default(),
             options: JobOptions::default(),
             dates: Dates::default(),
-            rejections: Rejections::default(),
+            purposes: BTreeMap::new(),
         }
     }
 

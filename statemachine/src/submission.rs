@@ -6,10 +6,11 @@ use std::fmt::{Display, Formatter, Result as Written};
 use riftmesh_base::{JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{TIME_LIMIT_MAX, TIME_LIMIT_MIN};
-use crate::display::list;
+use crate::cause::{Cause, Quantity};
+use crate::display::{list, ordered};
 use crate::order::Ordered;
-use crate::reply::{Refusal, Reply};
+use crate::purpose::JobPurpose;
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 use crate::terms::{JobRequest, Terms};
 
@@ -31,6 +32,27 @@ pub struct NewJob {
     pub request: JobRequest,
     /// Each kind at most once.
     pub options: Vec<JobOption>,
+    /// The job's part in the learning loop. Only the scheduler sets it.
+    #[serde(default)]
+    pub purpose: Option<JobPurpose>,
+}
+
+impl From<JobRequest> for NewJob {
+    fn from(request: JobRequest) -> Self {
+        Self {
+            request,
+            options: Vec::new(),
+            purpose: None,
+        }
+    }
+}
+
+impl Submission {
+    pub(crate) fn needs_level_8(&self) -> bool {
+        self.jobs
+            .iter()
+            .any(|job| !job.options.is_empty() || job.purpose.is_some())
+    }
 }
 
 /// One thing that a job may ask for. New ones go to the end, and need a level of their own.
@@ -44,14 +66,9 @@ pub enum JobOption {
 impl JobOption {
     const KINDS: usize = 1;
 
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), Cause> {
         match self {
-            Self::TimeLimit(limit) if !(TIME_LIMIT_MIN..=TIME_LIMIT_MAX).contains(limit) => {
-                Err(Refusal::Invalid(format!(
-                    "a time limit of {limit}: {TIME_LIMIT_MIN} to {TIME_LIMIT_MAX} are allowed"
-                )))
-            }
-            Self::TimeLimit(_) => Ok(()),
+            Self::TimeLimit(limit) => Quantity::TimeLimit.check(limit.0),
         }
     }
 }
@@ -64,11 +81,9 @@ pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
     limits.max()
 }
 
-fn check_options(options: &[JobOption]) -> Result<(), Refusal> {
+fn check_options(options: &[JobOption]) -> Result<(), Cause> {
     if options.len() > JobOption::KINDS {
-        return Err(Refusal::Invalid(
-            "a job has the same option twice".to_owned(),
-        ));
+        return Err(Cause::DuplicateOption);
     }
     options.iter().try_for_each(JobOption::check)
 }
@@ -99,10 +114,7 @@ impl Display for Submission {
             ""
         };
         write!(f, "submit {}{way}", list(&self.jobs))?;
-        match self.ordered_at {
-            Some(node) => write!(f, ", ordered at {node}"),
-            None => Ok(()),
-        }
+        write!(f, "{}", ordered(self.ordered_at))
     }
 }
 
@@ -143,7 +155,7 @@ impl State {
         &mut self,
         turn: &mut Turn,
         submission: &Submission,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         for job in &submission.jobs {
             check_options(&job.options)?;
         }
@@ -156,8 +168,12 @@ impl State {
         };
         let mut new = Vec::new();
         for (id, job) in ids.iter().zip(&submission.jobs) {
+            // A job that is found by its key gets the purpose too, or the scheduler would submit it again and again.
+            if let Some(purpose) = &job.purpose {
+                self.purposes.insert(*id, purpose.clone());
+            }
             // Two jobs of one submission may have the same key: the first one is entered.
-            if id.0 <= entered || new.contains(id) {
+            if *id <= new.last().copied().unwrap_or(JobId(entered)) {
                 continue;
             }
             new.push(*id);
@@ -166,9 +182,7 @@ impl State {
                 self.holds.set_yielding(*id);
             }
         }
-        if let Some(node) = submission.ordered_at {
-            self.note_order(turn, node, Ordered::Submitted, new);
-        }
+        self.note_order(turn, submission.ordered_at, Ordered::Submitted, new);
         Ok(reply)
     }
 

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{CLASSES_MAX, EVERY_MIN, LABEL_BYTES_MAX, LABELS_MAX, TENANTS_MAX, WEIGHT_MAX};
+use crate::bounds::{CLASSES_MAX, TENANTS_MAX};
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
 use crate::job::{DeviceNeed, JobSpec};
 use crate::jobs::{check_full, check_name};
 use crate::queue::{Class, Queue};
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 use crate::terms::{TenantShare, Terms};
 
@@ -54,16 +55,9 @@ impl Tenants {
     ///
     /// While nobody has a name or a share there is nobody to share with, and nothing is noted: the state after a log
     /// from before there were tenants must stay what it was.
-    pub fn charge(
-        &mut self,
-        tenant: &str,
-        slots: u16,
-        in_turn: bool,
-        keeps_order: bool,
-        queue: &Queue,
-    ) {
+    pub fn charge(&mut self, tenant: &str, slots: u16, in_turn: bool, queue: &Queue) {
         let owes = |(tenant, pass): (&String, &u64)| !tenant.is_empty() && *pass > self.floor;
-        let is_settled = !keeps_order || !self.passes.iter().any(owes);
+        let is_settled = !self.passes.iter().any(owes);
         if self.shares.is_empty() && !queue.has_tenants() && is_settled {
             self.passes.clear();
             self.floor = 0;
@@ -80,7 +74,7 @@ impl Tenants {
         let floor = self.floor;
         let is_idle = |tenant: &str| queue.tenant_use(tenant).jobs == 0;
         self.passes
-            .retain(|tenant, pass| !is_idle(tenant) || keeps_order && *pass > floor);
+            .retain(|tenant, pass| !is_idle(tenant) || *pass > floor);
         while self.passes.len() > TENANTS_MAX + 1 {
             let idle = self.passes.iter().filter(|(tenant, _)| is_idle(tenant));
             let nearest = idle.min_by_key(|(_, pass)| **pass);
@@ -97,19 +91,21 @@ impl State {
         turn: &mut Turn,
         tenant: &str,
         share: Option<TenantShare>,
-    ) -> Result<Reply, Refusal> {
-        check_label("the name of a tenant", tenant)?;
+    ) -> Result<Reply, Cause> {
+        check_label(NameKind::Tenant, tenant)?;
         let shares = &mut self.tenants.shares;
         match share {
             None if shares.remove(tenant).is_none() => {
-                return Err(Refusal::Unknown(format!("share of tenant {tenant}")));
+                return Err(Cause::UnknownShare {
+                    tenant: tenant.to_owned(),
+                });
             }
             None => {}
             Some(share) => {
-                check_share(&share)?;
+                Quantity::Weight.check(share.weight)?;
                 let known = shares.contains_key(tenant);
                 let after = shares.len() + usize::from(!known);
-                check_full("the table of shares", after as u64, TENANTS_MAX as u64)?;
+                check_full(Capacity::Shares, after as u64, TENANTS_MAX as u64)?;
                 shares.insert(tenant.to_owned(), share);
             }
         }
@@ -121,7 +117,7 @@ impl State {
 
     /// Whether there is room for what new jobs bring with them beyond themselves: their tenants' shares, new tenants,
     /// new kinds of needs.
-    pub(crate) fn check_shares(&self, fresh: &[(&JobSpec, &Terms)]) -> Result<(), Refusal> {
+    pub(crate) fn check_shares(&self, fresh: &[(&JobSpec, &Terms)]) -> Result<(), Cause> {
         let mut jobs: BTreeMap<&str, u64> = BTreeMap::new();
         let mut classes = BTreeSet::new();
         for (spec, terms) in fresh {
@@ -134,8 +130,8 @@ impl State {
             let limit = self.tenants.share(tenant).and_then(|s| s.jobs_live_max);
             if let Some(limit) = limit {
                 let after = self.queue.tenant_use(tenant).jobs + fresh;
-                let what = format!("the share of tenant `{tenant}` in the queue");
-                check_full(&what, after, u64::from(limit))?;
+                let table = Capacity::TenantJobs((*tenant).to_owned());
+                check_full(table, after, u64::from(limit))?;
             }
         }
         let known = self.queue.tenants();
@@ -144,7 +140,7 @@ impl State {
         let after = known + new.count();
         // Only those who bring something new are refused for it: everybody else's jobs are no reason.
         if after > known {
-            check_full("the list of tenants", after as u64, TENANTS_MAX as u64)?;
+            check_full(Capacity::Tenants, after as u64, TENANTS_MAX as u64)?;
         }
         let new = classes
             .iter()
@@ -152,74 +148,43 @@ impl State {
             .count();
         if new > 0 {
             let after = self.queue.classes() + new;
-            check_full(
-                "the list of different needs",
-                after as u64,
-                CLASSES_MAX as u64,
-            )?;
+            check_full(Capacity::JobClasses, after as u64, CLASSES_MAX as u64)?;
         }
         Ok(())
     }
 }
 
-fn check_share(share: &TenantShare) -> Result<(), Refusal> {
-    if (1..=WEIGHT_MAX).contains(&share.weight) {
-        return Ok(());
-    }
-    Err(Refusal::Invalid(format!(
-        "a weight of {}: 1 to {WEIGHT_MAX} are allowed",
-        share.weight
-    )))
-}
-
 /// Whether terms keep to their bounds and make sense for the job.
-pub(crate) fn check_terms(spec: &JobSpec, terms: &Terms) -> Result<(), Refusal> {
+pub(crate) fn check_terms(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     if !terms.tenant.is_empty() {
-        check_label("the name of a tenant", &terms.tenant)?;
+        check_label(NameKind::Tenant, &terms.tenant)?;
     }
     check_labels(&terms.labels)?;
     if terms.gpu_memory_mib > 0 && spec.needs.device != DeviceNeed::Cuda {
-        return Err(Refusal::Invalid(
-            "a job that needs GPU memory and no CUDA device".to_owned(),
-        ));
+        return Err(Cause::GpuMemoryWithoutDevice);
     }
-    if let Some(every) = terms.every.filter(|every| *every < EVERY_MIN) {
-        return Err(Refusal::Invalid(format!(
-            "a job that recurs every {every}: at least {EVERY_MIN} is allowed"
-        )));
+    if let Some(every) = terms.every {
+        Quantity::Period.check(every.0)?;
     }
     Ok(())
 }
 
 /// Whether labels keep to their bounds, sorted and each once: then equal needs are equal values.
-pub(crate) fn check_labels(labels: &[String]) -> Result<(), Refusal> {
-    if labels.len() > LABELS_MAX {
-        return Err(Refusal::Invalid(format!(
-            "{} labels, at most {LABELS_MAX} are allowed",
-            labels.len()
-        )));
-    }
+pub(crate) fn check_labels(labels: &[String]) -> Result<(), Cause> {
+    Quantity::Labels.check(labels.len())?;
     if !labels.is_sorted_by(|a, b| a < b) {
-        return Err(Refusal::Invalid(
-            "labels must be sorted, each once".to_owned(),
-        ));
+        return Err(Cause::LabelsUnsorted);
     }
     labels
         .iter()
-        .try_for_each(|label| check_label("a label", label))
+        .try_for_each(|label| check_label(NameKind::Label, label))
 }
 
-/// Whether a label, or the name of a tenant, is what [`check_name`] wants and no longer than [`LABEL_BYTES_MAX`].
+/// Whether a label, or the name of a tenant, is what [`check_name`] wants and no longer than `LABEL_BYTES_MAX`.
 ///
 /// # Errors
-/// [`Refusal::Invalid`], which says `what` it is.
-pub fn check_label(what: &str, label: &str) -> Result<(), Refusal> {
-    check_name(what, label)?;
-    if label.len() <= LABEL_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Refusal::Invalid(format!(
-        "{what} has {} bytes, at most {LABEL_BYTES_MAX} are allowed",
-        label.len()
-    )))
+/// [`Cause`], which says `what` it is.
+pub fn check_label(kind: NameKind, label: &str) -> Result<(), Cause> {
+    check_name(kind, label)?;
+    Quantity::LabelBytes(kind).check(label.len())
 }

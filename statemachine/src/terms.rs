@@ -131,6 +131,17 @@ impl Display for Terms {
     }
 }
 
+impl Offer {
+    /// Creates an offer without labels or shareable GPU memory.
+    pub fn plain(slots: u16, cuda: bool) -> Self {
+        Self {
+            slots,
+            cuda,
+            ..Self::default()
+        }
+    }
+}
+
 impl Display for Offer {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(f, "{} slots", self.slots)?;

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::limits::{CERTIFICATE_LIFE, NOTE_BYTES_MAX};
+use riftmesh_base::limits::CERTIFICATE_LIFE;
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{
-    CERTIFICATES_MAX, REVOCATIONS_MAX, TOKEN_LIFE_MAX, TOKEN_USES_MAX, TOKENS_MAX,
-};
+use crate::bounds::{CERTIFICATES_MAX, REVOCATIONS_MAX, TOKENS_MAX};
+use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::jobs::check_full;
-use crate::reply::{Refusal, Reply};
+use crate::reply::Reply;
 use crate::state::{State, Turn};
 use crate::trust::{
     CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
@@ -98,7 +97,7 @@ impl State {
         &mut self,
         turn: &mut Turn,
         verb: &TrustVerb,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Cause> {
         match verb {
             TrustVerb::CreateToken(new) => self.create_token(turn, new),
             TrustVerb::RevokeToken { id } => self.revoke_token(turn, *id),
@@ -113,18 +112,18 @@ impl State {
         }
     }
 
-    fn create_token(&mut self, turn: &mut Turn, new: &NewToken) -> Result<Reply, Refusal> {
+    fn create_token(&mut self, turn: &mut Turn, new: &NewToken) -> Result<Reply, Cause> {
         check_token(new)?;
         if let Some(known) = self.trust.tokens.get(&new.id) {
             if known.new == *new {
                 return Ok(Reply::Done);
             }
-            return Err(Refusal::Conflict(format!("join token {} exists", new.id)));
+            return Err(Cause::JoinTokenExists { id: new.id });
         }
         let tokens = &mut self.trust.tokens;
         make_room(tokens, TOKENS_MAX, new.at, |token| token.new.expires);
         let after = tokens.len() as u64 + 1;
-        check_full("the table of join tokens", after, TOKENS_MAX as u64)?;
+        check_full(Capacity::JoinTokens, after, TOKENS_MAX as u64)?;
         let record = TokenRecord {
             new: new.clone(),
             revoked: false,
@@ -135,9 +134,9 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn revoke_token(&mut self, turn: &mut Turn, id: JoinTokenId) -> Result<Reply, Refusal> {
+    fn revoke_token(&mut self, turn: &mut Turn, id: JoinTokenId) -> Result<Reply, Cause> {
         let token = self.trust.tokens.get_mut(&id);
-        let token = token.ok_or_else(|| Refusal::Unknown(format!("join token {id}")))?;
+        let token = token.ok_or(Cause::UnknownJoinToken { id })?;
         if !token.revoked {
             token.revoked = true;
             turn.tell(Effect::Trust(TrustEvent::TokenRevoked { id }));
@@ -177,18 +176,18 @@ impl State {
         Ok(())
     }
 
-    fn spend_token(&mut self, turn: &mut Turn, spend: &Spend) -> Result<Reply, Refusal> {
-        self.judge_spend(spend).map_err(Refusal::NotWelcome)?;
+    fn spend_token(&mut self, turn: &mut Turn, spend: &Spend) -> Result<Reply, Cause> {
+        self.judge_spend(spend).map_err(Cause::NotWelcome)?;
         let (node, certificates) = (spend.node, &mut self.trust.certificates);
         if !certificates.contains_key(&node) {
             make_room(certificates, CERTIFICATES_MAX, spend.at, |known| {
                 known.expires
             });
             let after = certificates.len() as u64 + 1;
-            check_full("the table of certificates", after, CERTIFICATES_MAX as u64)?;
+            check_full(Capacity::Certificates, after, CERTIFICATES_MAX as u64)?;
         }
         let token = self.trust.tokens.get_mut(&spend.token);
-        let token = token.ok_or(Refusal::NotWelcome(JoinFault::UnknownToken))?;
+        let token = token.ok_or(Cause::NotWelcome(JoinFault::UnknownToken))?;
         token.spent.insert(node, spend.key);
         let record = CertificateRecord {
             node,
@@ -226,8 +225,8 @@ impl State {
         node: NodeId,
         key: BlobHash,
         at: Millis,
-    ) -> Result<Reply, Refusal> {
-        self.judge_renewal(node, key).map_err(Refusal::NotWelcome)?;
+    ) -> Result<Reply, Cause> {
+        self.judge_renewal(node, key).map_err(Cause::NotWelcome)?;
         if let Some(record) = self.trust.certificates.get_mut(&node) {
             record.issued = at;
             record.expires = at + CERTIFICATE_LIFE;
@@ -242,24 +241,17 @@ impl State {
         node: NodeId,
         reason: &str,
         at: Millis,
-    ) -> Result<Reply, Refusal> {
-        if reason.len() > NOTE_BYTES_MAX {
-            return Err(Refusal::Invalid(format!(
-                "a reason of {} bytes, at most {NOTE_BYTES_MAX} are allowed",
-                reason.len()
-            )));
-        }
+    ) -> Result<Reply, Cause> {
+        Quantity::ReasonBytes.check(reason.len())?;
         let (certified, entry) = (
             self.trust.certificates.get(&node),
             self.nodes.roster.get(&node),
         );
         if certified.is_none() && entry.is_none() {
-            return Err(Refusal::Unknown(format!("node {node}")));
+            return Err(Cause::UnknownNode { node });
         }
         if entry.is_some_and(|entry| entry.record.role == Role::Voter) {
-            return Err(Refusal::Conflict(format!(
-                "node {node} votes, and holds the cluster's authority: revoking it would protect nothing"
-            )));
+            return Err(Cause::VoterNotRevocable { node });
         }
         if self.trust.revoked.contains_key(&node) {
             return Ok(Reply::Done);
@@ -269,7 +261,7 @@ impl State {
         let revoked = &mut self.trust.revoked;
         make_room(revoked, REVOCATIONS_MAX, at, |known| known.until);
         let after = revoked.len() as u64 + 1;
-        check_full("the table of revocations", after, REVOCATIONS_MAX as u64)?;
+        check_full(Capacity::Revocations, after, REVOCATIONS_MAX as u64)?;
         let revocation = Revocation {
             node,
             at,
@@ -305,23 +297,10 @@ fn same_secret(one: BlobHash, other: BlobHash) -> bool {
     blake3::Hash::from_bytes(one.0) == blake3::Hash::from_bytes(other.0)
 }
 
-fn check_token(new: &NewToken) -> Result<(), Refusal> {
+fn check_token(new: &NewToken) -> Result<(), Cause> {
     if new.role != Role::Worker {
-        return Err(Refusal::Invalid(
-            "a join token lets workers in; a voter needs the cluster's credential".to_owned(),
-        ));
+        return Err(Cause::JoinTokenForVoter);
     }
-    if !(1..=TOKEN_USES_MAX).contains(&new.uses) {
-        return Err(Refusal::Invalid(format!(
-            "a join token for {} nodes: 1 to {TOKEN_USES_MAX} are allowed",
-            new.uses
-        )));
-    }
-    let life = new.expires.since(new.at);
-    if life == Millis(0) || life > TOKEN_LIFE_MAX {
-        return Err(Refusal::Invalid(format!(
-            "a join token for {life}: up to {TOKEN_LIFE_MAX} is allowed"
-        )));
-    }
-    Ok(())
+    Quantity::JoinTokenUses.check(new.uses)?;
+    Quantity::JoinTokenLifetime.check(new.expires.since(new.at).0)
 }

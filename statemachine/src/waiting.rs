@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
-use crate::job::{DeviceNeed, JobKind, JobPhase, JobRecord};
+use crate::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::queue::{Class, class};
 use crate::state::State;
 
@@ -26,7 +26,7 @@ pub struct IdleWorker {
 
 impl IdleWorker {
     /// How many jobs like this one it takes with one claim.
-    fn takes(&self, job: &JobRecord) -> usize {
+    fn takes(&self, job: &StoredJob) -> usize {
         let needs = &job.spec.needs;
         let has_whole_device = needs.device == DeviceNeed::Cuda && job.terms.gpu_memory_mib == 0;
         match has_whole_device {
@@ -67,7 +67,7 @@ impl State {
     }
 
     /// Whether a claim of this worker would bring it a job, and which one first.
-    pub fn work_for_idle(&self, worker: &IdleWorker) -> Option<&JobRecord> {
+    pub fn work_for_idle(&self, worker: &IdleWorker) -> Option<&StoredJob> {
         let job = self.work_for(worker.node, &worker.kinds)?;
         let needs = &job.spec.needs;
         let fits = needs.slots <= worker.slots && (worker.cuda || needs.device == DeviceNeed::Any);

@@ -60,15 +60,10 @@ fn cluster(level: u32) -> State {
 /// Submits and cancels jobs. False if there is no room for them.
 fn live_and_die(state: &mut State) -> bool {
     let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}");
-    let submit = Body::Submit {
-        jobs: vec![spec; CHUNK],
-    };
+    let submit = Body::submit(vec![spec; CHUNK]);
     match apply(state, vec![submit]).pop().unwrap() {
         Reply::Submitted { jobs } => {
-            apply(
-                state,
-                jobs.into_iter().map(|job| Body::Cancel { job }).collect(),
-            );
+            apply(state, jobs.into_iter().map(Body::cancel).collect());
             true
         }
         Reply::Refused(Refusal::Full { .. }) => false,
@@ -215,15 +210,4 @@ fn an_archive_does_not_wait_for_ever() {
     assert!(!live_and_die(&mut state), "a second one may come yet");
     apply_at(&mut state, 601_000, Vec::new());
     assert!(live_and_die(&mut state));
-}
-
-/// Before that level jobs that leave the ring are gone, as they always were.
-#[test]
-fn older_levels_have_no_archive() {
-    let mut state = cluster(2);
-    for _ in 0..10 {
-        assert!(live_and_die(&mut state));
-    }
-    assert_eq!(state.ended().count(), RING);
-    assert_eq!((state.archive_head(), state.archived_jobs()), (None, 0));
 }

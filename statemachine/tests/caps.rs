@@ -14,6 +14,7 @@ use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
 use riftmesh_statemachine::{Batch, Body, Command, Refusal, Reply, State};
 
@@ -62,7 +63,7 @@ fn setting(number: usize, value: Option<&str>) -> Body {
 fn job(terms: Terms) -> Body {
     let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "");
     let jobs = vec![JobRequest { spec, terms }];
-    Body::SubmitWith { jobs }
+    Body::submit_with(jobs, false)
 }
 
 fn of(tenant: usize) -> Terms {
@@ -138,7 +139,7 @@ fn a_claim_may_name_a_kind_again_and_again() {
         let mut state = fill(CLASSES_MAX, |number| job(labelled(number)));
         let plain = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "");
         let jobs = vec![plain; CLAIM_JOBS_MAX];
-        apply(&mut state, Body::Submit { jobs });
+        apply(&mut state, Body::submit(jobs));
         let node = NodeId(1);
         let record = NodeRecord {
             id: node,
@@ -150,8 +151,7 @@ fn a_claim_may_name_a_kind_again_and_again() {
         let open = Body::OpenSession {
             node,
             generation: 1,
-            slots: 1_000,
-            cuda: false,
+            offer: Offer::plain(1_000, false),
         };
         apply(&mut state, open);
         let claim = Body::Claim {

@@ -15,15 +15,15 @@ use riftmesh_base::{
     SessionId, Token,
 };
 use riftmesh_statemachine::command::{BatchError, Body, COMMAND_VERSION, Loss, Origin};
-use riftmesh_statemachine::hold::{HoldVerb, JobCheckpoint};
+use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player, RetryPolicy,
     SegmentRecord,
 };
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::lock::{LockGuard, LockVerb};
-use riftmesh_statemachine::models::RejectReason;
-use riftmesh_statemachine::order::{JobOrder, OrderVerb};
+use riftmesh_statemachine::note::{ModelReason, Note};
+use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::rotation::{AuthorityChange, RotationPhase, RotationVerb};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
@@ -132,18 +132,12 @@ fn name(body: &Body) -> &'static str {
         Body::WriteSetting(_) => "WriteSetting",
         Body::TakeBack { .. } => "TakeBack",
         Body::RejectModel { .. } => "RejectModel",
-        Body::SubmitWith { .. } => "SubmitWith",
-        Body::OpenWorker { .. } => "OpenWorker",
         Body::SetTenant { .. } => "SetTenant",
         Body::UpgradeTo { .. } => "UpgradeTo",
         Body::Trust(_) => "Trust",
-        Body::Hold(_) => "Hold",
-        Body::DrainWithin { .. } => "DrainWithin",
-        Body::Order(_) => "Order",
-        Body::PutBack { .. } => "PutBack",
-        Body::SubmitJobs(_) => "SubmitJobs",
+        Body::Checkpoint { .. } => "Checkpoint",
+        Body::UndrainNode { .. } => "UndrainNode",
         Body::TimedOut { .. } => "TimedOut",
-        Body::RejectFor { .. } => "RejectFor",
     }
 }
 
@@ -163,10 +157,9 @@ fn bodies() -> Vec<Body> {
         Body::OpenSession {
             node: NODE,
             generation: 5,
-            slots: 8,
-            cuda: true,
+            offer: Offer::plain(8, true),
         },
-        Body::Submit { jobs: vec![spec()] },
+        Body::submit(vec![spec()]),
         Body::Claim {
             session: SessionId(9),
             kinds: JobKind::ALL.to_vec(),
@@ -189,8 +182,8 @@ fn bodies() -> Vec<Body> {
             error: "out of memory".to_owned(),
             retry: true,
         },
-        Body::Cancel { job },
-        Body::Requeue { job },
+        Body::cancel(job),
+        Body::requeue(job),
         Body::RegisterModel {
             configuration: configuration.clone(),
             model: model(),
@@ -203,7 +196,8 @@ fn bodies() -> Vec<Body> {
         Body::Rollback {
             configuration: configuration.clone(),
             model: BlobHash([0xa3; 32]),
-            reason: "regression".to_owned(),
+            expected: None,
+            reason: Note::Text("regression".to_owned()),
         },
         Body::AddHolder {
             blob: BlobHash([0xb1; 32]),
@@ -212,7 +206,7 @@ fn bodies() -> Vec<Body> {
         Body::Tick,
         Body::DrainNode {
             node: NODE,
-            drain: true,
+            grace: None,
         },
     ];
     let losses = [
@@ -244,11 +238,11 @@ fn bodies() -> Vec<Body> {
     bodies.extend(rotation());
     bodies.extend(engines());
     bodies.extend(orders());
-    bodies.push(Body::PutBack {
+    bodies.push(Body::Rollback {
         configuration,
         model: BlobHash([0xa3; 32]),
-        expected: BlobHash([0xa1; 32]),
-        reason: "regression".to_owned(),
+        expected: Some(BlobHash([0xa1; 32])),
+        reason: Note::Text("regression".to_owned()),
     });
     bodies
 }
@@ -288,11 +282,11 @@ fn services() -> Vec<Body> {
         write(Some("true"), Expected::Any, None),
         write(Some("false"), Expected::Absent, None),
         write(None, Expected::Revision(300), Some(guard)),
-        Body::TakeBack { job: JOB },
+        Body::take_back(JOB),
         Body::RejectModel {
             configuration: configuration(),
             model: BlobHash([0xa1; 32]),
-            reason: "diverged".to_owned(),
+            reason: Note::Text("diverged".to_owned()),
         },
         Body::Release {
             job: JOB,
@@ -327,10 +321,8 @@ fn work() -> Vec<Body> {
         terms,
     });
     vec![
-        Body::SubmitWith {
-            jobs: jobs.into_iter().collect(),
-        },
-        Body::OpenWorker {
+        Body::submit_with(jobs.into_iter().collect(), false),
+        Body::OpenSession {
             node: NODE,
             generation: 5,
             offer: Offer {
@@ -414,9 +406,9 @@ fn rotation() -> Vec<Body> {
         step(NODE, RotationPhase::Renewing),
         advance(RotationPhase::Renewing, false),
     ];
-    let drain = Body::DrainWithin {
+    let drain = Body::DrainNode {
         node: NODE,
-        grace: Millis(60_000),
+        grace: Some(Millis(60_000)),
     };
     let release = Body::Release {
         job: JOB,
@@ -448,20 +440,17 @@ fn orders() -> Vec<Body> {
         spec: spec(),
         terms: Terms::default(),
     }];
-    let verbs = [
-        OrderVerb::Submit {
-            jobs,
-            yielding: true,
-        },
-        OrderVerb::Cancel(JOB),
-        OrderVerb::Requeue(JOB),
-        OrderVerb::TakeBack(JOB),
+    let orders = [
+        Body::submit_with(jobs, true),
+        Body::cancel(JOB),
+        Body::requeue(JOB),
+        Body::take_back(JOB),
     ];
     let upgrade = Body::UpgradeTo {
         level: 5,
         advertised: vec![NODE],
     };
-    let orders = verbs.map(|verb| Body::Order(JobOrder { node: NODE, verb }));
+    let orders = orders.map(|order| order.ordered_at(NODE));
     std::iter::once(upgrade).chain(orders).collect()
 }
 
@@ -481,26 +470,26 @@ fn attempts() -> Vec<Body> {
         terms: Terms::default(),
     };
     let submissions = [None, Some(NODE)].map(|ordered_at| {
-        Body::SubmitJobs(Submission {
+        Body::Submit(Submission {
             jobs: vec![NewJob {
                 request: request.clone(),
                 options: vec![JobOption::TimeLimit(Millis(2_700_000))],
+                purpose: ordered_at.is_none().then_some(JobPurpose::Training),
             }],
             yielding: ordered_at.is_some(),
             ordered_at,
         })
     });
     let timed_out = Body::TimedOut { job, token };
-    let rejection = Body::RejectFor {
+    let rejection = Body::RejectModel {
         configuration: configuration(),
         model: BlobHash([0xa1; 32]),
-        why: RejectReason::WeightsLost,
-        reason: "gone".to_owned(),
+        reason: Note::Value(ModelReason::WeightsLost),
     };
     returns
         .into_iter()
         .chain(submissions)
-        .chain([timed_out, rejection])
+        .chain([timed_out, rejection, Body::UndrainNode { node: NODE }])
         .collect()
 }
 
@@ -511,7 +500,7 @@ fn holds() -> Vec<Body> {
             level: 3,
             advertised: vec![NODE],
         },
-        Body::Hold(HoldVerb::Checkpoint {
+        Body::Checkpoint {
             job: JOB,
             token: token(),
             checkpoint: JobCheckpoint {
@@ -520,13 +509,14 @@ fn holds() -> Vec<Body> {
                 done: 400,
                 holder: NODE,
             },
-        }),
-        Body::Hold(HoldVerb::SubmitYielding {
-            jobs: vec![JobRequest {
+        },
+        Body::submit_with(
+            vec![JobRequest {
                 spec: spec(),
                 terms: Terms::default(),
             }],
-        }),
+            true,
+        ),
     ]
 }
 
@@ -601,7 +591,7 @@ fn foreign_entries_are_refused() {
         Millis(5),
         vec![Command {
             origin: None,
-            body: Body::Submit { jobs: vec![spec()] },
+            body: Body::submit(vec![spec()]),
         }],
     );
     let version = Err(BatchError::Version {
@@ -674,8 +664,7 @@ fn the_image_keeps_its_bytes() {
     story.after.clear();
     story.needs.device = DeviceNeed::Any;
     let mut text = String::new();
-    for (index, bodies) in (1..).zip([bodies(), vec![Body::Submit { jobs: vec![story] }], bodies()])
-    {
+    for (index, bodies) in (1..).zip([bodies(), vec![Body::submit(vec![story])], bodies()]) {
         let batch = Batch::new(Millis(index * 100_000), commands(&bodies));
         let (replies, effects) = state.apply(LogIndex(index), &batch);
         writeln!(

@@ -56,7 +56,9 @@ upgrade 4 n1 ; upgrade 5 n1 ; upgrade 6 n1 ; upgrade 7 n1 ; upgrade 8 n1
 calendar 1800000000s
 submit self-play hex8_2p x=2 prio=255 limit=45s
 claim s1 1 self-play
-fail j12 36.0 retry out of memory";
+fail j12 36.0 retry out of memory
+@8.1 cancel j999 ; by n1 cancel j13 ; reject square8_2p b2 damaged games
+register hex8_2p b3:b1 ; @9.1 promote hex8_2p b3 over=b1";
 
 fn lived() -> State {
     told_until("")
@@ -101,13 +103,7 @@ proptest! {
 }
 
 /// Every version of the image with the line of the story that it could not have known yet, empty for the present one.
-const VERSIONS: [(u8, &str); 5] = [
-    (1, "lock exporter"),
-    (2, "share red"),
-    (3, "token 1"),
-    (4, "upgrade 3"),
-    (5, "upgrade 4"),
-];
+const VERSIONS: [(u8, &str); 2] = [(5, "upgrade 4"), (6, "")];
 
 /// The image of a version as the build wrote it that had this version, in hexadecimal digits.
 fn fixture(version: u8) -> PathBuf {
@@ -195,7 +191,7 @@ fn the_first_release_is_read_and_upgraded() {
 #[test]
 fn foreign_versions_are_refused() {
     let image = lived().snapshot();
-    for version in [0, image[4] + 1, 255] {
+    for version in [0, 4, image[4] + 1, 255] {
         let mut foreign = image.clone();
         foreign[4] = version;
         let refused = State::restore(&foreign);
@@ -240,7 +236,7 @@ fn views_encode_both_ways() {
 #[test]
 fn jobs_are_filtered_and_paged() {
     // What came later in the story is not what these filters are about.
-    let state = told_until(VERSIONS[0].1);
+    let state = told_until("lock exporter");
     let list = |filter: JobFilter| {
         state
             .jobs(&filter)

@@ -7,7 +7,6 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_base::{LogIndex, Millis, NodeId, Seed, SessionId};
-use riftmesh_statemachine::hold::HoldVerb;
 use riftmesh_statemachine::{Body, Command, Origin, Reply};
 
 use crate::jobs;
@@ -278,10 +277,7 @@ impl SimulatedClient {
 /// The marker of a submission.
 fn marker_of(body: &Body) -> u64 {
     let spec = match body {
-        Body::Submit { jobs } => jobs.first(),
-        Body::SubmitWith { jobs } | Body::Hold(HoldVerb::SubmitYielding { jobs }) => {
-            jobs.first().map(|job| &job.spec)
-        }
+        Body::Submit(submission) => submission.jobs.first().map(|job| &job.request.spec),
         _ => None,
     };
     let marker = spec.and_then(|spec| spec.payload.parse().ok());

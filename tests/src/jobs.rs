@@ -4,9 +4,10 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId, SessionId, Token};
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::hold::{HoldVerb, JobCheckpoint};
-use riftmesh_statemachine::job::{JobKind, JobRecord, JobSpec, Output, RetryPolicy, SegmentRecord};
+use riftmesh_statemachine::hold::JobCheckpoint;
+use riftmesh_statemachine::job::{JobKind, JobSpec, Output, RetryPolicy, SegmentRecord, StoredJob};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
 /// The number of games that each simulated job produces.
@@ -40,13 +41,9 @@ pub fn submission(marker: u64, rng: &mut StdRng) -> Body {
         ..Terms::default()
     };
     match rng.random_range(0..10) {
-        0..=3 => Body::Submit { jobs: vec![spec] },
-        4..=5 => Body::SubmitWith {
-            jobs: vec![JobRequest { spec, terms }],
-        },
-        _ => Body::Hold(HoldVerb::SubmitYielding {
-            jobs: vec![JobRequest { spec, terms }],
-        }),
+        0..=3 => Body::submit(vec![spec]),
+        4..=5 => Body::submit_with(vec![JobRequest { spec, terms }], false),
+        _ => Body::submit_with(vec![JobRequest { spec, terms }], true),
     }
 }
 
@@ -61,7 +58,7 @@ pub fn checkpoint(job: JobId, done: u64, holder: NodeId) -> JobCheckpoint {
 }
 
 /// The marker of a job made by [`submission`].
-pub fn marker_of(record: &JobRecord) -> Option<u64> {
+pub fn marker_of(record: &StoredJob) -> Option<u64> {
     record.spec.payload.parse().ok()
 }
 
@@ -111,8 +108,7 @@ pub fn opening(node: NodeId, generation: u64) -> Body {
     Body::OpenSession {
         node,
         generation,
-        slots: WORKER_SLOTS,
-        cuda: false,
+        offer: Offer::plain(WORKER_SLOTS, false),
     }
 }
 

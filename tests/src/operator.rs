@@ -43,7 +43,7 @@ impl Operator {
     pub fn next_command(&self, rng: &mut StdRng, oracle: &mut Oracle) -> Option<Body> {
         if let Some(node) = self.drained {
             oracle.undraining(node);
-            return Some(Body::DrainNode { node, drain: false });
+            return Some(Body::UndrainNode { node });
         }
         if self.winding_down {
             return None;
@@ -59,7 +59,10 @@ impl Operator {
         }
         let node = self.workers[rng.random_range(0..self.workers.len())];
         let grace = Millis(rng.random_range(0..10_000));
-        Some(Body::DrainWithin { node, grace })
+        Some(Body::DrainNode {
+            node,
+            grace: Some(grace),
+        })
     }
 
     /// Handles the reply to `asked`, which was applied at `index`.
@@ -67,12 +70,12 @@ impl Operator {
         match (asked, reply) {
             (Body::AdmitNode(_), Reply::Done) => self.admitted = true,
             (Body::UpgradeTo { level, .. }, Reply::Done) => self.level = *level,
-            (Body::DrainWithin { node, .. }, Reply::Done) => {
+            (Body::DrainNode { node, .. }, Reply::Done) => {
                 oracle.drained(*node, index);
                 self.drained = Some(*node);
             }
             // A refusal is fine too, because a node that is not in the roster needs no undraining.
-            (Body::DrainNode { .. }, _) => self.drained = None,
+            (Body::UndrainNode { .. }, _) => self.drained = None,
             _ => {}
         }
     }

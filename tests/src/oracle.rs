@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::{BlobHash, JobId, LogIndex, NodeId, SessionId, Token};
-use riftmesh_statemachine::job::{Grant, JobPhase, JobRecord, Output};
+use riftmesh_statemachine::job::{Grant, JobPhase, Output, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::{State, Violation};
 
@@ -424,7 +424,7 @@ fn is_made_under(state: &State, job: JobId, token: Token) -> bool {
     })
 }
 
-fn all_jobs(state: &State) -> Vec<&JobRecord> {
+fn all_jobs(state: &State) -> Vec<&StoredJob> {
     let every = JobFilter {
         limit: usize::MAX,
         ..JobFilter::default()

@@ -1,7 +1,7 @@
 //! A simulated worker, which claims, checkpoints, completes and releases jobs.
 
 use riftmesh_base::{JobId, LogIndex, Millis, NodeId, SessionId, Token};
-use riftmesh_statemachine::hold::{HoldVerb, JobCheckpoint};
+use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::Grant;
 use riftmesh_statemachine::{Body, Loss, Refusal, Reply};
 
@@ -86,11 +86,11 @@ impl Worker {
             return Some(jobs::completion(done.job, done.token, self.node));
         }
         if let Some(due) = self.running.iter().find(|running| running.save_at <= now) {
-            return Some(Body::Hold(HoldVerb::Checkpoint {
+            return Some(Body::Checkpoint {
                 job: due.job,
                 token: due.token,
                 checkpoint: jobs::checkpoint(due.job, due.saved + 1, self.node),
-            }));
+            });
         }
         let free = self.running.len() < usize::from(jobs::WORKER_SLOTS);
         free.then(|| jobs::claim(session))
@@ -138,11 +138,11 @@ impl Worker {
             }
             (Body::Release { job, token, .. }, _) => self.forget(*job, *token),
             (
-                Body::Hold(HoldVerb::Checkpoint {
+                Body::Checkpoint {
                     job,
                     token,
                     checkpoint,
-                }),
+                },
                 reply,
             ) => self.saved(now, (*job, *token), checkpoint, &reply, oracle),
             _ => {}

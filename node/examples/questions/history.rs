@@ -12,6 +12,7 @@ use riftmesh_base::{BlobHash, ClusterId, ConfigurationName, NodeId, Seed, System
 use riftmesh_raft::saved::SavedFile;
 use riftmesh_raft::{RaftNode, RaftSettings, RaftStore, RaftTimings};
 use riftmesh_statemachine::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Player};
+use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::{Body, Command, Reply};
 use riftmesh_transport::memory::MemoryNetwork;
 
@@ -56,15 +57,14 @@ pub fn saved() -> anyhow::Result<SavedFile> {
             let judged = (1..NETWORKS).map(|number| Body::RejectModel {
                 configuration: name.clone(),
                 model: network_of(&name, number),
-                reason: "-98 Elo after 97 games (35-62), SPRT -3.21 of 2.94".to_owned(),
+                reason: Note::Text("-98 Elo after 97 games (35-62), SPRT -3.21 of 2.94".to_owned()),
             });
             enter(&raft, judged.collect()).await?;
         }
         let name: ConfigurationName = CONFIGURATIONS[0].parse()?;
         let job = JobSpec::plain(JobKind::Evaluate, name, "{}");
-        let submissions = (0..JOBS.div_ceil(SUBMIT_JOBS_MAX)).map(|_| Body::Submit {
-            jobs: vec![job.clone(); SUBMIT_JOBS_MAX],
-        });
+        let submissions = (0..JOBS.div_ceil(SUBMIT_JOBS_MAX))
+            .map(|_| Body::submit(vec![job.clone(); SUBMIT_JOBS_MAX]));
         enter(&raft, submissions.collect()).await?;
         raft.snapshot(DEADLINE).await?;
         let saved = raft.saved().await?;

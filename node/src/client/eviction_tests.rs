@@ -110,13 +110,11 @@ impl VoterDirectory for Here {
 
 fn submission() -> Body {
     let configuration = "hex8_2p".parse().unwrap();
-    Body::Submit {
-        jobs: vec![JobSpec::plain(
-            JobKind::Selfplay,
-            configuration,
-            String::new(),
-        )],
-    }
+    Body::submit(vec![JobSpec::plain(
+        JobKind::Selfplay,
+        configuration,
+        String::new(),
+    )])
 }
 
 /// An evicted or unknown client can still propose new commands.

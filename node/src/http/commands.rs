@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::events::{Lines, Watchers};
 use super::{AnswerError, CommandService, to_json};
 use crate::client::NodeClient;
-use crate::leader::plan::versus;
+use crate::leader::jobs::{job_spec, match_payload};
 use crate::leader::settings::LoopSettings;
 use crate::leader::tuning::Tuning;
 use crate::protocol::{Request, Response};
@@ -80,18 +80,15 @@ impl CommandHandler {
             let left = request.games - chunk * per_job;
             let games = left.min(per_job).next_multiple_of(2);
             let key = format!("asked/{}/{chunk}", request.key);
-            versus(
+            let payload = match_payload(
                 settings,
                 request.candidate.clone(),
                 request.opponent.clone(),
                 games,
-                PRIORITY,
-                key,
-            )
+            );
+            job_spec(settings, &payload, PRIORITY, key)
         });
-        let body = Body::Submit {
-            jobs: jobs.collect(),
-        };
+        let body = Body::submit(jobs.collect());
         match self.client.propose(body, DEADLINE).await? {
             Reply::Submitted { jobs } => self.wrap(jobs),
             other => Err(unexpected(&other)),

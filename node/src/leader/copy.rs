@@ -8,21 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
-use riftmesh_statemachine::models::ModelEntry;
+use riftmesh_statemachine::models::StoredModel;
+use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::query::PairView;
 use riftmesh_statemachine::roster::Role;
 
 use super::plan::SegmentFact;
 use super::settings::LoopSettings;
 
-/// The unique-key prefixes of the learning loop's jobs. Users may use them too.
-const OWN_KEYS: [&str; 5] = ["selfplay/", "train/", "match/", "floor/", "yardstick/"];
-
-/// An unfinished job whose key has one of the loop's prefixes.
+/// An unfinished job that the scheduler submitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnJob {
     pub job: JobId,
-    pub key: String,
+    pub purpose: JobPurpose,
     pub phase: JobPhase,
     pub device: DeviceNeed,
 }
@@ -39,7 +37,7 @@ pub struct LoopCopy {
     /// The newest available segments that fill the window, oldest first.
     pub segments: Vec<SegmentFact>,
     /// The registered models, oldest first.
-    pub models: Vec<ModelEntry>,
+    pub models: Vec<StoredModel>,
     /// Candidates that a verdict would promote now.
     pub favoured: BTreeSet<BlobHash>,
     /// Voters, and workers with a session. Blobs on these nodes are not lost.
@@ -133,16 +131,15 @@ fn slots(state: &State, needed: DeviceNeed) -> u32 {
 }
 
 fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
-    let jobs = OWN_KEYS.iter().flat_map(|prefix| state.jobs_keyed(prefix));
-    let jobs = jobs.filter(|job| job.spec.configuration == *name);
+    let jobs = state
+        .scheduled_jobs()
+        .filter(|(job, _)| job.spec.configuration == *name);
     let mut jobs: Vec<_> = jobs
-        .filter_map(|job| {
-            Some(OwnJob {
-                job: job.id,
-                key: job.spec.unique_key.clone()?,
-                phase: job.state.phase(),
-                device: job.spec.needs.device,
-            })
+        .map(|(job, purpose)| OwnJob {
+            job: job.id,
+            purpose,
+            phase: job.state.phase(),
+            device: job.spec.needs.device,
         })
         .collect();
     jobs.sort_unstable_by_key(|job| std::cmp::Reverse(job.job));

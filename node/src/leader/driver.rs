@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{ClusterId, LogIndex, NodeId, Term};
+use riftmesh_base::{ClusterId, LogIndex, NodeId, Role, Term};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
@@ -152,6 +153,7 @@ impl Scheduler {
                 bodies.push(Body::FoundCluster { cluster });
                 self.founding = true;
             }
+            bodies.extend(raise_to_base_level(state));
             // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
             let due = due.map(|due| due.duration().saturating_sub(quiet));
@@ -217,4 +219,13 @@ fn next_phase(state: &State) -> Option<Body> {
     let (phase, force, at) = (rotation.phase, false, wall_clock());
     let advance = RotationVerb::Advance { phase, force, at };
     is_over.then_some(Body::Trust(TrustVerb::Rotate(advance)))
+}
+
+/// Returns the commands that count a new log up to the level that every build supports.
+fn raise_to_base_level(state: &State) -> impl Iterator<Item = Body> {
+    (state.level() + 1..=BASE_LEVEL).filter_map(|level| {
+        let voters = state.nodes().filter(|node| node.record.role == Role::Voter);
+        let advertised: Vec<_> = voters.map(|node| node.record.id).collect();
+        (!advertised.is_empty()).then_some(Body::UpgradeTo { level, advertised })
+    })
 }

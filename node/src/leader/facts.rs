@@ -2,7 +2,7 @@
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::Player;
-use riftmesh_statemachine::models::{Evidence, ModelEntry, ModelState};
+use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
 
 use super::copy::LoopCopy;
 use super::plan::{LoopFacts, ModelFact};
@@ -23,7 +23,11 @@ pub fn of(copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
     });
     LoopFacts {
         slots: copy.slots,
-        live: copy.own_jobs.iter().map(|job| job.key.clone()).collect(),
+        live: copy
+            .own_jobs
+            .iter()
+            .map(|job| job.purpose.clone())
+            .collect(),
         rows: copy.rows,
         segments: copy.segments.clone(),
         models: models.collect(),
@@ -38,7 +42,7 @@ pub fn of(copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
 fn model(
     copy: &LoopCopy,
     settings: &LoopSettings,
-    entry: &ModelEntry,
+    entry: &StoredModel,
     lineage: Lineage,
 ) -> ModelFact {
     let (hash, champion) = (entry.record.hash, copy.champion);

@@ -7,6 +7,7 @@
 mod copy;
 mod driver;
 mod facts;
+pub(crate) mod jobs;
 mod leadership;
 pub(crate) mod plan;
 pub mod promotion;

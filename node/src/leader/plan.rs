@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_base::{BlobHash, EngineMix, Millis, NetShape};
-use riftmesh_statemachine::job::{JobKind, JobSpec, Needs, Player, RetryPolicy};
+use riftmesh_statemachine::job::{JobKind, Player};
 use riftmesh_statemachine::models::Evidence;
+use riftmesh_statemachine::note::Regression;
+use riftmesh_statemachine::purpose::JobPurpose;
 
+use super::jobs::{PlannedJob, match_payload};
 use super::settings::LoopSettings;
-use crate::job::run::CONCURRENT;
 use crate::leader::promotion::baseline::BaselineStatus;
 use crate::leader::promotion::lineage::{Ancestry, Lineage};
 use riftmesh_api::payload::{Payload, TrainOrder};
@@ -26,8 +28,6 @@ const PRIORITY_SELFPLAY: u8 = 100;
 const SEGMENTS_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
 /// The number of games after which the promotion rule always reaches a verdict.
 const EVIDENCE_GAMES_MAX: u32 = 400;
-/// The key prefix of promotion matches.
-const MATCHES: &str = "match/";
 
 /// The number of consecutive dead jobs of one kind at which backoff starts.
 const DEATHS_BEFORE_BACKOFF: u32 = 3;
@@ -39,8 +39,8 @@ const BACKOFF_MAX: Millis = Millis::from_secs(60);
 pub struct LoopFacts {
     /// Jobs that can run at once.
     pub slots: u32,
-    /// Unique keys of the jobs of this configuration that are not finished.
-    pub live: Vec<String>,
+    /// The purposes of this configuration's unfinished jobs.
+    pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
     pub rows: u64,
     /// The newest available segments that fill the window, oldest first.
@@ -89,8 +89,8 @@ pub struct ModelFact {
     pub is_favoured: bool,
     /// The model's status for each baseline requirement.
     pub baselines: Vec<BaselineStatus>,
-    /// A description of the regression, if the model beats the champion but does clearly worse against a baseline.
-    pub regression: Option<String>,
+    /// The scores, if the model beats the champion but does clearly worse against a baseline.
+    pub regression: Option<Box<Regression>>,
 }
 
 impl ModelFact {
@@ -106,13 +106,13 @@ impl ModelFact {
 
     /// True if a promotion match has been submitted or played.
     fn was_tried(&self, facts: &LoopFacts) -> bool {
-        let begun = || live_with(facts, &format!("{MATCHES}{}/", self.hash.short())) > 0;
-        self.evidence.simulations > 0 || begun()
+        let is_tested = |purpose: &JobPurpose| matches!(purpose, JobPurpose::Promotion { candidate, .. } if *candidate == self.hash);
+        self.evidence.simulations > 0 || facts.live.iter().any(is_tested)
     }
 }
 
 /// The jobs to submit now.
-pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
+pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     if facts.slots == 0 {
         return Vec::new();
     }
@@ -123,19 +123,9 @@ pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
     jobs.extend(baseline_jobs(facts, settings));
     jobs.extend(selfplay_jobs(facts, settings));
     for job in &mut jobs {
-        job.not_before = backoff_until(facts, job.kind);
+        job.spec.not_before = backoff_until(facts, job.spec.kind);
     }
     jobs
-}
-
-/// True if the job loses little when it is preempted. Training resumes from a checkpoint. Self-play keeps finished
-/// games, but finishes none early if all run concurrently. A match would restart while the loop waits for it.
-pub fn is_preemptible(job: &JobSpec) -> bool {
-    match Payload::from_json(&job.payload) {
-        Ok(Payload::Train(_)) => true,
-        Ok(Payload::Selfplay { games, .. }) => games as usize > CONCURRENT,
-        Ok(Payload::Evaluate { .. }) | Err(_) => false,
-    }
 }
 
 /// Returns the earliest start time for a new job. A kind that keeps dying gets exponential backoff, which avoids a
@@ -150,9 +140,9 @@ fn backoff_until(facts: &LoopFacts, kind: JobKind) -> Millis {
 }
 
 /// One self-play job per slot and one ahead, so that no slot waits for the leader.
-fn selfplay_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
+fn selfplay_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     let wanted = facts.slots as usize + 1;
-    let live = live_with(facts, &format!("selfplay/{}/", settings.configuration));
+    let live = count_live(facts, &JobPurpose::Selfplay);
     (live..wanted)
         .enumerate()
         .map(|(i, _)| {
@@ -167,20 +157,22 @@ fn selfplay_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
                 temperature: None,
                 progress_percent: 0,
             };
-            let key = format!(
-                "selfplay/{}/{}",
-                settings.configuration,
-                format_args!("{}.{i}", facts.serial)
-            );
-            job(settings, JobKind::Selfplay, payload, PRIORITY_SELFPLAY, key)
+            let serial = format!("{}.{i}", facts.serial);
+            PlannedJob::new(
+                settings,
+                JobPurpose::Selfplay,
+                &payload,
+                PRIORITY_SELFPLAY,
+                serial,
+            )
         })
         .collect()
 }
 
 /// Returns the next training job, once enough new rows have arrived. The first network of a shape has no parent, so all
 /// rows count as new.
-fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
-    let busy = live_with(facts, &format!("train/{}/", settings.configuration)) > 0;
+fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
+    let busy = facts.live.contains(&JobPurpose::Training);
     let last = of_shape(facts, settings.shape).next_back();
     let needed = if last.is_some() {
         settings.rows_step
@@ -204,8 +196,13 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
         rows: facts.rows,
     };
     let payload = Payload::Train(order);
-    let key = format!("train/{}/{}", settings.configuration, facts.models.len());
-    Some(job(settings, JobKind::Train, payload, PRIORITY_TRAIN, key))
+    Some(PlannedJob::new(
+        settings,
+        JobPurpose::Training,
+        &payload,
+        PRIORITY_TRAIN,
+        facts.models.len(),
+    ))
 }
 
 /// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do
@@ -257,7 +254,7 @@ pub fn is_binding(facts: &LoopFacts, at: usize) -> bool {
 }
 
 /// Returns baseline matches for the champion, and for a candidate that has beaten it.
-fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
+fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     let mut models = facts.models.iter();
     let winner = models.find(|model| model.is_candidate && model.is_favoured);
     let mut jobs = Vec::new();
@@ -272,15 +269,24 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
             else {
                 continue;
             };
-            let prefix = format!("floor/{}/{}/", baseline.against, model.hash.short());
-            if live_with(facts, &prefix) == 0 {
+            let opponent = baseline.against.player();
+            let purpose = JobPurpose::Baseline {
+                model: model.hash,
+                opponent: opponent.clone(),
+            };
+            if !facts.live.contains(&purpose) {
                 let player = Player::Model {
                     model: model.hash,
                     simulations: settings.match_simulations,
                 };
-                let (opponent, games) = (baseline.against.player(), settings.games_per_match);
-                let key = format!("{prefix}{}", facts.serial);
-                jobs.push(versus(settings, player, opponent, games, priority, key));
+                let payload = match_payload(settings, player, opponent, settings.games_per_match);
+                jobs.push(PlannedJob::new(
+                    settings,
+                    purpose,
+                    &payload,
+                    priority,
+                    facts.serial,
+                ));
             }
         }
     }
@@ -311,7 +317,7 @@ pub fn is_passed_over(facts: &LoopFacts, model: &ModelFact) -> bool {
 
 /// Returns the next chunks of the promotion match. They use half of the slots, so that self-play continues, and no more
 /// games than the promotion rule considers.
-fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
+fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     let is_open = |model: &&ModelFact| model.is_contested() && !facts.judging.contains(&model.hash);
     let Some(candidate) = next_candidate(facts, settings).filter(is_open) else {
         return Vec::new();
@@ -328,8 +334,11 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
         Some(model) => Player::Model { model, simulations },
         None => Player::Untrained { simulations },
     };
-    let prefix = match_prefix(facts, candidate);
-    let live = live_with(facts, &prefix);
+    let purpose = JobPurpose::Promotion {
+        candidate: candidate.hash,
+        champion: facts.champion,
+    };
+    let live = count_live(facts, &purpose);
     let missing = EVIDENCE_GAMES_MAX.saturating_sub(games);
     let missing = missing.div_ceil(settings.games_per_match.max(1));
     // At least one, because a verdict is requested only after new results.
@@ -341,96 +350,45 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<JobSpec> {
                 model: candidate.hash,
                 simulations,
             };
-            let key = format!("{prefix}{}.{i}", facts.serial);
-            versus(
-                settings,
-                player,
-                opponent.clone(),
-                settings.games_per_match,
-                PRIORITY_MATCH,
-                key,
-            )
+            let payload =
+                match_payload(settings, player, opponent.clone(), settings.games_per_match);
+            let serial = format!("{}.{i}", facts.serial);
+            PlannedJob::new(settings, purpose.clone(), &payload, PRIORITY_MATCH, serial)
         })
         .collect()
 }
 
-/// Returns the key prefix of a candidate's matches against the current champion.
-fn match_prefix(facts: &LoopFacts, candidate: &ModelFact) -> String {
-    let champion = facts.champion.map(|model| model.short());
-    let against = champion.as_deref().unwrap_or("untrained");
-    format!("{MATCHES}{}/{against}/", candidate.hash.short())
-}
-
-/// True if the match with this key is obsolete: its candidate has a verdict or has already won, or the champion has
-/// changed. Users' jobs may share the prefix, so the key must name a known model.
-pub fn is_settled(facts: &LoopFacts, key: &str) -> bool {
-    let rest = key.strip_prefix(MATCHES);
-    let Some((candidate, _)) = rest.and_then(|rest| rest.split_once('/')) else {
+/// True for a promotion match whose candidate has a verdict or has already won, or whose champion was replaced.
+pub fn is_settled(facts: &LoopFacts, purpose: &JobPurpose) -> bool {
+    let JobPurpose::Promotion {
+        candidate,
+        champion,
+    } = purpose
+    else {
         return false;
     };
-    let mut models = facts.models.iter();
-    let candidate = models.find(|model| model.hash.short() == candidate);
-    candidate.is_some_and(|m| !m.is_contested() || !key.starts_with(&match_prefix(facts, m)))
+    let candidate = facts.models.iter().find(|model| model.hash == *candidate);
+    candidate.is_some_and(|model| !model.is_contested() || *champion != facts.champion)
 }
 
 /// Returns a match of the champion, without search, against random play.
-fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<JobSpec> {
+fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     let champion = champion(facts).filter(|model| !model.bare_match)?;
-    let key = format!("yardstick/bare/{}", champion.hash.short());
+    let purpose = JobPurpose::PolicyRating {
+        model: champion.hash,
+    };
     let player = Player::Model {
         model: champion.hash,
         simulations: 0,
     };
-    let (random, games) = (Player::Random, settings.bare_games);
-    let is_live = live_with(facts, &key) > 0;
-    (!is_live).then(|| versus(settings, player, random, games, PRIORITY_BASELINE, key))
+    let payload = match_payload(settings, player, Player::Random, settings.bare_games);
+    let is_live = facts.live.contains(&purpose);
+    (!is_live)
+        .then(|| PlannedJob::new(settings, purpose, &payload, PRIORITY_BASELINE, facts.serial))
 }
 
-fn live_with(facts: &LoopFacts, prefix: &str) -> usize {
-    let live = facts.live.iter();
-    live.filter(|key| key.starts_with(prefix)).count()
-}
-
-/// A match job between any two players.
-pub fn versus(
-    settings: &LoopSettings,
-    candidate: Player,
-    opponent: Player,
-    games: u32,
-    priority: u8,
-    key: String,
-) -> JobSpec {
-    let payload = Payload::Evaluate {
-        seed: settings.seed,
-        shape: settings.shape,
-        candidate,
-        opponent,
-        games,
-    };
-    job(settings, JobKind::Evaluate, payload, priority, key)
-}
-
-fn job(
-    settings: &LoopSettings,
-    kind: JobKind,
-    payload: Payload,
-    priority: u8,
-    key: String,
-) -> JobSpec {
-    JobSpec {
-        priority,
-        unique_key: Some(key),
-        needs: Needs {
-            slots: 1,
-            device: settings.device,
-        },
-        retry: RetryPolicy {
-            attempts_max: 5,
-            backoff: Millis(2_000),
-            backoff_max: Millis(30_000),
-        },
-        ..JobSpec::plain(kind, settings.configuration.clone(), payload.to_json())
-    }
+fn count_live(facts: &LoopFacts, purpose: &JobPurpose) -> usize {
+    facts.live.iter().filter(|live| *live == purpose).count()
 }
 
 #[cfg(test)]

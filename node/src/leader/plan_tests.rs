@@ -3,6 +3,7 @@
 use riftmesh_base::Seed;
 use riftmesh_learning::NetShape;
 use riftmesh_statemachine::job::DeviceNeed;
+use riftmesh_statemachine::note::ModelReason;
 
 use super::*;
 use crate::leader::promotion::gate::{PromotionGate, gate};
@@ -57,14 +58,8 @@ fn facts(rows: u64) -> LoopFacts {
     }
 }
 
-fn kinds(jobs: &[JobSpec]) -> Vec<JobKind> {
-    jobs.iter().map(|job| job.kind).collect()
-}
-
-fn live(jobs: &[JobSpec]) -> Vec<String> {
-    jobs.iter()
-        .filter_map(|job| job.unique_key.clone())
-        .collect()
+fn kinds(jobs: &[PlannedJob]) -> Vec<JobKind> {
+    jobs.iter().map(|job| job.spec.kind).collect()
 }
 
 #[test]
@@ -85,7 +80,10 @@ fn without_workers_nothing_is_queued() {
 fn a_new_loop_begins_with_self_play_one_ahead_of_the_slots() {
     let jobs = plan(&facts(0), &settings());
     assert_eq!(kinds(&jobs), [JobKind::Selfplay; 3]);
-    assert_eq!(jobs[2].unique_key.as_deref(), Some("selfplay/hex8_2p/40.2"));
+    assert_eq!(
+        jobs[2].spec.unique_key.as_deref(),
+        Some("selfplay/hex8_2p/40.2")
+    );
 }
 
 /// Planning must be idempotent, because the scheduler runs several times a second.
@@ -107,7 +105,7 @@ fn a_plan_that_was_submitted_is_not_made_again() {
     ];
     let jobs = plan(&facts, &settings());
     assert_eq!(jobs.len(), 7, "{jobs:?}");
-    facts.live = live(&jobs);
+    facts.live = jobs.into_iter().map(|job| job.purpose).collect();
     assert!(plan(&facts, &settings()).is_empty());
 }
 
@@ -194,7 +192,10 @@ fn candidates_are_evaluated_at_row_intervals() {
     facts.models[2].rows += 1;
     assert_eq!(next_candidate(&facts), Some(hash(3)));
     // A candidate whose match has started is no longer skipped.
-    facts.live = vec![format!("match/{}/x/1", hash(2).short())];
+    facts.live = vec![JobPurpose::Promotion {
+        candidate: hash(2),
+        champion: facts.champion,
+    }];
     assert_eq!(next_candidate(&facts), Some(hash(2)));
     assert!(passed_over(&facts).is_empty());
     facts.live.clear();
@@ -208,7 +209,7 @@ fn the_first_candidate_plays_the_untrained_network() {
     let mut facts = facts(2_000);
     facts.models = vec![model(1, true)];
     let jobs = plan(&facts, &settings());
-    let payload = Payload::from_json(&jobs[0].payload).unwrap();
+    let payload = Payload::from_json(&jobs[0].spec.payload).unwrap();
     assert!(
         matches!(
             payload,
@@ -244,9 +245,12 @@ fn training_continues_from_the_latest_unrejected_network() {
     assert_eq!(order(&plan(&facts, &settings())).parent, None);
 }
 
-fn order(jobs: &[JobSpec]) -> TrainOrder {
-    let train = jobs.iter().find(|job| job.kind == JobKind::Train).unwrap();
-    match Payload::from_json(&train.payload) {
+fn order(jobs: &[PlannedJob]) -> TrainOrder {
+    let train = jobs
+        .iter()
+        .find(|job| job.spec.kind == JobKind::Train)
+        .unwrap();
+    match Payload::from_json(&train.spec.payload) {
         Ok(Payload::Train(order)) => order,
         other => panic!("{other:?}"),
     }
@@ -294,7 +298,7 @@ fn a_match_ends_at_the_budget_at_which_it_began() {
         },
         ..model(1, true)
     }];
-    let payload = Payload::from_json(&plan(&facts, &settings())[0].payload).unwrap();
+    let payload = Payload::from_json(&plan(&facts, &settings())[0].spec.payload).unwrap();
     let Payload::Evaluate { opponent, .. } = payload else {
         panic!("{payload:?}");
     };
@@ -306,7 +310,10 @@ fn a_match_ends_at_the_budget_at_which_it_began() {
 fn gpu_preset_requires_cuda() {
     let gpu = LoopSettings::preset(Preset::Gpu, "hex8_2p".parse().unwrap(), Seed(7));
     let jobs = plan(&facts(0), &gpu);
-    assert!(jobs.iter().all(|job| job.needs.device == DeviceNeed::Cuda));
+    assert!(
+        jobs.iter()
+            .all(|job| job.spec.needs.device == DeviceNeed::Cuda)
+    );
 }
 
 #[test]
@@ -322,11 +329,14 @@ fn a_training_job_fits_its_payload_however_many_segments_there_are() {
         9_000
     ];
     let jobs = plan(&facts, &settings());
-    let train = jobs.iter().find(|job| job.kind == JobKind::Train).unwrap();
+    let train = jobs
+        .iter()
+        .find(|job| job.spec.kind == JobKind::Train)
+        .unwrap();
     assert!(
-        train.payload.len() <= riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX,
+        train.spec.payload.len() <= riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX,
         "{}",
-        train.payload.len()
+        train.spec.payload.len()
     );
 }
 
@@ -358,7 +368,7 @@ fn long_window_is_sampled_evenly() {
 fn consecutive_dead_jobs_cause_backoff() {
     let mut facts = facts(0);
     facts.now = Millis(5_000);
-    let earliest = |facts: &LoopFacts| plan(facts, &settings())[0].not_before;
+    let earliest = |facts: &LoopFacts| plan(facts, &settings())[0].spec.not_before;
     facts.deaths.insert(JobKind::Selfplay, 2);
     assert_eq!(earliest(&facts), Millis(0));
     facts.deaths.insert(JobKind::Selfplay, 3);
@@ -388,18 +398,21 @@ fn candidate_must_meet_the_baselines_that_the_champion_clears() {
         winner([Open, Open]),
     ];
     let jobs = plan(&facts, &settings());
-    let matches = jobs.iter().filter(|job| job.kind == JobKind::Evaluate);
-    let keys: Vec<_> = matches.filter_map(|job| job.unique_key.clone()).collect();
+    let matches = jobs.iter().filter(|job| job.spec.kind == JobKind::Evaluate);
+    let keys: Vec<_> = matches
+        .filter_map(|job| job.spec.unique_key.clone())
+        .collect();
     assert_eq!(keys, [format!("floor/random/{}/40", hash(2).short())]);
 
     let settings = settings();
     let gate = |baselines| gate(&facts, &settings, &winner(baselines));
     assert_eq!(gate([Open, Missed]), PromotionGate::Pending);
     assert_eq!(gate([Reached, Missed]), PromotionGate::Open);
-    let PromotionGate::Closed(_, reason) = gate([Missed, Reached]) else {
-        panic!("a missed baseline must close the gate");
+    let reason = ModelReason::BelowBaseline {
+        opponent: Player::Random,
+        percent: 85,
     };
-    assert!(reason.contains("not random in 85 %"), "{reason}");
+    assert_eq!(gate([Missed, Reached]), PromotionGate::Closed(reason));
 }
 
 /// A candidate with a regression would be rolled back right after its promotion.
@@ -409,13 +422,18 @@ fn regressed_candidate_is_rejected() {
     facts.champion = Some(hash(1));
     let winner = ModelFact {
         is_favoured: true,
-        regression: Some("does worse".to_owned()),
+        regression: Some(Box::new(Regression {
+            opponent: Player::Random,
+            score: (20, 40),
+            earlier: hash(1),
+            earlier_score: (40, 40),
+        })),
         ..model(2, true)
     };
     facts.models = vec![model(1, false), winner.clone()];
     assert!(matches!(
         gate(&facts, &settings(), &winner),
-        PromotionGate::Closed(_, reason) if reason.contains("does worse")
+        PromotionGate::Closed(ModelReason::CandidateRegressed(_))
     ));
 }
 

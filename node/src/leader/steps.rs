@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use riftmesh_base::BlobHash;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::hold::HoldVerb;
-use riftmesh_statemachine::job::{DeviceNeed, JobPhase, JobSpec};
-use riftmesh_statemachine::level::HOLDS_SINCE;
-use riftmesh_statemachine::models::{Evidence, PASSED_OVER, RejectReason};
-use riftmesh_statemachine::terms::{JobRequest, Terms};
+use riftmesh_statemachine::job::{DeviceNeed, JobPhase};
+use riftmesh_statemachine::models::Evidence;
+use riftmesh_statemachine::note::{ModelReason, Note};
 
 use super::copy::{LoopCopy, OwnJob};
 use super::facts;
+use super::jobs::submissions;
 use super::plan::{self, LoopFacts};
 use super::settings::LoopSettings;
 use crate::leader::promotion::gate::{PromotionGate, gate};
@@ -31,7 +30,7 @@ pub fn next_steps(copy: &LoopCopy, settings: &LoopSettings, judged: &mut Judged)
     let is_settled = !bodies.iter().any(|v| matches!(v, Body::Promote { .. }));
     bodies.extend(rollback_on_regression(copy, settings).filter(|_| is_settled));
     let jobs = plan::plan(&facts, settings);
-    bodies.extend(submissions(jobs, copy.level));
+    bodies.extend(submissions(&jobs));
     bodies.extend(cancel_obsolete(copy, settings, &facts));
     let bodies = bodies.into_iter().map(|body| body.at_level(copy.level));
     bodies.collect()
@@ -40,29 +39,9 @@ pub fn next_steps(copy: &LoopCopy, settings: &LoopSettings, judged: &mut Judged)
 /// Returns the candidate that a proposal promotes or rejects.
 pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
     match proposal {
-        Body::Promote { model, .. }
-        | Body::RejectModel { model, .. }
-        | Body::RejectFor { model, .. } => Some(*model),
+        Body::Promote { model, .. } | Body::RejectModel { model, .. } => Some(*model),
         _ => None,
     }
-}
-
-/// Returns the submissions for `jobs`, marking jobs as preemptible if the feature level allows it.
-fn submissions(jobs: Vec<JobSpec>, level: u32) -> Vec<Body> {
-    let is_preemptible = |job: &JobSpec| level >= HOLDS_SINCE && plan::is_preemptible(job);
-    let (yielding, jobs): (Vec<_>, Vec<_>) = jobs.into_iter().partition(is_preemptible);
-    let plain = jobs.chunks(SUBMIT_JOBS_MAX).map(|jobs| Body::Submit {
-        jobs: jobs.to_vec(),
-    });
-    let yielding = yielding.chunks(SUBMIT_JOBS_MAX).map(|specs| {
-        let request = |spec: &JobSpec| JobRequest {
-            spec: spec.clone(),
-            terms: Terms::default(),
-        };
-        let jobs = specs.iter().map(request).collect();
-        Body::Hold(HoldVerb::SubmitYielding { jobs })
-    });
-    plain.chain(yielding).collect()
 }
 
 /// Cancels obsolete jobs: games of a decided match, and jobs that wait for a GPU after the loop was restarted without
@@ -80,8 +59,8 @@ fn cancel_obsolete(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) 
         )
     };
     let open = copy.own_jobs.iter().filter(is_open);
-    let useless = open.filter(|job| plan::is_settled(facts, &job.key) || is_stale(job));
-    let cancelled = useless.map(|job| Body::Cancel { job: job.job });
+    let useless = open.filter(|job| plan::is_settled(facts, &job.purpose) || is_stale(job));
+    let cancelled = useless.map(|job| Body::cancel(job.job));
     cancelled.take(SUBMIT_JOBS_MAX).collect()
 }
 
@@ -93,20 +72,18 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
     let verdicts = candidates.filter_map(|model| {
         let configuration = settings.configuration.clone();
         if plan::is_passed_over(facts, model) {
-            return Some(Body::RejectFor {
+            return Some(Body::RejectModel {
                 configuration,
                 model: model.hash,
-                why: RejectReason::PassedOver,
-                reason: PASSED_OVER.to_owned(),
+                reason: Note::Value(ModelReason::PassedOver),
             });
         }
         match gate(facts, settings, model) {
             PromotionGate::Pending => None,
-            PromotionGate::Closed(why, reason) => Some(Body::RejectFor {
+            PromotionGate::Closed(reason) => Some(Body::RejectModel {
                 configuration,
                 model: model.hash,
-                why,
-                reason,
+                reason: Note::Value(reason),
             }),
             PromotionGate::Open
                 if model.evidence_games() == 0
@@ -129,14 +106,13 @@ fn rollback_on_regression(copy: &LoopCopy, settings: &LoopSettings) -> Option<Bo
     let (name, simulations) = (&settings.configuration, settings.match_simulations);
     let (champion, previous) = (copy.champion?, copy.previous_champion?);
     let reason = regression(champion, previous, simulations, &copy.pairs)?;
-    tracing::warn!(configuration = %name, champion = %champion.short(), reason, "rolling back");
-    let rollback = Body::PutBack {
+    tracing::warn!(configuration = %name, champion = %champion.short(), %reason, "rolling back");
+    Some(Body::Rollback {
         configuration: name.clone(),
         model: previous,
-        expected: champion,
-        reason,
-    };
-    Some(rollback.at_level(copy.level))
+        expected: Some(champion),
+        reason: Note::Value(ModelReason::ChampionRegressed(reason)),
+    })
 }
 
 #[cfg(test)]
@@ -145,7 +121,7 @@ mod tests {
 
     use riftmesh_base::{ConfigurationName, Seed};
     use riftmesh_statemachine::job::JobKind;
-    use riftmesh_statemachine::script::Script;
+    use riftmesh_statemachine::script::{Script, apply_one};
 
     use super::*;
     use crate::leader::settings::Preset;
@@ -195,10 +171,13 @@ mod tests {
 
     /// Counts the submitted promotion match jobs.
     fn chunks(steps: &[Body]) -> usize {
-        let jobs = steps.iter().flat_map(|step| match step {
-            Body::Submit { jobs } => jobs.as_slice(),
-            _ => &[],
-        });
+        let jobs = steps
+            .iter()
+            .flat_map(|step| match step {
+                Body::Submit(submission) => submission.jobs.as_slice(),
+                _ => &[],
+            })
+            .map(|job| &job.request.spec);
         let matches = jobs.filter(|job| job.kind == JobKind::Evaluate);
         let keys = matches.filter_map(|job| job.unique_key.as_deref());
         keys.filter(|key| key.starts_with("match/")).count()
@@ -252,6 +231,32 @@ mod tests {
         assert_eq!(state.candidates(&cluster.settings.configuration).count(), 0);
     }
 
+    #[test]
+    fn submitted_jobs_are_recognised_at_both_levels() {
+        for level in [7, 8] {
+            let mut cluster = Cluster::after(&[
+                "admit n2 voter ; register hex8_2p b1 ; register hex8_2p b2",
+                "match hex8_2p 01 b1@16:70-24:untrained@16 ; promote hex8_2p b1 over=none",
+            ]);
+            (2..=level).for_each(|level| cluster.apply(&format!("upgrade {level} n2")));
+            let mut state = cluster.script.state().clone();
+            for step in cluster.steps() {
+                apply_one(&mut state, step);
+            }
+            assert_eq!(
+                state.scheduled_jobs().count() as u64,
+                state.jobs_in(JobPhase::Ready)
+            );
+            let copy = LoopCopy::of(&state, &cluster.settings, &BTreeSet::new());
+            assert!(copy.own_jobs.len() > 64, "level {level}");
+            assert_eq!(
+                next_steps(&copy, &cluster.settings, &mut cluster.judged),
+                [],
+                "level {level}"
+            );
+        }
+    }
+
     /// Leftover match jobs would delay the next training job.
     #[test]
     fn jobs_of_a_decided_match_are_cancelled() {
@@ -270,7 +275,7 @@ mod tests {
         ]);
         let cancelled = |steps: Vec<Body>| {
             let jobs = steps.into_iter().filter_map(|step| match step {
-                Body::Cancel { job } => Some(job.0),
+                Body::Cancel { job, .. } => Some(job.0),
                 _ => None,
             });
             jobs.collect::<Vec<_>>()

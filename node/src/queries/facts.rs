@@ -8,7 +8,7 @@ use riftmesh_base::{ConfigurationName, Millis, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::RestingNode;
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord};
+use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{
     ConfigurationView, DeadJobs, JobFilter, RatingVersion, Ratings, RosterRow, StateSummary,
 };
@@ -28,9 +28,9 @@ pub struct StateFacts {
     /// Configurations with their models and ratings.
     pub configurations: Vec<ConfigurationView>,
     /// The newest leased jobs.
-    pub running: Vec<Arc<JobRecord>>,
+    pub running: Vec<Arc<StoredJob>>,
     /// The newest completed evaluation jobs.
-    pub matches: Vec<Arc<JobRecord>>,
+    pub matches: Vec<Arc<StoredJob>>,
     /// Dead jobs with no later success of the same kind.
     pub dead: Vec<DeadJobs>,
     /// Ready jobs that no worker could run.
@@ -78,7 +78,7 @@ fn newest(
     phase: JobPhase,
     kind: Option<JobKind>,
     limit: usize,
-) -> Vec<Arc<JobRecord>> {
+) -> Vec<Arc<StoredJob>> {
     let filter = JobFilter {
         phase: Some(phase),
         kind,
@@ -189,7 +189,7 @@ mod tests {
         let first = after(played(1)).await;
         assert!(first[&Player::Heuristic].milli_elo > 0);
         let jobs = vec![JobSpec::plain(JobKind::Selfplay, name.clone(), "{}")];
-        assert!(Arc::ptr_eq(&after(Body::Submit { jobs }).await, &first));
+        assert!(Arc::ptr_eq(&after(Body::submit(jobs)).await, &first));
         assert!(!Arc::ptr_eq(&after(played(2)).await, &first));
     }
 }

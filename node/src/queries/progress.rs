@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
-use riftmesh_statemachine::job::{JobKind, JobRecord, MatchRecord, Output, Player};
+use riftmesh_statemachine::job::{JobKind, MatchRecord, Output, Player, StoredJob};
 use riftmesh_statemachine::models::{ModelState, RejectReason};
 use riftmesh_statemachine::query::{ConfigurationView, ModelView};
 
@@ -25,7 +25,7 @@ pub fn all(facts: &StateFacts, blobs: &BlobAccess) -> Vec<ProgressAnswer> {
 
 fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> ProgressAnswer {
     let running = facts.running.iter().map(Arc::as_ref);
-    let running: Vec<&JobRecord> = running
+    let running: Vec<&StoredJob> = running
         .filter(|job| job.spec.configuration == view.name)
         .collect();
     ProgressAnswer {
@@ -58,7 +58,7 @@ fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> Prog
 }
 
 /// Describes the kinds of running jobs, in loop order.
-fn phase(running: &[&JobRecord]) -> String {
+fn phase(running: &[&StoredJob]) -> String {
     let kinds = [JobKind::Selfplay, JobKind::Train, JobKind::Evaluate];
     let running: Vec<_> = kinds
         .into_iter()
@@ -72,7 +72,7 @@ fn phase(running: &[&JobRecord]) -> String {
     }
 }
 
-fn running_answer(job: &JobRecord) -> Option<RunningAnswer> {
+fn running_answer(job: &StoredJob) -> Option<RunningAnswer> {
     let lease = job.state.lease()?;
     let (done, total) = job.progress;
     Some(RunningAnswer {
@@ -102,7 +102,7 @@ fn verdict(model: &ModelView) -> Option<VerdictAnswer> {
         ModelState::Candidate => return None,
         // A skipped candidate was never evaluated.
         ModelState::Rejected { .. } => {
-            if model.entry.rejected_for == Some(RejectReason::PassedOver) {
+            if model.rejected_for == Some(RejectReason::PassedOver) {
                 return None;
             }
             false
@@ -117,7 +117,7 @@ fn verdict(model: &ModelView) -> Option<VerdictAnswer> {
     })
 }
 
-fn last_match(job: &JobRecord) -> Option<String> {
+fn last_match(job: &StoredJob) -> Option<String> {
     job.outputs.iter().find_map(|output| match output {
         Output::Match(MatchRecord {
             candidate,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftStatus};
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord};
-use riftmesh_statemachine::level::ORIGINS_SINCE;
+use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
+
 use riftmesh_statemachine::lock::LockRecord;
 use riftmesh_statemachine::query::{JobFilter, QueueView, RosterRow};
 use serde::Serialize;
@@ -81,7 +81,7 @@ impl Sources {
             Query::Members => self.wrap(&status, mode, self.members()),
             Query::Jobs { kind, state, limit } => {
                 let jobs = self.jobs(*kind, state.as_deref(), *limit)?;
-                let jobs: Vec<&JobRecord> = jobs.iter().map(Arc::as_ref).collect();
+                let jobs: Vec<&StoredJob> = jobs.iter().map(Arc::as_ref).collect();
                 self.wrap(&status, mode, jobs)
             }
             Query::Job(job) => self.wrap(&status, mode, self.job(*job)?),
@@ -180,9 +180,7 @@ impl Sources {
     }
 
     fn order_mark(&self) -> OrderMark {
-        let after = self
-            .raft
-            .read(|index, state| (state.level() >= ORIGINS_SINCE).then_some(index));
+        let after = self.raft.read(|index, _| Some(index));
         OrderMark { after }
     }
 
@@ -265,7 +263,7 @@ impl Sources {
         kind: Option<JobKind>,
         state: Option<&str>,
         limit: u32,
-    ) -> Result<Vec<Arc<JobRecord>>, AnswerError> {
+    ) -> Result<Vec<Arc<StoredJob>>, AnswerError> {
         let filter = JobFilter {
             phase: state.map(phase_named).transpose()?,
             kind,
@@ -278,7 +276,7 @@ impl Sources {
     fn job(&self, job: JobId) -> Result<JobAnswer, AnswerError> {
         let record = self.raft.read(|_, state| {
             let record = state.job_record(job)?;
-            Some(records::job(state, record.clone()))
+            Some(records::job(state, record.rendered()))
         });
         record.ok_or_else(|| {
             AnswerError::NotFound(format!(

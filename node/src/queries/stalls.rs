@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use riftmesh_base::{JobId, NodeId, Token};
 use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::job::{JobPhase, JobRecord};
+use riftmesh_statemachine::job::{JobPhase, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -88,7 +88,7 @@ impl StallWatch {
     }
 }
 
-fn progress(job: &JobRecord) -> Option<(JobId, Seen)> {
+fn progress(job: &StoredJob) -> Option<(JobId, Seen)> {
     let lease = job.state.lease()?;
     let seen = Seen {
         token: lease.token,

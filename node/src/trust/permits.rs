@@ -81,7 +81,6 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
     match body {
         Body::AdmitNode(record) => record.id == worker && record.role == Role::Worker,
         Body::OpenSession { node, .. }
-        | Body::OpenWorker { node, .. }
         | Body::AddHolder { node, .. } => *node == worker,
         // A worker may import only a model that it holds itself.
         Body::RegisterModel { model, .. } => model.holder == worker,
@@ -101,30 +100,25 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::Release { .. }
         | Body::TimedOut { .. }
         // Operators may send these through any node.
-        | Body::Submit { .. }
-        | Body::SubmitWith { .. }
-        | Body::SubmitJobs(_)
+        | Body::Submit(_)
         // Either a checkpoint, which carries a fencing token, or a submission.
-        | Body::Hold(_)
+        | Body::Checkpoint { .. }
         | Body::Cancel { .. }
         | Body::Requeue { .. }
         | Body::TakeBack { .. }
         | Body::Promote { .. }
         | Body::RejectModel { .. }
         | Body::Rollback { .. }
-        | Body::PutBack { .. }
         | Body::Lock(_)
         | Body::SetTenant { .. } => true,
         // Scheduler commands, and the management of nodes and certificates.
         Body::FoundCluster { .. }
         | Body::ForgetNode { .. }
         | Body::DrainNode { .. }
-        | Body::DrainWithin { .. }
+        | Body::UndrainNode { .. }
         | Body::ReportMatch { .. }
-        | Body::RejectFor { .. }
         | Body::Tick
         | Body::UpgradeTo { .. }
-        | Body::Order(_)
         | Body::Trust(_) => false,
     }
 }
@@ -227,13 +221,10 @@ mod tests {
             record(WORKER, Role::Voter),
             record(NodeId(6), Role::Worker),
             Body::ForgetNode { node: NodeId(6) },
+            Body::UndrainNode { node: WORKER },
             Body::DrainNode {
                 node: WORKER,
-                drain: false,
-            },
-            Body::DrainWithin {
-                node: WORKER,
-                grace: Millis(0),
+                grace: Some(Millis(0)),
             },
             Body::UpgradeTo {
                 level: 2,

@@ -9,11 +9,10 @@ use std::collections::BTreeSet;
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::NOTE_BYTES_MAX;
 use riftmesh_rules::Configuration;
+use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::hold::HoldVerb;
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_statemachine::lock::LockVerb;
-use riftmesh_statemachine::order::{JobOrder, OrderVerb};
 use riftmesh_statemachine::{State, check_name};
 
 /// The total size limit for the errors of unfinished jobs. The queue's own limit excludes them, and in a full queue of
@@ -45,14 +44,15 @@ pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result
             error.truncate(error.floor_char_boundary(error_bytes_max()));
             Ok(())
         }
-        Body::Submit { jobs } => check_configurations(jobs.iter().map(|job| &job.configuration)),
-        Body::SubmitWith { jobs }
-        | Body::Hold(HoldVerb::SubmitYielding { jobs })
-        | Body::Order(JobOrder {
-            verb: OrderVerb::Submit { jobs, .. },
-            ..
-        }) => check_configurations(jobs.iter().map(|job| &job.spec.configuration)),
-        Body::SubmitJobs(submission) => {
+        Body::Submit(submission) if submission.jobs.iter().any(|job| job.purpose.is_some()) => {
+            Err("only the scheduler can set the purpose of a job".to_owned())
+        }
+        Body::RejectModel { reason, .. } | Body::Rollback { reason, .. }
+            if reason.value().is_some() =>
+        {
+            Err("the reason must be text".to_owned())
+        }
+        Body::Submit(submission) => {
             let jobs = submission.jobs.iter();
             check_configurations(jobs.map(|job| &job.request.spec.configuration))
         }
@@ -65,7 +65,7 @@ pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result
 
 /// Limits lock names, because refusals quote them and are stored in the deduplication table.
 fn check_lock(name: &str) -> Result<(), String> {
-    check_name("the name of a lock", name).map_err(|refusal| refusal.to_string())
+    check_name(NameKind::Lock, name).map_err(|refusal| refusal.to_string())
 }
 
 /// Rejects unknown configurations, because the state has room for only a few and never removes any.
@@ -93,6 +93,8 @@ mod tests {
     use riftmesh_statemachine::command::{Batch, Command};
     use riftmesh_statemachine::job::{JobSpec, ModelRecord};
     use riftmesh_statemachine::lock::LockGuard;
+    use riftmesh_statemachine::note::{ModelReason, Note};
+    use riftmesh_statemachine::purpose::JobPurpose;
     use riftmesh_statemachine::setting::{Expected, SettingWrite};
     use riftmesh_statemachine::terms::{JobRequest, Terms};
 
@@ -157,15 +159,9 @@ mod tests {
                 holder: NodeId(1),
             };
             let bodies = [
-                Body::Submit {
-                    jobs: vec![job("hex8_2p"), spec.clone()],
-                },
-                Body::SubmitWith {
-                    jobs: vec![request()],
-                },
-                Body::Hold(HoldVerb::SubmitYielding {
-                    jobs: vec![request()],
-                }),
+                Body::submit(vec![job("hex8_2p"), spec.clone()]),
+                Body::submit_with(vec![request()], false),
+                Body::submit_with(vec![request()], true),
                 Body::RegisterModel {
                     configuration: spec.configuration.clone(),
                     model,
@@ -197,7 +193,7 @@ mod tests {
         for jobs in [1, 200, 200] {
             let jobs = vec![job("hex8_2p"); jobs];
             for _ in 0..200 {
-                let body = Body::Submit { jobs: jobs.clone() };
+                let body = Body::submit(jobs.clone());
                 let command = Command { origin: None, body };
                 let index = LogIndex(state.applied().0 + 1);
                 state.apply(index, &Batch::new(Millis(0), vec![command]));
@@ -217,5 +213,19 @@ mod tests {
         }
         assert_eq!(kept[0], NOTE_BYTES_MAX);
         assert!(kept[1] > kept[2] && kept[2] > 300, "{kept:?}");
+    }
+
+    #[test]
+    fn clients_cannot_pose_as_the_scheduler() {
+        let mut body = Body::submit(vec![job("hex8_2p")]);
+        if let Body::Submit(submission) = &mut body {
+            submission.jobs[0].purpose = Some(JobPurpose::Training);
+        }
+        assert!(!is_admitted(body));
+        assert!(!is_admitted(Body::RejectModel {
+            configuration: job("hex8_2p").configuration,
+            model: BlobHash([1; 32]),
+            reason: Note::Value(ModelReason::PassedOver)
+        }));
     }
 }

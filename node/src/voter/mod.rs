@@ -17,10 +17,10 @@ use riftmesh_base::{
 };
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::JobState;
-use riftmesh_statemachine::level::LEVEL;
-use riftmesh_statemachine::reply::Refusal;
+use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::waiting::IdleWorker;
 use riftmesh_transport::link::BoxFuture;
 use tokio::time::Instant;
@@ -142,7 +142,8 @@ impl VoterService {
             }
         }
         let node = self.node_of(caller);
-        if self.raft.read(|_, state| state.has_orders()) {
+        // A voter of the first release would refuse this form while a new log is still counting up to its level.
+        if self.raft.read(|_, state| state.level() >= BASE_LEVEL) {
             command.body = command.body.ordered_at(node);
         }
         let is_claim = matches!(command.body, Body::Claim { .. });
@@ -163,7 +164,7 @@ impl VoterService {
     }
 
     /// Returns a refusal if some voter's build might not support the command or the level that it raises.
-    fn level_refusal(&self, body: &Body) -> Option<Refusal> {
+    fn level_refusal(&self, body: &Body) -> Option<Cause> {
         let checked = self.raft.read(|_, state| match body {
             Body::UpgradeTo { level, advertised } => state.check_upgrade(*level, advertised),
             body => state.check_level(body),

@@ -16,8 +16,10 @@ use riftmesh_raft::{
 };
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, JobSpec};
+use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_storage::{Ack, BlobStore, LogEngine, LogOp, SyncTimes};
 use riftmesh_transport::PeerTraffic;
 use riftmesh_transport::link::{
@@ -305,8 +307,7 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
     let open = Body::OpenSession {
         node: worker,
         generation: 1,
-        slots: 1,
-        cuda: false,
+        offer: Offer::plain(1, false),
     };
     let opened = client.propose(open, deadlines::COMMAND).await;
     let Ok(Reply::Session { session, .. }) = opened else {
@@ -370,7 +371,7 @@ async fn job_listing_is_capped() {
     let name: ConfigurationName = "hex8_2p".parse().unwrap();
     for _ in 0..5 {
         let jobs = vec![JobSpec::plain(JobKind::Selfplay, name.clone(), "{}"); SUBMIT_JOBS_MAX];
-        let submit = Body::Submit { jobs };
+        let submit = Body::submit(jobs);
         client.propose(submit, deadlines::COMMAND).await.unwrap();
     }
     let all = Request::Query(Query::Jobs {
@@ -411,8 +412,7 @@ async fn one_new_job_brings_few_claims() {
         propose(Body::OpenSession {
             node,
             generation: 1,
-            slots: 1,
-            cuda: false,
+            offer: Offer::plain(1, false),
         })
     });
     let sessions = join_all(opened).await.into_iter().map(|reply| match reply {
@@ -453,7 +453,7 @@ async fn one_new_job_brings_few_claims() {
         assert_eq!(claims.load(Ordering::Relaxed), 0);
         let name: ConfigurationName = "hex8_2p".parse().unwrap();
         let jobs = vec![JobSpec::plain(JobKind::Selfplay, name, "{}")];
-        propose(Body::Submit { jobs }).await;
+        propose(Body::submit(jobs)).await;
         sleep(Duration::from_secs(3)).await;
     };
     tokio::select! {
@@ -475,11 +475,11 @@ async fn commands_are_downgraded_to_the_cluster_level() {
     machines.leader(&ALL).await;
     let link = machines.network.link(NodeId(9), address(9));
     let client = NodeClient::new(link, Arc::new(config(9)), None, 1);
-    let rollback = Body::PutBack {
+    let rollback = Body::Rollback {
         configuration: "hex8_2p".parse().unwrap(),
         model: BlobHash([1; 32]),
-        expected: BlobHash([2; 32]),
-        reason: "worse".to_owned(),
+        expected: Some(BlobHash([2; 32])),
+        reason: Note::Text("worse".to_owned()),
     };
     let reply = client.propose(rollback, deadlines::COMMAND).await;
     let unknown = matches!(&reply, Err(CallFailure::Refused(Refusal::Unknown(_))));

@@ -180,27 +180,18 @@ impl WorkerAgent {
         }
     }
 
-    /// Returns the command that opens a session. Uses `OpenSession`, which older builds understand, unless the node
-    /// offers labels or GPU memory.
+    /// Returns the command that opens a session.
     fn opening(&self) -> Body {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
         let (slots, cuda) = (config.slots, config.cuda);
-        if config.labels.is_empty() && config.gpu_memory_mib == 0 {
-            return Body::OpenSession {
-                node,
-                generation,
-                slots,
-                cuda,
-            };
-        }
         let offer = Offer {
             slots,
             cuda,
             gpu_memory_mib: config.gpu_memory_mib,
             labels: config.labels.iter().cloned().collect(),
         };
-        Body::OpenWorker {
+        Body::OpenSession {
             node,
             generation,
             offer,

@@ -4,7 +4,7 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::hold::{HoldVerb, JobCheckpoint};
+use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{Grant, MatchRecord, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
@@ -141,11 +141,11 @@ impl GrantRunner {
         checkpoint: JobCheckpoint,
     ) -> Result<Reply, CallFailure> {
         let (job, token) = (grant.job, grant.token);
-        let body = Body::Hold(HoldVerb::Checkpoint {
+        let body = Body::Checkpoint {
             job,
             token,
             checkpoint,
-        });
+        };
         let result = self.client.propose(body, deadlines::COMMAND).await;
         if let Err(error) = &result {
             tracing::warn!(%job, %error, "cannot report the checkpoint");

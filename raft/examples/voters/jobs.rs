@@ -9,6 +9,7 @@ use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId, SessionId};
 use riftmesh_statemachine::job::{Grant, JobKind, JobSpec, Output, RetryPolicy, SegmentRecord};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, Reply};
 
 use crate::Plan;
@@ -48,9 +49,7 @@ pub async fn fill(group: &Group, leader: usize, jobs: usize) -> Result<usize, Bo
                     .is_ok()
                 {
                     let jobs = vec![job.clone(); SUBMIT_JOBS_MAX];
-                    clients
-                        .propose(caller, leader, Body::Submit { jobs })
-                        .await?;
+                    clients.propose(caller, leader, Body::submit(jobs)).await?;
                 }
                 Ok::<_, String>(())
             })
@@ -142,8 +141,7 @@ pub async fn open(
         let open = Body::OpenSession {
             node: node(worker),
             generation: 1,
-            slots: SLOTS,
-            cuda: false,
+            offer: Offer::plain(SLOTS, false),
         };
         match clients.propose(worker, leader, open).await? {
             Reply::Session { session, .. } => sessions.push(session),
@@ -157,7 +155,7 @@ pub async fn open(
 pub async fn submit_one(clients: &Clients, voter: usize, caller: usize) -> Result<(), String> {
     let configuration = "hex8_2p".parse().map_err(|e| format!("{e}"))?;
     let jobs = vec![job(&configuration)];
-    let submitted = clients.propose(caller, voter, Body::Submit { jobs }).await;
+    let submitted = clients.propose(caller, voter, Body::submit(jobs)).await;
     submitted.map(drop)
 }
 

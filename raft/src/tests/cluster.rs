@@ -68,9 +68,7 @@ fn job(payload: usize) -> JobSpec {
 pub(crate) fn submit(jobs: usize, payload: usize) -> Command {
     Command {
         origin: None,
-        body: Body::Submit {
-            jobs: vec![job(payload); jobs],
-        },
+        body: Body::submit(vec![job(payload); jobs]),
     }
 }
 

@@ -166,6 +166,7 @@ impl JobText {
         Ok(NewJob {
             options: limit.map(JobOption::TimeLimit).into_iter().collect(),
             request: self.request(now)?,
+            purpose: None,
         })
     }
 

@@ -13,6 +13,7 @@ use riftmesh_base::text::is_printable;
 use riftmesh_base::{HostAddress, Millis};
 use riftmesh_learning::DeviceChoice;
 use riftmesh_membership::PAUSE_TOLERANCES;
+use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::check_label;
 use riftmesh_storage::LogKind;
 use riftmesh_transport::JoinToken;
@@ -87,7 +88,7 @@ pub fn parse_name(text: &str) -> Result<String, String> {
 
 /// Validates a label at startup, because the state machine would refuse the sessions of a worker with an invalid label.
 pub fn parse_label(text: &str) -> Result<String, String> {
-    let checked = check_label("a label", text);
+    let checked = check_label(NameKind::Label, text);
     checked.map_err(|refusal| format!("{refusal}, such as `big-memory`"))?;
     Ok(text.to_owned())
 }

@@ -5,7 +5,7 @@ use crate::attempts::Attempts;
 use crate::bounds::ATTEMPTS_KEPT;
 use crate::dates::Dates;
 use crate::job::JobPhase;
-use crate::rejections::Rejections;
+
 use crate::state::State;
 use crate::submission::JobOptions;
 
@@ -15,8 +15,8 @@ impl State {
         let is_empty = *attempts == Attempts::default()
             && self.options == JobOptions::default()
             && self.dates == Dates::default()
-            && self.rejections == Rejections::default();
-        if !self.keeps_attempts() && !is_empty {
+            && self.purposes.is_empty();
+        if !self.has_level_8() && !is_empty {
             found.push(Violation::TooEarly(self.level()));
         }
         if *attempts.index() != attempts.derived_index() {
@@ -43,13 +43,11 @@ impl State {
         let unknown = attempts.nodes().keys();
         let unknown = unknown.filter(|node| !self.nodes.roster.contains_key(node));
         found.extend(unknown.map(|node| Violation::WorkRecord(*node)));
-        for (name, model) in self.rejections.models() {
-            let known = self.configurations.get(name);
-            let known = known.and_then(|known| known.registry.get(model));
-            if known.is_none_or(|entry| entry.rejected_for.is_none()) {
-                found.push(Violation::Rejection(model));
-            }
-        }
+        let finished = self
+            .purposes
+            .keys()
+            .filter(|job| !self.queue.is_live(**job));
+        found.extend(finished.map(|job| Violation::Purpose(*job)));
         if !self.dates.is_ordered() {
             found.push(Violation::Dates);
         }

@@ -10,7 +10,7 @@ use crate::bounds::{
     ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, CERTIFICATES_MAX, DATE_MARKS_MAX, LOCKS_MAX,
     REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
-use crate::job::{JobRecord, JobState};
+use crate::job::{JobState, StoredJob};
 use crate::state::State;
 
 impl State {
@@ -100,7 +100,7 @@ impl State {
         }
         if let Some(asked) = self.holds.asked() {
             let record = self.queue.get(asked.job);
-            let holds = |record: &JobRecord| matches!(&record.state, JobState::Leased(lease) if lease.token == asked.token);
+            let holds = |record: &StoredJob| matches!(&record.state, JobState::Leased(lease) if lease.token == asked.token);
             let able = record.is_some_and(holds) && self.holds.yields(asked.job);
             if !able || asked.until <= self.head.now {
                 found.push(Violation::Asked(asked.job));

@@ -70,10 +70,10 @@ pub fn end_one_job(state: &mut State) -> JobId {
     #[expect(clippy::expect_used, reason = "a name that is written here")]
     let configuration = configuration.expect("a configuration");
     let spec = JobSpec::plain(JobKind::Selfplay, configuration, "{}");
-    let submitted = apply_one(state, Body::Submit { jobs: vec![spec] });
+    let submitted = apply_one(state, Body::submit(vec![spec]));
     let Reply::Submitted { jobs } = submitted else {
         panic!("{submitted}");
     };
-    apply_one(state, Body::Cancel { job: jobs[0] });
+    apply_one(state, Body::cancel(jobs[0]));
     jobs[0]
 }

@@ -9,6 +9,7 @@ use riftmesh_base::{
 
 use crate::command::{Body, Loss};
 use crate::job::{JobKind, MatchRecord, ModelRecord, Output, Player, SegmentRecord};
+use crate::note::Note;
 use crate::roster::{NodeRecord, Role};
 
 use super::services::parse_service;
@@ -346,7 +347,7 @@ fn parse_registry(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, Str
         "reject" => Body::RejectModel {
             configuration,
             model: words.hash()?,
-            reason: words.rest(),
+            reason: Note::Text(words.rest()),
         },
         _ => parse_rollback(configuration, words)?,
     }))
@@ -354,31 +355,29 @@ fn parse_registry(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, Str
 
 fn parse_rollback(configuration: ConfigurationName, words: &mut Words<'_>) -> Result<Body, String> {
     let model = words.hash()?;
-    Ok(match words.setting() {
-        Some(("over", champion)) => Body::PutBack {
-            configuration,
-            model,
-            expected: parse_hash(champion)?,
-            reason: words.rest(),
-        },
+    let expected = match words.setting() {
+        Some(("over", champion)) => Some(parse_hash(champion)?),
         Some((name, value)) => return Err(format!("a rollback has no `{name}={value}`")),
-        None => Body::Rollback {
-            configuration,
-            model,
-            reason: words.rest(),
-        },
+        None => None,
+    };
+    Ok(Body::Rollback {
+        configuration,
+        model,
+        expected,
+        reason: Note::Text(words.rest()),
     })
 }
 
 fn parse_drain(drain: bool, words: &mut Words<'_>) -> Result<Body, String> {
     let node = words.node()?;
     Ok(match words.setting() {
-        Some(("within", grace)) if drain => Body::DrainWithin {
+        Some(("within", grace)) if drain => Body::DrainNode {
             node,
-            grace: parse_time(grace)?,
+            grace: Some(parse_time(grace)?),
         },
         Some((name, value)) => return Err(format!("a drain has no `{name}={value}`")),
-        None => Body::DrainNode { node, drain },
+        None if drain => Body::DrainNode { node, grace: None },
+        None => Body::UndrainNode { node },
     })
 }
 
@@ -416,9 +415,9 @@ pub(super) fn parse_body(words: &mut Words<'_>) -> Result<Body, String> {
         "upgrade" => parse_upgrade(words)?,
         "share" | "unshare" => parse_share(verb == "share", words)?,
         "claim" => parse_claim(words)?,
-        "cancel" => Body::Cancel { job: words.job()? },
-        "requeue" => Body::Requeue { job: words.job()? },
-        "takeback" => Body::TakeBack { job: words.job()? },
+        "cancel" => Body::cancel(words.job()?),
+        "requeue" => Body::requeue(words.job()?),
+        "takeback" => Body::take_back(words.job()?),
         "holder" => Body::AddHolder {
             blob: words.hash()?,
             node: words.node()?,

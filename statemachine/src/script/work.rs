@@ -1,7 +1,7 @@
 //! The verbs about work to be done and those who offer to do it.
 
 use crate::command::Body;
-use crate::hold::{HoldVerb, JobCheckpoint};
+use crate::hold::JobCheckpoint;
 use crate::job::{DeviceNeed, JobSpec};
 use crate::submission::{JobOption, NewJob, Submission};
 use crate::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
@@ -29,22 +29,20 @@ pub(super) fn parse_submit(words: &mut Words<'_>) -> Result<Body, String> {
             } else if !set_term(&mut terms, name, value)? {
                 set_spec(&mut spec, name, value)?;
             }
-        } else if !options.is_empty() {
+        } else {
             let request = JobRequest { spec, terms };
-            return Ok(Body::SubmitJobs(Submission {
-                jobs: vec![NewJob { request, options }; copies],
+            return Ok(Body::Submit(Submission {
+                jobs: vec![
+                    NewJob {
+                        request,
+                        options,
+                        purpose: None
+                    };
+                    copies
+                ],
                 yielding: yields,
                 ordered_at: None,
             }));
-        } else if yields {
-            let jobs = vec![JobRequest { spec, terms }; copies];
-            return Ok(Body::Hold(HoldVerb::SubmitYielding { jobs }));
-        } else if terms == Terms::default() {
-            let jobs = vec![spec; copies];
-            return Ok(Body::Submit { jobs });
-        } else {
-            let jobs = vec![JobRequest { spec, terms }; copies];
-            return Ok(Body::SubmitWith { jobs });
         }
     }
 }
@@ -107,18 +105,10 @@ pub(super) fn parse_open(words: &mut Words<'_>) -> Result<Body, String> {
         }
     }
     offer.cuda = words.flag("cuda");
-    if offer.gpu_memory_mib > 0 || !offer.labels.is_empty() {
-        return Ok(Body::OpenWorker {
-            node,
-            generation,
-            offer,
-        });
-    }
     Ok(Body::OpenSession {
         node,
         generation,
-        slots: offer.slots,
-        cuda: offer.cuda,
+        offer,
     })
 }
 
@@ -131,11 +121,11 @@ pub(super) fn parse_checkpoint(words: &mut Words<'_>) -> Result<Body, String> {
         done: words.parse("how far it is")?,
         holder: words.node()?,
     };
-    Ok(Body::Hold(HoldVerb::Checkpoint {
+    Ok(Body::Checkpoint {
         job,
         token,
         checkpoint,
-    }))
+    })
 }
 
 /// `2 n1,n2`; nobody has advertised if nobody is named.

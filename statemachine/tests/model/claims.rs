@@ -103,16 +103,15 @@ impl Reference {
             working.any(|s| self.trusted_with(s) > 0 && self.suits(s, other))
         };
         let mut others = self.live_of(&job.terms.tenant);
-        self.level >= 6
-            && others.any(|other| {
-                let max = self.shares.get(&other.terms.tenant);
-                let max = max.and_then(|share| share.slots_max).unwrap_or(u32::MAX);
-                other.phase == JobPhase::Ready
-                    && place(other) < place(job)
-                    && !self.is_entitled(other)
-                    && u32::from(other.spec.needs.slots) <= max
-                    && somebody(other)
-            })
+        others.any(|other| {
+            let max = self.shares.get(&other.terms.tenant);
+            let max = max.and_then(|share| share.slots_max).unwrap_or(u32::MAX);
+            other.phase == JobPhase::Ready
+                && place(other) < place(job)
+                && !self.is_entitled(other)
+                && u32::from(other.spec.needs.slots) <= max
+                && somebody(other)
+        })
     }
 
     fn device_is_free(&self, session: &PlainSession, memory: u32) -> bool {
@@ -134,7 +133,7 @@ impl Reference {
         let named = |job: &PlainJob| !job.terms.tenant.is_empty() && !job.phase.is_final();
         let mut passes = self.passes.iter();
         let owes = passes.any(|(tenant, pass)| !tenant.is_empty() && *pass > self.floor);
-        let is_settled = self.level < 6 || !owes;
+        let is_settled = !owes;
         if self.shares.is_empty() && !self.jobs.iter().any(named) && is_settled {
             self.passes.clear();
             self.floor = 0;
@@ -149,9 +148,9 @@ impl Reference {
         }
         self.passes
             .insert(tenant, pass + slots * 720_720 / u64::from(weight));
-        let (level, floor) = (self.level, self.floor);
+        let floor = self.floor;
         let is_gone = |(tenant, pass): &(&String, &u64)| {
-            self.live_of(tenant).next().is_none() && (level < 6 || **pass <= floor)
+            self.live_of(tenant).next().is_none() && **pass <= floor
         };
         let gone = self.passes.iter().filter(is_gone);
         let gone: Vec<String> = gone.map(|(tenant, _)| tenant.clone()).collect();

@@ -10,13 +10,13 @@ use riftmesh_base::{
     BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, SessionId, Token,
 };
 use riftmesh_statemachine::command::{Body, Loss, Origin, Sequence};
-use riftmesh_statemachine::hold::{HoldVerb, JobCheckpoint};
+use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobPhase, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player,
     RetryPolicy, SegmentRecord,
 };
 use riftmesh_statemachine::level::LEVEL;
-use riftmesh_statemachine::models::RejectReason;
+use riftmesh_statemachine::note::{ModelReason, Note};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::submission::{JobOption, NewJob, Submission};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
@@ -467,7 +467,7 @@ fn held(pick: u64, stray: bool, verb: &Verb, reference: &Reference) -> Body {
             error: "it broke".to_owned(),
             retry: *retry,
         },
-        Verb::Checkpoint { blob } => Body::Hold(HoldVerb::Checkpoint {
+        Verb::Checkpoint { blob } => Body::Checkpoint {
             job,
             token,
             checkpoint: JobCheckpoint {
@@ -476,7 +476,7 @@ fn held(pick: u64, stray: bool, verb: &Verb, reference: &Reference) -> Body {
                 done: 1,
                 holder: NodeId(1),
             },
-        }),
+        },
         Verb::TimeOut => Body::TimedOut { job, token },
         Verb::Release(reason) => Body::Release {
             job,
@@ -523,13 +523,14 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             address: String::new(),
         }),
         Action::Forget { node } => Body::ForgetNode { node: NodeId(node) },
-        Action::Drain { node, drain } => Body::DrainNode {
+        Action::Drain { node, drain: true } => Body::DrainNode {
             node: NodeId(node),
-            drain,
+            grace: None,
         },
-        Action::DrainWithin { node, grace } => Body::DrainWithin {
+        Action::Drain { node, drain: false } => Body::UndrainNode { node: NodeId(node) },
+        Action::DrainWithin { node, grace } => Body::DrainNode {
             node: NodeId(node),
-            grace: Millis(grace),
+            grace: Some(Millis(grace)),
         },
         Action::Open {
             node,
@@ -540,8 +541,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
         } => Body::OpenSession {
             node: NodeId(node),
             generation,
-            slots,
-            cuda,
+            offer: Offer::plain(slots, cuda),
         },
         Action::Open {
             node,
@@ -549,7 +549,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             slots,
             cuda,
             more: Some(memory),
-        } => Body::OpenWorker {
+        } => Body::OpenSession {
             node: NodeId(node),
             generation,
             offer: Offer {
@@ -590,26 +590,16 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
                 let job = NewJob {
                     request: JobRequest { spec, terms },
                     options: vec![JobOption::TimeLimit(Millis(limit))],
+                    purpose: None,
                 };
-                return Body::SubmitJobs(Submission {
+                return Body::Submit(Submission {
                     jobs: vec![job; copies],
                     yielding: yields,
                     ordered_at: None,
                 });
             }
-            if yields {
-                let terms = *terms;
-                let jobs = vec![JobRequest { spec, terms }; copies];
-                return Body::Hold(HoldVerb::SubmitYielding { jobs });
-            }
-            if *terms != Terms::default() {
-                let terms = *terms;
-                let jobs = vec![JobRequest { spec, terms }; copies];
-                return Body::SubmitWith { jobs };
-            }
-            Body::Submit {
-                jobs: vec![spec; copies],
-            }
+            let terms = *terms;
+            Body::submit_with(vec![JobRequest { spec, terms }; copies], yields)
         }
         Action::Claim {
             session: pick,
@@ -621,29 +611,22 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             jobs_max,
         },
         Action::Held { job, stray, verb } => held(job, stray, &verb, reference),
-        Action::Cancel { job: pick } => Body::Cancel {
-            job: if pick % 2 == 0 {
-                held_job(pick, reference)
-            } else {
-                job(pick, reference)
-            },
-        },
-        Action::Requeue { job: pick } => Body::Requeue {
-            job: job(pick, reference),
-        },
-        Action::TakeBack { job: pick } => Body::TakeBack {
-            job: held_job(pick, reference),
-        },
-        Action::Reject { model } if model % 2 == 0 => Body::RejectFor {
+        Action::Cancel { job: pick } => Body::cancel(if pick % 2 == 0 {
+            held_job(pick, reference)
+        } else {
+            job(pick, reference)
+        }),
+        Action::Requeue { job: pick } => Body::requeue(job(pick, reference)),
+        Action::TakeBack { job: pick } => Body::take_back(held_job(pick, reference)),
+        Action::Reject { model } if model % 2 == 0 => Body::RejectModel {
             configuration,
             model: BlobHash([model; 32]),
-            why: RejectReason::PassedOver,
-            reason: "others stand for it".to_owned(),
+            reason: Note::Value(ModelReason::PassedOver),
         },
         Action::Reject { model } => Body::RejectModel {
             configuration,
             model: BlobHash([model; 32]),
-            reason: "diverged".to_owned(),
+            reason: Note::Text("diverged".to_owned()),
         },
         Action::Register { model: number } => Body::RegisterModel {
             configuration,

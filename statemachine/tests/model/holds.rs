@@ -5,30 +5,21 @@
     reason = "callers have just found what is looked up"
 )]
 
-use riftmesh_base::JobId;
-use riftmesh_statemachine::hold::HoldVerb;
+use riftmesh_base::{JobId, Token};
+use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::JobPhase;
 
 use crate::claims::is_cuda;
 use crate::reference::{Answer, Answered, Asked, PlainJob, PlainSession, Reference};
 
 impl Reference {
-    pub fn hold(&mut self, verb: &HoldVerb) -> Answered {
-        match verb {
-            HoldVerb::Checkpoint {
-                job,
-                token,
-                checkpoint,
-            } => {
-                self.held(*job, *token)?;
-                if checkpoint.bytes == 0 {
-                    return Err("invalid");
-                }
-                self.job_mut(*job).checkpoint = Some(checkpoint.blob);
-                Ok(self.tell_holder(*job))
-            }
-            HoldVerb::SubmitYielding { jobs } => self.submit_requests(jobs, true),
+    pub fn checkpoint(&mut self, job: JobId, token: Token, checkpoint: &JobCheckpoint) -> Answered {
+        self.held(job, token)?;
+        if checkpoint.bytes == 0 {
+            return Err("invalid");
         }
+        self.job_mut(job).checkpoint = Some(checkpoint.blob);
+        Ok(self.tell_holder(job))
     }
 
     /// What a holder hears that tells how far it is.
@@ -43,7 +34,7 @@ impl Reference {
     /// Whether the job that somebody was asked for still waits.
     pub fn needs_place(&self, asked: &Asked) -> bool {
         let job = self.job(asked.urgent);
-        self.level < 6 || job.is_some_and(|job| job.phase == JobPhase::Ready)
+        job.is_some_and(|job| job.phase == JobPhase::Ready)
     }
 
     pub fn is_asked(&self, id: JobId) -> bool {
@@ -56,7 +47,7 @@ impl Reference {
         job.holder = None;
         job.phase = JobPhase::Ready;
         let asked = self.asked.take().unwrap();
-        self.kept = (self.level >= 5).then_some((asked.urgent, self.now + 60_000));
+        self.kept = Some((asked.urgent, self.now + 60_000));
     }
 
     /// The job that a place was made for, as long as it waits and could have it.
@@ -123,7 +114,7 @@ impl Reference {
         let mut held: Vec<&PlainJob> = held
             .filter(|job| job.phase == JobPhase::Leased && job.yields)
             .filter(|job| self.urgency(job) < self.urgency(urgent))
-            .filter(|job| self.level < 5 || self.pass(&job.terms.tenant) >= turn)
+            .filter(|job| self.pass(&job.terms.tenant) >= turn)
             .collect();
         held.sort_by_key(|job| (self.urgency(job), std::cmp::Reverse(job.id)));
         let gives_room = |job: &&&PlainJob| {

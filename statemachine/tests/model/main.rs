@@ -23,7 +23,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, Token};
-use riftmesh_statemachine::job::{Grant, JobPhase, JobRecord, JobState};
+use riftmesh_statemachine::job::{Grant, JobPhase, JobState, StoredJob};
 use riftmesh_statemachine::models::{ModelState, Verdict};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::submission::time_limit;
@@ -105,7 +105,7 @@ fn plain_grants(grants: Vec<Grant>) -> Vec<(JobId, Token, u32, u32)> {
 }
 
 /// A record reduced to what the reference knows.
-fn plain(record: &JobRecord, reference: &PlainJob) -> PlainJob {
+fn plain(record: &StoredJob, reference: &PlainJob) -> PlainJob {
     let until = match record.state {
         JobState::Delayed { until } => until.0,
         // The reference does not forget.
@@ -133,7 +133,7 @@ fn compare(state: &State, reference: &Reference) {
         limit: usize::MAX,
         ..JobFilter::default()
     };
-    let mut records: Vec<&JobRecord> = state.jobs(&all);
+    let mut records: Vec<&StoredJob> = state.jobs(&all);
     records.reverse();
     assert_eq!(records.len(), reference.jobs.len());
     let mut jobs = reference.jobs.clone();
@@ -162,7 +162,7 @@ fn compare(state: &State, reference: &Reference) {
     let delayed = jobs.iter().filter(|job| job.phase == JobPhase::Delayed);
     let locks = reference.services.locks.iter();
     let cancelling = jobs.iter().filter(|job| job.phase == JobPhase::Cancelling);
-    let cancelling = cancelling.filter(|_| reference.level >= 2);
+
     assert_eq!(
         state.next_deadline().map(|at| at.0),
         delayed

@@ -3,6 +3,7 @@
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{MatchRecord, ModelRecord, Player};
+use riftmesh_statemachine::note::Note;
 
 use crate::reference::{Answer, Answered, PlainModel, Reference};
 
@@ -54,7 +55,7 @@ impl Reference {
         let counted = matches.take_while(|(opponent, ..)| *opponent == champion);
         let (wins, losses) =
             counted.fold((0, 0), |(w, l), (_, wins, losses)| (w + wins, l + losses));
-        let verdict = verdict(wins, losses, if self.level < 5 { 0.0 } else { 1.6 });
+        let verdict = verdict(wins, losses);
         match verdict {
             "rejected" => self.models[at].state = "rejected",
             "promoted" => {
@@ -104,15 +105,16 @@ impl Reference {
             return Body::Rollback {
                 configuration,
                 model,
-                reason,
+                expected: None,
+                reason: Note::Text(reason),
             };
         };
         let champion = self.champion().filter(|_| !wrongly);
-        Body::PutBack {
+        Body::Rollback {
             configuration,
             model,
-            expected: champion.unwrap_or(BlobHash([99; 32])),
-            reason,
+            expected: Some(champion.unwrap_or(BlobHash([99; 32]))),
+            reason: Note::Text(reason),
         }
     }
 
@@ -143,13 +145,13 @@ impl Reference {
     }
 }
 
-/// The promotion rule in floating point; `last` is what it takes in the end.
-fn verdict(wins: u32, losses: u32, last: f64) -> &'static str {
+/// The promotion rule in floating point.
+fn verdict(wins: u32, losses: u32) -> &'static str {
     let p1 = 1.0 / (1.0 + 10f64.powf(-35.0 / 400.0));
     let ratio = f64::from(wins) * (p1 / 0.5).ln() + f64::from(losses) * ((1.0 - p1) / 0.5).ln();
     let bound = (0.95f64 / 0.05).ln();
     let capped = wins + losses >= 400;
-    if ratio >= bound || (capped && ratio > last) {
+    if ratio >= bound || (capped && ratio > 1.6) {
         "promoted"
     } else if ratio <= -bound || capped {
         "rejected"

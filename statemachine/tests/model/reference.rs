@@ -17,7 +17,6 @@ use riftmesh_statemachine::Bounds;
 use riftmesh_statemachine::command::{Body, Loss, Origin};
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, JobSpec, Output};
 use riftmesh_statemachine::lock::LockVerb;
-use riftmesh_statemachine::order::OrderVerb;
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, TenantShare, Terms};
 use riftmesh_statemachine::trust::TrustVerb;
 
@@ -105,7 +104,7 @@ impl Reference {
         let held = self
             .jobs
             .iter()
-            .filter(|job| self.level >= 2 && job.phase == JobPhase::Cancelling);
+            .filter(|job| job.phase == JobPhase::Cancelling);
         let over = held.filter(|job| job.until <= self.now);
         let mut over: Vec<(u64, JobId)> = over.map(|job| (job.until, job.id)).collect();
         over.sort();
@@ -127,7 +126,6 @@ impl Reference {
             return Err("conflict");
         }
         self.level = level;
-        self.end_cancellations();
         Ok(Answer::Done)
     }
 
@@ -145,15 +143,9 @@ impl Reference {
                 Ok(Answer::Done)
             }
             Body::ForgetNode { node } => self.forget(*node),
-            Body::DrainNode { node, drain } => self.drain(*node, *drain, None),
-            Body::DrainWithin { node, grace } => self.drain(*node, true, Some(grace.0)),
+            Body::DrainNode { node, grace } => self.drain(*node, true, grace.map(|grace| grace.0)),
+            Body::UndrainNode { node } => self.drain(*node, false, None),
             Body::OpenSession {
-                node,
-                generation,
-                slots,
-                cuda,
-            } => self.open(*node, *generation, (*slots, *cuda, 0), &[]),
-            Body::OpenWorker {
                 node,
                 generation,
                 offer,
@@ -166,11 +158,6 @@ impl Reference {
                 self.end_session(*session);
                 Ok(Answer::Done)
             }
-            Body::Submit { jobs } => {
-                let plain = jobs.iter().map(|spec| (spec.clone(), Terms::default()));
-                self.submit(&plain.collect::<Vec<_>>())
-            }
-            Body::SubmitWith { jobs } => self.submit_requests(jobs, false),
             Body::SetTenant { tenant, share } => {
                 if self.shares.remove(tenant).is_none() && share.is_none() {
                     return Err("unknown");
@@ -188,8 +175,11 @@ impl Reference {
                 self.held(*job, *token)?;
                 Ok(self.tell_holder(*job))
             }
-            Body::Hold(_) if self.level < 3 => Err("conflict"),
-            Body::Hold(verb) => self.hold(verb),
+            Body::Checkpoint {
+                job,
+                token,
+                checkpoint,
+            } => self.checkpoint(*job, *token, checkpoint),
             Body::Complete {
                 job,
                 token,
@@ -200,14 +190,21 @@ impl Reference {
             } => self.fail(*job, *token, *retry),
             Body::Release { reason, .. } if reason.is_return() && self.level < 8 => Err("conflict"),
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
-            Body::TimedOut { .. } | Body::SubmitJobs(_) if self.level < 8 => Err("conflict"),
+            Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
+            Body::Submit(all)
+                if self.level < 8 && all.jobs.iter().any(|job| !job.options.is_empty()) =>
+            {
+                Err("conflict")
+            }
             Body::TimedOut { job, token } => self.fail(*job, *token, true),
-            Body::SubmitJobs(submission) => self.submit_with_options(submission),
-            Body::Cancel { job } => self.cancel(*job),
-            Body::Requeue { job } => self.requeue(*job),
-            Body::TakeBack { job } => self.take_back(*job),
-            Body::RejectFor { .. } if self.level < 8 => Err("conflict"),
-            Body::RejectModel { model, .. } | Body::RejectFor { model, .. } => self.reject(*model),
+            Body::Submit(submission) => self.submit_with_options(submission),
+            Body::Cancel { job, .. } => self.cancel(*job),
+            Body::Requeue { job, .. } => self.requeue(*job),
+            Body::TakeBack { job, .. } => self.take_back(*job),
+            Body::RejectModel { reason, .. } if reason.value().is_some() && self.level < 8 => {
+                Err("conflict")
+            }
+            Body::RejectModel { model, .. } => self.reject(*model),
             Body::RegisterModel { model, .. } => {
                 self.register(model);
                 Ok(Answer::Done)
@@ -222,11 +219,9 @@ impl Reference {
             Body::Promote {
                 model, expected, ..
             } => self.promote(*model, *expected),
-            Body::Rollback { model, .. } => self.roll_back(*model, None),
-            Body::PutBack { .. } if self.level < 7 => Err("conflict"),
-            Body::PutBack {
+            Body::Rollback {
                 model, expected, ..
-            } => self.roll_back(*model, Some(*expected)),
+            } => self.roll_back(*model, *expected),
             Body::Tick => Ok(Answer::Done),
             Body::UpgradeTo { level, advertised } => self.upgrade(*level, advertised),
             Body::Lock(verb) => {
@@ -245,13 +240,6 @@ impl Reference {
                     (None, _) => unreachable!("every other verb has an answer"),
                 }
             }
-            Body::Order(_) if self.level < 5 => Err("conflict"),
-            Body::Order(order) => match &order.verb {
-                OrderVerb::Submit { jobs, yielding } => self.submit_requests(jobs, *yielding),
-                OrderVerb::Cancel(job) => self.cancel(*job),
-                OrderVerb::Requeue(job) => self.requeue(*job),
-                OrderVerb::TakeBack(job) => self.take_back(*job),
-            },
             Body::FoundCluster { .. } | Body::AddHolder { .. } => unreachable!("not generated"),
         }
     }
@@ -679,13 +667,13 @@ impl Reference {
         }
         if job.token.is_none() {
             let mut spec = job.spec.clone();
-            let is_known = |parent: &JobId| self.level < 6 || self.job(*parent).is_some();
+            let is_known = |parent: &JobId| self.job(*parent).is_some();
             spec.after.retain(is_known);
             self.check_after(&spec, job.terms.after)?;
         }
         self.check_room(&[(job.spec.clone(), job.terms.clone())])?;
         self.finished.retain(|finished| *finished != id);
-        let had_all = self.level >= 6 && job.token.is_some();
+        let had_all = job.token.is_some();
         let job = self.job_mut(id);
         job.failures = 0;
         job.losses = 0;

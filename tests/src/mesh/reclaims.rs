@@ -16,6 +16,7 @@ use riftmesh_statemachine::effect::Effect;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, State};
 
 use self::rule::{OpenSessionFact, SessionWatch};
@@ -132,7 +133,7 @@ impl Fleet {
         };
         for node in workers {
             let job = JobSpec::plain(JobKind::Selfplay, configuration(), node.to_string());
-            fleet.apply(world.now, Body::Submit { jobs: vec![job] });
+            fleet.apply(world.now, Body::submit(vec![job]));
             let record = NodeRecord {
                 id: NodeId(node),
                 name: format!("node-{node}"),
@@ -287,8 +288,7 @@ impl Fleet {
             let open = Body::OpenSession {
                 node: NodeId(node),
                 generation,
-                slots: 1,
-                cuda: false,
+                offer: Offer::plain(1, false),
             };
             let (replies, _) = self.apply(world.now, open);
             let Some(Reply::Session { session, .. }) = replies.into_iter().next() else {

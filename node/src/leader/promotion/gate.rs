@@ -1,7 +1,7 @@
 //! The checks that a candidate must pass in addition to beating the champion.
 
 use super::baseline::BaselineStatus;
-use riftmesh_statemachine::models::{RejectReason, WEIGHTS_LOST};
+use riftmesh_statemachine::note::ModelReason;
 
 use crate::leader::plan::{LoopFacts, ModelFact, is_binding};
 use crate::leader::settings::LoopSettings;
@@ -13,8 +13,8 @@ pub enum PromotionGate {
     Open,
     /// More baseline games are needed.
     Pending,
-    /// The candidate misses a requirement, has regressed or has lost its weights. Holds the reason and its description.
-    Closed(RejectReason, String),
+    /// The candidate misses a requirement, has regressed or has lost its weights.
+    Closed(ModelReason),
 }
 
 /// Checks a candidate for lost weights and, once it has beaten the champion, for regressions and missed baseline
@@ -22,24 +22,22 @@ pub enum PromotionGate {
 pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -> PromotionGate {
     let mut gate = PromotionGate::Open;
     if candidate.is_lost {
-        return PromotionGate::Closed(RejectReason::WeightsLost, WEIGHTS_LOST.to_owned());
+        return PromotionGate::Closed(ModelReason::WeightsLost);
     }
     if !candidate.is_favoured {
         return gate;
     }
     if let Some(worse) = &candidate.regression {
-        let reason = format!("beats the champion, but {worse}");
-        return PromotionGate::Closed(RejectReason::Unlearned, reason);
+        return PromotionGate::Closed(ModelReason::CandidateRegressed(worse.clone()));
     }
     for (at, baseline) in settings.baselines.iter().enumerate() {
         match candidate.baselines.get(at) {
             _ if !is_binding(facts, at) => {}
             Some(BaselineStatus::Missed) => {
-                let reason = format!(
-                    "beats the champion, but not {} in {} % of the games as the champion does",
-                    baseline.against, baseline.percent
-                );
-                return PromotionGate::Closed(RejectReason::Unlearned, reason);
+                return PromotionGate::Closed(ModelReason::BelowBaseline {
+                    opponent: baseline.against.player(),
+                    percent: baseline.percent,
+                });
             }
             Some(BaselineStatus::Clear | BaselineStatus::Reached) => {}
             Some(BaselineStatus::Open) | None => gate = PromotionGate::Pending,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_learning::stats::MatchScore;
-use riftmesh_statemachine::models::{ModelEntry, ModelState, RejectReason};
+use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
 const REJECTED_CHILDREN_MAX: u32 = 2;
@@ -38,7 +38,7 @@ pub struct Lineage {
 
 /// Returns the lineage of each model. `models` must be oldest first. Parents are reported by workers, so a parent that
 /// is newer than its child is ignored.
-pub fn lineages(models: &[ModelEntry]) -> BTreeMap<BlobHash, Lineage> {
+pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
     let champion = models.iter().find(|m| m.state == ModelState::Promoted);
     let mut builder = LineageBuilder {
         shapes: models
@@ -75,7 +75,7 @@ struct Member {
 }
 
 impl LineageBuilder<'_> {
-    fn add(&mut self, model: &ModelEntry, before: Option<BlobHash>) {
+    fn add(&mut self, model: &StoredModel, before: Option<BlobHash>) {
         let own_verdict = self.own_verdict(model);
         let parent = model.record.parent;
         let inherited = parent.and_then(|parent| {
@@ -101,7 +101,7 @@ impl LineageBuilder<'_> {
     }
 
     /// Returns the ancestry that follows from the model's own verdict, if that is conclusive.
-    fn own_verdict(&self, model: &ModelEntry) -> Option<Ancestry> {
+    fn own_verdict(&self, model: &StoredModel) -> Option<Ancestry> {
         match &model.state {
             ModelState::Candidate => return None,
             ModelState::Promoted => return Some(Ancestry::Promoted),
@@ -115,13 +115,13 @@ impl LineageBuilder<'_> {
             ModelState::RolledBack { .. } => return Some(Ancestry::Rejected),
             ModelState::Rejected { .. } => {}
         }
-        match model.rejected_for {
+        match model.rejected_for() {
             Some(RejectReason::Outplayed) => {}
             // These reasons say nothing about the model's strength.
             Some(
                 RejectReason::Overtaken | RejectReason::PassedOver | RejectReason::WeightsLost,
             ) => return None,
-            Some(RejectReason::Unlearned | RejectReason::Ordered) | None => {
+            Some(RejectReason::Regressed | RejectReason::Ordered) | None => {
                 return Some(Ancestry::Rejected);
             }
         }
@@ -157,14 +157,14 @@ impl LineageBuilder<'_> {
 /// Returns the model for self-play: the newest replicated network that has the champion's shape and promoted ancestry,
 /// or else the champion. Returns `None` without a champion. `models` must be oldest first.
 pub fn selfplay_model(
-    models: &[ModelEntry],
+    models: &[StoredModel],
     champion: Option<BlobHash>,
     voters: &[NodeId],
 ) -> Option<BlobHash> {
     let champion = champion?;
     let known = models.iter().find(|model| model.record.hash == champion)?;
     let lineages = lineages(models);
-    let can_play = |model: &&ModelEntry| {
+    let can_play = |model: &&StoredModel| {
         let lineage = lineages.get(&model.record.hash);
         model.record.shape == known.record.shape
             && lineage.is_some_and(|lineage| lineage.ancestry == Ancestry::Promoted)
@@ -176,7 +176,7 @@ pub fn selfplay_model(
 
 /// True if every quorum includes a voter that holds the weights. Until then self-play would depend on the worker that
 /// trained the model, which may fail at any time.
-fn is_replicated(model: &ModelEntry, voters: &[NodeId]) -> bool {
+fn is_replicated(model: &StoredModel, voters: &[NodeId]) -> bool {
     let keepers = voters.iter().filter(|voter| model.holders.contains(voter));
     2 * keepers.count() >= voters.len().max(1)
 }
@@ -184,10 +184,14 @@ fn is_replicated(model: &ModelEntry, voters: &[NodeId]) -> bool {
 #[cfg(test)]
 mod tests {
     use riftmesh_statemachine::State;
-    use riftmesh_statemachine::models::{PASSED_OVER, WEIGHTS_LOST};
+
     use riftmesh_statemachine::script::Script;
 
     use super::*;
+
+    // Scripts run at level 7, where these sentences stand for the reasons.
+    const PASSED_OVER: &str = "passed over: later networks stand for it";
+    const WEIGHTS_LOST: &str = "nobody has its weights any more";
 
     /// Returns the first hash byte of the self-play model.
     fn plays(state: &State, voters: &[NodeId]) -> Option<u8> {

@@ -4,6 +4,7 @@
 //! matches reveal this. Every champion nearly always beats random play, so the heuristic is the more sensitive test.
 
 use riftmesh_base::BlobHash;
+use riftmesh_statemachine::note::Regression;
 use riftmesh_statemachine::query::PairView;
 
 use super::baseline::{BaselineOpponent, score};
@@ -18,20 +19,18 @@ pub fn regression(
     earlier: BlobHash,
     simulations: u32,
     pairs: &[PairView],
-) -> Option<String> {
+) -> Option<Box<Regression>> {
     BaselineOpponent::ALL.into_iter().find_map(|opponent| {
         let score = |model| score(model, simulations, &opponent.player(), pairs);
         let (now, before) = (score(later), score(earlier));
         let met = now.games().min(before.games()) >= GAMES_MIN;
         (met && now.wilson().1 < before.wilson().0).then(|| {
-            format!(
-                "does worse against {opponent} than {}: {} of {} games, not {} of {}",
-                earlier.short(),
-                now.wins,
-                now.games(),
-                before.wins,
-                before.games()
-            )
+            Box::new(Regression {
+                opponent: opponent.player(),
+                score: (now.wins, now.games()),
+                earlier,
+                earlier_score: (before.wins, before.games()),
+            })
         })
     })
 }
@@ -69,7 +68,9 @@ mod tests {
     fn regression_requires_a_significant_difference() {
         let judge = |pairs: &[PairView]| regression(NEW, OLD, 16, pairs);
         let old = met(OLD, 16, 40, 0);
-        let reason = judge(&[old.clone(), met(NEW, 16, 30, 10)]).unwrap();
+        let reason = judge(&[old.clone(), met(NEW, 16, 30, 10)])
+            .unwrap()
+            .to_string();
         assert!(
             reason.contains("30 of 40") && reason.contains("40 of 40"),
             "{reason}"
@@ -93,7 +94,7 @@ mod tests {
         ];
         assert_eq!(regression(NEW, OLD, 16, &pairs), None);
         pairs[3] = heuristic(NEW, 66, 54);
-        let reason = regression(NEW, OLD, 16, &pairs).unwrap();
+        let reason = regression(NEW, OLD, 16, &pairs).unwrap().to_string();
         assert!(
             reason.contains("heuristic") && reason.contains("66 of 120"),
             "{reason}"

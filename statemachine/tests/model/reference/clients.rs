@@ -25,7 +25,7 @@ impl Reference {
             return Answer::Refused("forgotten");
         }
         // The one promise that all this is about, for those who say since when their commands are there.
-        if self.level >= 5 && origin.earliest().is_some() {
+        if origin.earliest().is_some() {
             assert!(self.done.insert(origin), "{origin} is carried out again");
         }
         let answer = self.run(body);
@@ -46,7 +46,7 @@ impl Reference {
     fn may_be_forgotten(&self, origin: Origin) -> bool {
         let since = |index: LogIndex| self.clients.iter().all(|known| known.index >= index.0);
         let full = self.clients.len() == self.bounds.clients_max;
-        self.level >= 5 && full && origin.earliest().is_some_and(since)
+        full && origin.earliest().is_some_and(since)
     }
 
     fn remembered(&self, answer: Answer) -> Answer {

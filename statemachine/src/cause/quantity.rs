@@ -1,0 +1,103 @@
+//! The numbers in commands that must lie in a range.
+
+use riftmesh_base::Millis;
+use riftmesh_base::limits::{
+    BLOB_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX, NODE_NAME_BYTES_MAX, NOTE_BYTES_MAX, SUBMIT_JOBS_MAX,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, NameKind};
+use crate::bounds::{
+    AFTER_MAX, ATTEMPTS_MAX, AUTHORITY_BYTES_MAX, DRAIN_GRACE_MAX, EVERY_MIN, LABEL_BYTES_MAX,
+    LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX, SLOTS_MAX, TIME_LIMIT_MAX,
+    TIME_LIMIT_MIN, TOKEN_LIFE_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
+};
+use crate::pairs::MATCH_GAMES_MAX;
+
+/// A count, a length in bytes, or a duration in milliseconds that a command contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Quantity {
+    SubmittedJobs,
+    PayloadBytes,
+    UniqueKeyBytes,
+    Dependencies,
+    JobSlots,
+    Attempts,
+    TimeLimit,
+    Period,
+    Labels,
+    NameBytes(NameKind),
+    LabelBytes(NameKind),
+    Outputs,
+    CheckpointBytes,
+    ShapeBytes,
+    MatchGames,
+    OfferedSlots,
+    NodeNameBytes,
+    AddressBytes,
+    DrainGrace,
+    LockTtl,
+    Weight,
+    ReasonBytes,
+    JoinTokenUses,
+    JoinTokenLifetime,
+    AuthorityBytes,
+}
+
+impl Quantity {
+    /// Returns the lowest and the highest allowed value.
+    pub(crate) fn range(self) -> (u64, u64) {
+        match self {
+            Self::SubmittedJobs => (0, SUBMIT_JOBS_MAX as u64),
+            Self::PayloadBytes => (0, JOB_PAYLOAD_BYTES_MAX as u64),
+            Self::UniqueKeyBytes => (0, NAME_BYTES_MAX as u64),
+            Self::Dependencies => (0, AFTER_MAX as u64),
+            Self::JobSlots => (1, SLOTS_MAX.into()),
+            Self::Attempts => (1, ATTEMPTS_MAX.into()),
+            Self::TimeLimit => (TIME_LIMIT_MIN.0, TIME_LIMIT_MAX.0),
+            Self::Period => (EVERY_MIN.0, u64::MAX),
+            Self::Labels => (0, LABELS_MAX as u64),
+            Self::NameBytes(_) => (1, NAME_BYTES_MAX as u64),
+            Self::LabelBytes(_) => (0, LABEL_BYTES_MAX as u64),
+            Self::Outputs => (0, OUTPUTS_MAX as u64),
+            Self::CheckpointBytes => (1, BLOB_BYTES_MAX),
+            Self::ShapeBytes => (0, NAME_BYTES_MAX as u64),
+            Self::MatchGames => (1, MATCH_GAMES_MAX.into()),
+            Self::OfferedSlots => (0, SLOTS_MAX.into()),
+            Self::NodeNameBytes => (1, NODE_NAME_BYTES_MAX as u64),
+            Self::AddressBytes => (0, NAME_BYTES_MAX as u64),
+            Self::DrainGrace => (0, DRAIN_GRACE_MAX.0),
+            Self::LockTtl => (LOCK_TTL_MIN.0, LOCK_TTL_MAX.0),
+            Self::Weight => (1, WEIGHT_MAX.into()),
+            Self::ReasonBytes => (0, NOTE_BYTES_MAX as u64),
+            Self::JoinTokenUses => (1, TOKEN_USES_MAX.into()),
+            Self::JoinTokenLifetime => (1, TOKEN_LIFE_MAX.0),
+            Self::AuthorityBytes => (1, AUTHORITY_BYTES_MAX as u64),
+        }
+    }
+
+    pub(crate) fn check(self, value: impl TryInto<u64>) -> Result<(), Cause> {
+        let value = value.try_into().unwrap_or(u64::MAX);
+        let (min, max) = self.range();
+        if (min..=max).contains(&value) {
+            return Ok(());
+        }
+        Err(Cause::OutOfRange {
+            quantity: self,
+            value,
+        })
+    }
+
+    /// Formats `value` and both ends of the range, durations with their unit.
+    pub(crate) fn format(self, value: u64) -> [String; 3] {
+        let (min, max) = self.range();
+        [value, min, max].map(|number| match self {
+            Self::TimeLimit
+            | Self::Period
+            | Self::DrainGrace
+            | Self::LockTtl
+            | Self::JoinTokenLifetime => Millis(number).to_string(),
+            _ => number.to_string(),
+        })
+    }
+}

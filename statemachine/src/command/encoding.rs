@@ -1,0 +1,377 @@
+//! The encoding of commands in the log and on the wire.
+//!
+//! The first release wrote some commands in several forms. All of them decode to one [`Body`], and a `Body` is encoded
+//! in the form that this release chose for it, so that both builds can share a log.
+
+use riftmesh_base::{
+    BlobHash, ClusterId, ConfigurationName, JobId, Millis, NodeId, SessionId, Token,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Body, Loss};
+use crate::hold::JobCheckpoint;
+use crate::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
+use crate::lock::LockVerb;
+use crate::note::{ModelReason, Note};
+use crate::roster::NodeRecord;
+use crate::setting::SettingWrite;
+use crate::submission::Submission;
+use crate::terms::{JobRequest, Offer, TenantShare, Terms};
+use crate::trust::TrustVerb;
+
+/// A variant's position is its tag on disk, so new variants go to the end.
+#[derive(Serialize, Deserialize)]
+pub(super) enum EncodedBody {
+    FoundCluster {
+        cluster: ClusterId,
+    },
+    AdmitNode(NodeRecord),
+    ForgetNode {
+        node: NodeId,
+    },
+    OpenSession {
+        node: NodeId,
+        generation: u64,
+        slots: u16,
+        cuda: bool,
+    },
+    ExpireSession {
+        session: SessionId,
+        reason: Loss,
+    },
+    Submit {
+        jobs: Vec<JobSpec>,
+    },
+    Claim {
+        session: SessionId,
+        kinds: Vec<JobKind>,
+        jobs_max: u16,
+    },
+    Progress {
+        job: JobId,
+        token: Token,
+        done: u64,
+        total: u64,
+    },
+    Complete {
+        job: JobId,
+        token: Token,
+        outputs: Vec<Output>,
+    },
+    Fail {
+        job: JobId,
+        token: Token,
+        error: String,
+        retry: bool,
+    },
+    Release {
+        job: JobId,
+        token: Token,
+        reason: Loss,
+    },
+    Cancel {
+        job: JobId,
+    },
+    Requeue {
+        job: JobId,
+    },
+    RegisterModel {
+        configuration: ConfigurationName,
+        model: ModelRecord,
+    },
+    ReportMatch {
+        id: BlobHash,
+        configuration: ConfigurationName,
+        result: MatchRecord,
+    },
+    Promote {
+        configuration: ConfigurationName,
+        model: BlobHash,
+        expected: Option<BlobHash>,
+    },
+    Rollback {
+        configuration: ConfigurationName,
+        model: BlobHash,
+        reason: Note<ModelReason>,
+    },
+    AddHolder {
+        blob: BlobHash,
+        node: NodeId,
+    },
+    Tick,
+    DrainNode {
+        node: NodeId,
+        drain: bool,
+    },
+    Lock(LockVerb),
+    WriteSetting(SettingWrite),
+    TakeBack {
+        job: JobId,
+    },
+    RejectModel {
+        configuration: ConfigurationName,
+        model: BlobHash,
+        reason: Note<ModelReason>,
+    },
+    SubmitWith {
+        jobs: Vec<JobRequest>,
+    },
+    OpenWorker {
+        node: NodeId,
+        generation: u64,
+        offer: Offer,
+    },
+    SetTenant {
+        tenant: String,
+        share: Option<TenantShare>,
+    },
+    UpgradeTo {
+        level: u32,
+        advertised: Vec<NodeId>,
+    },
+    Trust(TrustVerb),
+    Hold(HoldVerb),
+    DrainWithin {
+        node: NodeId,
+        grace: Millis,
+    },
+    Order(NodeId, OrderVerb),
+    PutBack {
+        configuration: ConfigurationName,
+        model: BlobHash,
+        expected: BlobHash,
+        reason: Note<ModelReason>,
+    },
+    SubmitJobs(Submission),
+    TimedOut {
+        job: JobId,
+        token: Token,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum HoldVerb {
+    Checkpoint(JobId, Token, JobCheckpoint),
+    SubmitYielding(Vec<JobRequest>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum OrderVerb {
+    Submit {
+        jobs: Vec<JobRequest>,
+        yielding: bool,
+    },
+    Cancel(JobId),
+    Requeue(JobId),
+    TakeBack(JobId),
+}
+
+/// An exhaustive `match` on a `$from` that copies the variants which are the same in both enums, followed by `$arms`.
+macro_rules! convert {
+    ($from:ident, match $value:ident { $($arms:tt)* }) => {
+        convert!($from, $value, { $($arms)* },
+            FoundCluster { cluster },
+            AdmitNode(inner),
+            ForgetNode { node },
+            ExpireSession { session, reason },
+            Claim { session, kinds, jobs_max },
+            Progress { job, token, done, total },
+            Complete { job, token, outputs },
+            Fail { job, token, error, retry },
+            Release { job, token, reason },
+            RegisterModel { configuration, model },
+            ReportMatch { id, configuration, result },
+            Promote { configuration, model, expected },
+            AddHolder { blob, node },
+            Tick {},
+            Lock(inner),
+            WriteSetting(inner),
+            RejectModel { configuration, model, reason },
+            SetTenant { tenant, share },
+            UpgradeTo { level, advertised },
+            Trust(inner),
+            TimedOut { job, token }
+        )
+    };
+    ($from:ident, $value:ident, { $($arms:tt)* }, $($variant:ident $fields:tt),*) => {
+        match $value {
+            $($from::$variant $fields => Self::$variant $fields,)*
+            $($arms)*
+        }
+    };
+}
+
+impl From<EncodedBody> for Body {
+    fn from(encoded: EncodedBody) -> Self {
+        convert!(
+            EncodedBody,
+            match encoded {
+                EncodedBody::OpenSession {
+                    node,
+                    generation,
+                    slots,
+                    cuda,
+                } => Self::OpenSession {
+                    node,
+                    generation,
+                    offer: Offer::plain(slots, cuda)
+                },
+                EncodedBody::OpenWorker {
+                    node,
+                    generation,
+                    offer,
+                } => Self::OpenSession {
+                    node,
+                    generation,
+                    offer
+                },
+                EncodedBody::Submit { jobs } => Self::submit(jobs),
+                EncodedBody::SubmitWith { jobs } => Self::submit_with(jobs, false),
+                EncodedBody::Hold(HoldVerb::SubmitYielding(jobs)) => Self::submit_with(jobs, true),
+                EncodedBody::SubmitJobs(submission) => Self::Submit(submission),
+                EncodedBody::Hold(HoldVerb::Checkpoint(job, token, checkpoint)) =>
+                    Self::Checkpoint {
+                        job,
+                        token,
+                        checkpoint
+                    },
+                EncodedBody::Cancel { job } => Self::cancel(job),
+                EncodedBody::Requeue { job } => Self::requeue(job),
+                EncodedBody::TakeBack { job } => Self::take_back(job),
+                EncodedBody::Order(node, verb) => Self::from(verb).ordered_at(node),
+                EncodedBody::Rollback {
+                    configuration,
+                    model,
+                    reason,
+                } => Self::Rollback {
+                    configuration,
+                    model,
+                    expected: None,
+                    reason
+                },
+                EncodedBody::PutBack {
+                    configuration,
+                    model,
+                    expected,
+                    reason,
+                } => Self::Rollback {
+                    configuration,
+                    model,
+                    expected: Some(expected),
+                    reason
+                },
+                EncodedBody::DrainNode { node, drain: true } =>
+                    Self::DrainNode { node, grace: None },
+                EncodedBody::DrainNode { node, drain: false } => Self::UndrainNode { node },
+                EncodedBody::DrainWithin { node, grace } => Self::DrainNode {
+                    node,
+                    grace: Some(grace)
+                },
+            }
+        )
+    }
+}
+
+impl From<OrderVerb> for Body {
+    fn from(verb: OrderVerb) -> Self {
+        match verb {
+            OrderVerb::Submit { jobs, yielding } => Self::submit_with(jobs, yielding),
+            OrderVerb::Cancel(job) => Self::cancel(job),
+            OrderVerb::Requeue(job) => Self::requeue(job),
+            OrderVerb::TakeBack(job) => Self::take_back(job),
+        }
+    }
+}
+
+impl From<Body> for EncodedBody {
+    fn from(body: Body) -> Self {
+        convert!(
+            Body,
+            match body {
+                Body::OpenSession {
+                    node,
+                    generation,
+                    offer,
+                } => Self::session(node, generation, offer),
+                Body::Submit(submission) => Self::submission(submission),
+                Body::Checkpoint {
+                    job,
+                    token,
+                    checkpoint,
+                } => Self::Hold(HoldVerb::Checkpoint(job, token, checkpoint)),
+                Body::Cancel { job, ordered_at } => match ordered_at {
+                    Some(node) => Self::Order(node, OrderVerb::Cancel(job)),
+                    None => Self::Cancel { job },
+                },
+                Body::Requeue { job, ordered_at } => match ordered_at {
+                    Some(node) => Self::Order(node, OrderVerb::Requeue(job)),
+                    None => Self::Requeue { job },
+                },
+                Body::TakeBack { job, ordered_at } => match ordered_at {
+                    Some(node) => Self::Order(node, OrderVerb::TakeBack(job)),
+                    None => Self::TakeBack { job },
+                },
+                Body::Rollback {
+                    configuration,
+                    model,
+                    expected,
+                    reason,
+                } => match expected {
+                    Some(expected) => Self::PutBack {
+                        configuration,
+                        model,
+                        expected,
+                        reason
+                    },
+                    None => Self::Rollback {
+                        configuration,
+                        model,
+                        reason
+                    },
+                },
+                Body::DrainNode { node, grace } => match grace {
+                    Some(grace) => Self::DrainWithin { node, grace },
+                    None => Self::DrainNode { node, drain: true },
+                },
+                Body::UndrainNode { node } => Self::DrainNode { node, drain: false },
+            }
+        )
+    }
+}
+
+impl EncodedBody {
+    fn session(node: NodeId, generation: u64, offer: Offer) -> Self {
+        let Offer { slots, cuda, .. } = offer;
+        if offer == Offer::plain(slots, cuda) {
+            return Self::OpenSession {
+                node,
+                generation,
+                slots,
+                cuda,
+            };
+        }
+        Self::OpenWorker {
+            node,
+            generation,
+            offer,
+        }
+    }
+
+    fn submission(submission: Submission) -> Self {
+        if submission.needs_level_8() {
+            return Self::SubmitJobs(submission);
+        }
+        let yielding = submission.yielding;
+        let jobs: Vec<_> = submission.jobs.into_iter().map(|job| job.request).collect();
+        match submission.ordered_at {
+            Some(node) => Self::Order(node, OrderVerb::Submit { jobs, yielding }),
+            None if yielding => Self::Hold(HoldVerb::SubmitYielding(jobs)),
+            None if jobs.iter().any(|job| job.terms != Terms::default()) => {
+                Self::SubmitWith { jobs }
+            }
+            None => Self::Submit {
+                jobs: jobs.into_iter().map(|job| job.spec).collect(),
+            },
+        }
+    }
+}
