@@ -89,6 +89,7 @@ const KINDS: &[RunKind] = &[
         "kill-leader,kill-follower,pause,isolate-leader,flapping",
         false,
     ),
+    kind(3, 2, &[Queue], "jobs", false),
     kind(3, 1, &[Queue], "trust,kill-leader", false),
     kind(
         3,

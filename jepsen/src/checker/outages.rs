@@ -55,7 +55,7 @@ pub fn outages(history: &History) -> Vec<Outage> {
             let mut late = writes
                 .iter()
                 .filter(|(time, by)| *time >= *healed && node.is_none_or(|node| node == *by));
-            late.next().map(|(time, _)| time - healed).filter(|_| true)
+            late.next().map(|(time, _)| time - healed)
         };
         let all = voters.iter().map(|voter| after(Some(voter)));
         let all = all

@@ -79,7 +79,10 @@ pub fn html(history: &History) -> String {
         let (from, to) = (outage.began_ns, outage.healed_ns);
         bar(&mut bands, "f", from, to, height, &outage.fault, &what);
     }
-    let left_out = operations.len().saturating_sub(drawn);
+    let of_clients = operations
+        .iter()
+        .filter(|op| op.invoke.actor != Actor::Nemesis);
+    let left_out = of_clients.count().saturating_sub(drawn);
     format!(
         "{HEAD}<p>{counts:?}; one second is {SECOND} pixels; not drawn: {left_out}. Hover to read an operation.</p>\
          <div id=\"t\" style=\"height:{}px;width:{:.0}px\">{bands}{bars}</div>\n",
