@@ -187,7 +187,7 @@ macro_rules! hex_bytes {
             type Err = ParseIdError;
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 let error = || ParseIdError::new($kind, text, $expected);
-                if text.len() != 2 * $len || !text.is_ascii() {
+                if text.len() != 2 * $len || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     return Err(error());
                 }
                 let mut bytes = [0; $len];
@@ -308,6 +308,7 @@ mod tests {
             error.to_string(),
             "`42` is not a job id: expected `j` and a decimal number"
         );
+        assert!("+a".repeat(32).parse::<BlobHash>().is_err());
         assert!("Hex8".parse::<ConfigurationName>().is_err());
         assert!("+123456789abcdef".parse::<NodeId>().is_err());
     }
