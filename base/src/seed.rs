@@ -37,7 +37,7 @@ mod tests {
     #[test]
     fn derivation_is_pinned() {
         let child = Seed(7).derive("game", 3);
-        assert_eq!(child, Seed(7).derive("game", 3));
+        assert_eq!(child, Seed(619_798_875_907_273_973));
         assert_ne!(child, Seed(7).derive("game", 4));
         assert_ne!(child, Seed(7).derive("job", 3));
         assert_ne!(child, Seed(8).derive("game", 3));

@@ -17,7 +17,7 @@ pub const PAUSE_TOLERANCES: RangeInclusive<Millis> = Millis::from_secs(6)..=SESS
 #[serde(default, deny_unknown_fields)]
 pub struct MembershipSettings {
     /// The longest time for which a healthy node may stall (starved, swapped or stopped) without being declared down. A
-    /// silent node is declared down this long after it is first suspected, plus one probe period.
+    /// silent node is declared down this long after it is first suspected.
     pub pause_tolerance: Millis,
     /// The interval between probes.
     pub probe_every: Millis,

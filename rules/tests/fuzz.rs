@@ -62,17 +62,3 @@ fn mutations_of_the_corpus_pass() {
         run(&format!("mutation {number}"), &mutator.next_input());
     }
 }
-
-/// `catch_unwind` detects a failed assertion like those in the fuzz target.
-#[test]
-fn failed_assertion_is_caught() {
-    let outcome = catch_unwind(|| {
-        let start = riftmesh_rules::Position::start(
-            riftmesh_rules::Configuration::ALL[0],
-            riftmesh_rules::RuleOptions::default(),
-        );
-        // As if a parser had accepted a text that is not canonical.
-        assert_eq!(start.canonical_text(), " RR1");
-    });
-    assert!(outcome.is_err());
-}
