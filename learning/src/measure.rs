@@ -284,7 +284,16 @@ fn operations(layout: &Layout, frame: &Frame) -> f64 {
 
 fn max_difference(a: &[f32], b: &[f32]) -> f32 {
     let distances = a.iter().zip(b).map(|(a, b)| (a - b).abs());
-    distances.fold(0.0, f32::max)
+    // `f32::max` ignores NaN, which would let a broken device look exact.
+    distances
+        .map(|distance| {
+            if distance.is_nan() {
+                f32::INFINITY
+            } else {
+                distance
+            }
+        })
+        .fold(0.0, f32::max)
 }
 
 fn norm(values: impl IntoIterator<Item = f32>) -> f64 {
@@ -353,5 +362,10 @@ mod tests {
             let found = operations(&layout, Frame::of(configuration.board())) / 1e6;
             assert!((found / expected - 1.0).abs() < 0.1, "{name}: {found}");
         }
+    }
+
+    #[test]
+    fn nan_is_an_infinite_difference() {
+        assert_eq!(max_difference(&[1.0, f32::NAN], &[1.0, 2.0]), f32::INFINITY);
     }
 }
