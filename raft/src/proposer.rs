@@ -109,7 +109,11 @@ impl Proposer {
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(stopped()),
         }
         match timeout_at(until, wait).await {
-            Ok(outcome) => outcome.unwrap_or_else(|_| Err(stopped())),
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) if abandon(&stage) => Err(stopped()),
+            Ok(Err(_)) => Err(ProposeError::Unknown(
+                "the node stopped before the commit".to_owned(),
+            )),
             Err(_) if abandon(&stage) => Err(overloaded),
             Err(_) => Err(ProposeError::Unknown(format!(
                 "not committed within {}",
