@@ -81,7 +81,7 @@ fn watch(
 ) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
     let redraw = !args.ask.json && is_ansi_terminal();
-    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut left = args.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     let mut before = Vec::new();
     let mut next = Some(first);
     loop {

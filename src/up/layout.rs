@@ -199,7 +199,10 @@ fn write_marker(dir: &Path, layout: &ClusterLayout) -> anyhow::Result<()> {
     let file = File::create(&aside).with_context(|| unwritable(dir))?;
     serde_json::to_writer_pretty(&file, layout).with_context(|| unwritable(dir))?;
     file.sync_all().with_context(|| unwritable(dir))?;
-    std::fs::rename(&aside, &marker).with_context(|| unwritable(dir))
+    std::fs::rename(&aside, &marker).with_context(|| unwritable(dir))?;
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .with_context(|| unwritable(dir))
 }
 
 fn lock(dir: &Path) -> anyhow::Result<File> {
@@ -303,7 +306,7 @@ fn places(layout: &ClusterLayout, dir: &Path) -> Vec<NodeLayout> {
     let workers = (1..=layout.workers).map(|n| (format!("w{n}"), false));
     voters
         .chain(workers)
-        .zip(layout.port..)
+        .zip(layout.port..=u16::MAX)
         .map(|((name, voter), port)| NodeLayout {
             dir: dir.join("nodes").join(&name),
             name,

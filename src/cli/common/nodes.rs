@@ -65,7 +65,7 @@ pub fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, St
     let described = |member: &MemberAnswer| format!("{} ({})", member.node, member.state);
     let described: Vec<String> = matching.iter().map(described).collect();
     // A node that rejoins with a new id leaves an old record with the same name in the roster.
-    if matching.len() > 1 {
+    if matching.iter().any(|member| member.state == "up") {
         matching.retain(|member| member.state == "up");
     }
     match (matching.pop(), matching.is_empty()) {

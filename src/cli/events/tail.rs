@@ -22,7 +22,7 @@ pub fn run(after: Option<u64>, count: Option<u64>, ask: &AskArgs) -> anyhow::Res
         Err(error) => return Ok(report_failure(&error)),
     };
     exit_when_stdout_closes()?;
-    let mut left = count.unwrap_or(u64::MAX);
+    let mut left = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     for line in lines.lines() {
         let line = line?;
         if ask.json {

@@ -30,7 +30,7 @@ pub fn run(
         Err(error) => return Ok(report_failure(&error)),
     };
     exit_when_stdout_closes()?;
-    let mut left = count.unwrap_or(u64::MAX);
+    let mut left = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     for text in lines.lines() {
         let text = text?;
         let line: MeshLine = serde_json::from_str(&text)?;
