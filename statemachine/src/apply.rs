@@ -1,4 +1,4 @@
-//! One entry in, one reply per command out. Dispatch only; each handler lives with the part of the state it changes.
+//! Applies log entries. This file only dispatches; each handler lives beside the part of the state that it changes.
 
 use riftmesh_base::LogIndex;
 
@@ -12,15 +12,14 @@ use crate::reply::{Refusal, Reply};
 use crate::state::{State, Turn};
 
 impl State {
-    /// Applies the entry at `index`: one reply per command, in order, and what happened.
+    /// Applies the entry at `index`. Returns one reply per command, in order, and the effects.
     ///
-    /// Cluster time becomes the batch's if that is later; delayed jobs whose time has come are ready, and locks whose
-    /// time is over are free, before the first command; behind the last one a holder may be asked to give way. A refused
-    /// command changes nothing but the table of clients.
+    /// Cluster time first advances to the batch's time, and all deadlines that have passed take effect. After the last
+    /// command a preemption may be requested. A refused command changes only the client table.
     ///
     /// # Panics
-    /// When the index does not rise, or the batch raises the level beyond this build's: the caller's log is broken, and
-    /// applying it would make this replica differ from the others. [`State::check`] refuses such batches before.
+    /// If the index does not increase, or the batch raises the level beyond this build's, because this replica would
+    /// diverge from the others. Call [`State::check`] first to detect the latter.
     pub fn apply(&mut self, index: LogIndex, batch: &Batch) -> (Vec<Reply>, Vec<Effect>) {
         assert!(
             index > self.head.applied,

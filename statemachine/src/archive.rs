@@ -1,7 +1,7 @@
-//! What becomes of jobs that leave the ring: batches, each of which names the hash of the one before.
+//! The archive of jobs that have left the ring of finished jobs: a hash chain of batches.
 //!
-//! A batch is the same bytes on every voter. It stays in the state until enough nodes have said that they have it; after
-//! that the state keeps the hash of the last one, from which the whole chain can be checked.
+//! A batch has the same bytes on every voter. It stays in the state until enough nodes have stored it. After that the
+//! state keeps only the hash of the newest batch, from which the whole chain can be verified.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -26,77 +26,77 @@ const VERSION: u16 = 2;
 /// The format of a batch whose notes are all text, as at level 7.
 const TEXT_VERSION: u16 = 1;
 
-/// Jobs that are over for good, in the order in which they left the ring.
+/// A batch of finished jobs, in the order in which they left the ring.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveBatch {
     /// Counts the batches of a cluster from 1.
     pub number: u64,
-    /// Hash of the batch before; none of the first.
+    /// The hash of the previous batch, or `None` in the first batch.
     pub previous: Option<BlobHash>,
-    /// Whose jobs these are.
+    /// The cluster that ran the jobs.
     pub cluster: Option<ClusterId>,
     /// Cluster time at which it was closed.
     pub closed: Millis,
-    /// The jobs.
+    /// The archived jobs, oldest first.
     pub jobs: Vec<StoredJob>,
 }
 
-/// The next link to look at, from the newest batch to the first.
+/// A reference to a batch in the chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveLink {
     /// Number of the batch.
     pub number: u64,
-    /// Hash that it must have.
+    /// The hash of the batch's bytes.
     pub hash: BlobHash,
 }
 
-/// Why a batch is not the link that the chain has there. The file is at fault, or belongs elsewhere.
+/// An error from verifying a batch: its file is damaged or belongs elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
-    /// Other bytes.
+    /// The bytes do not have the expected hash.
     #[error(
         "batch {number} of the archive has the hash {found}, and the chain has {expected} there"
     )]
     Hash {
-        /// Which.
+        /// The batch's number.
         number: u64,
-        /// Hash that it must have.
+        /// The hash that the chain records.
         expected: BlobHash,
         /// Hash of the bytes.
         found: BlobHash,
     },
-    /// The right bytes, which this build cannot read.
+    /// The hash matches, but this build cannot decode the batch.
     #[error("batch {number} of the archive cannot be read: {error}")]
     Decode {
-        /// Which.
+        /// The batch's number.
         number: u64,
-        /// Why.
+        /// The decoder's error.
         error: DecodeError,
     },
-    /// A batch of another number, or a first one that names a predecessor, or a later one that names none.
+    /// The batch's number or predecessor does not fit its position in the chain.
     #[error("batch {number} of the archive says that it is number {found} and follows {previous}")]
     Order {
-        /// Which it must be.
+        /// The expected batch number.
         number: u64,
-        /// Which it says it is.
+        /// The number stored in the batch.
         found: u64,
-        /// What it says it follows.
+        /// The predecessor stored in the batch.
         previous: String,
     },
 }
 
 impl ArchiveBatch {
-    /// Its bytes, whose hash names it.
+    /// Encodes the batch. The hash of these bytes is its name.
     pub fn to_bytes(&self) -> Vec<u8> {
         let has_values = self.jobs.iter().any(|job| job.note.value().is_some());
         let version = if has_values { VERSION } else { TEXT_VERSION };
         codec::seal(MAGIC, version, &encode(self))
     }
 
-    /// Reads the batch that `link` asks for.
+    /// Decodes the batch that `link` refers to.
     ///
     /// # Errors
-    /// [`ArchiveError`]: the chain is broken here.
+    /// Fails if the bytes do not match the link or cannot be decoded.
     pub fn from_bytes(link: &ArchiveLink, bytes: &[u8]) -> Result<Self, ArchiveError> {
         let ArchiveLink { number, hash } = *link;
         let found = BlobHash::of(bytes);
@@ -126,7 +126,7 @@ impl ArchiveBatch {
         Ok(batch)
     }
 
-    /// When the batch with these bytes was closed, without reading its jobs.
+    /// Returns the time at which an encoded batch was closed, without decoding its jobs.
     fn closed_in(bytes: &[u8]) -> Option<Millis> {
         type Head = (u64, Option<BlobHash>, Option<ClusterId>, Millis);
         let payload = bytes.get(codec::SEAL_BYTES..)?;
@@ -134,12 +134,12 @@ impl ArchiveBatch {
         Some(closed)
     }
 
-    /// With what the bytes of every batch, and of nothing else that is stored by its hash, begin.
+    /// Returns the prefix that distinguishes batches from all other blobs.
     pub const fn begins() -> &'static [u8] {
         &MAGIC
     }
 
-    /// The link before this one; none behind the first.
+    /// Returns the link to the previous batch, or `None` for the first batch.
     pub fn before(&self) -> Option<ArchiveLink> {
         Some(ArchiveLink {
             number: self.number.checked_sub(1)?,
@@ -154,16 +154,16 @@ impl Display for ArchiveLink {
     }
 }
 
-/// What the state keeps of the archive.
+/// The part of the archive that is kept in the state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Archive {
     /// The last batch.
     head: Option<ArchiveLink>,
-    /// Jobs in all batches.
+    /// The number of jobs in all batches.
     jobs: u64,
-    /// Jobs that have left the ring since, oldest first.
+    /// Jobs that have left the ring since the last batch was closed, oldest first.
     open: Vec<StoredJob>,
-    /// Batches that too few nodes have said to have, by number.
+    /// Batches that too few nodes have stored, by number.
     outbox: BTreeMap<u64, Outgoing>,
 }
 
@@ -193,12 +193,12 @@ impl Archive {
         &self.outbox
     }
 
-    /// Whether jobs may leave the ring. While they may not, the ring is longer than it should be and new jobs are refused.
+    /// Returns true if jobs may leave the ring. Otherwise the ring exceeds its bound and new jobs are refused.
     pub fn has_room(&self) -> bool {
         self.outbox.len() < ARCHIVE_OUTBOX_MAX
     }
 
-    /// Whether the state has kept as many batches as it can for so long that nobody else will come for them.
+    /// Returns true if the outbox is full and its oldest batch has waited for `ARCHIVE_PATIENCE`.
     fn is_stuck(&self, now: Millis) -> bool {
         let closed = |outgoing: &Outgoing| ArchiveBatch::closed_in(&outgoing.bytes);
         let oldest = self.outbox.values().next().and_then(closed);
@@ -237,8 +237,7 @@ impl Archive {
 }
 
 impl State {
-    /// Lets jobs leave the ring until it keeps to its bounds. From the level on that has an archive they go there; before
-    /// that they were gone.
+    /// Moves finished jobs to the archive until the ring is within its bounds or the outbox is full.
     pub(crate) fn trim_ring(&mut self, turn: &mut Turn) {
         while self.queue.is_ring_over(&self.head.bounds) {
             if !self.archive.has_room() {
@@ -258,7 +257,7 @@ impl State {
         }
     }
 
-    /// Notes that a node has a batch of the outbox; false if there is no such batch.
+    /// Records that a node has a batch of the outbox; false if there is no such batch.
     pub(crate) fn add_archive_holder(
         &mut self,
         turn: &mut Turn,
@@ -274,7 +273,7 @@ impl State {
         true
     }
 
-    /// A node is gone, and with it what it had.
+    /// Removes a node from the holders of all batches in the outbox.
     pub(crate) fn drop_archive_holder(&mut self, turn: &mut Turn, node: NodeId) {
         for outgoing in self.archive.outbox.values_mut() {
             outgoing.holders.retain(|holder| *holder != node);
@@ -282,14 +281,14 @@ impl State {
         self.settle_outbox(turn);
     }
 
-    /// One copy of each batch has to do if no second one came for long.
+    /// Accepts a single copy of each batch if the outbox is stuck.
     pub(crate) fn end_archive_wait(&mut self, turn: &mut Turn) {
         if self.archive.is_stuck(turn.now) {
             self.settle_outbox(turn);
         }
     }
 
-    /// Lets go of batches that enough nodes have. The ring may have waited for the room.
+    /// Drops the batches that enough nodes have stored, then archives the jobs that waited for room.
     fn settle_outbox(&mut self, turn: &mut Turn) {
         let voters = self.nodes.roster.values();
         let voters = voters.filter(|entry| entry.record.role == Role::Voter);
@@ -312,19 +311,20 @@ impl State {
     }
 }
 
-/// What a look at a part of the chain found.
+/// The result of verifying a part of the chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveWalk {
-    /// The batches looked at that are what they must be, the newest first.
+    /// The verified batches, newest first.
     pub batches: Vec<ArchiveBatch>,
-    /// Where to go on; none behind the first batch, or where the chain is broken.
+    /// The link at which to continue. `None` if the chain has ended or is broken.
     pub next: Option<ArchiveLink>,
     /// The first link that is broken, and why.
     pub broken: Option<(ArchiveLink, String)>,
 }
 
-/// Follows the chain from `from`, at most `max` batches; `read` gives the bytes that are stored under a hash, or says why not.
-/// Who begins at the state's last batch and goes on until there is no next has looked at every job that was ever archived.
+/// Verifies at most `max` batches, starting at `from`. `read` loads the bytes stored under a hash.
+///
+/// Starting at the state's newest batch and continuing until `next` is `None` visits every archived job.
 pub fn walk(
     from: Option<ArchiveLink>,
     max: usize,

@@ -1,4 +1,4 @@
-//! How attempts at jobs ended, and what that says of the nodes that made them.
+//! The history of attempts at jobs, and the failure records of nodes.
 
 use std::fmt::{Display, Formatter, Result};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::Loss;
 
-/// A grant of a job that is over.
+/// A finished attempt at a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobAttempt {
     /// The node that held the job.
@@ -16,17 +16,18 @@ pub struct JobAttempt {
     pub began: Millis,
     /// Cluster time of its end.
     pub ended: Millis,
-    /// How it ended.
+    /// The outcome of the attempt.
     pub end: AttemptEnd,
 }
 
-/// How an attempt ended.
+/// The outcome of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AttemptEnd {
     /// The job was done.
     Done,
-    /// The job failed. The error is cut to `ATTEMPT_ERROR_BYTES_MAX`, and empty if the state keeps too many already.
+    /// The job failed. The error is truncated to `ATTEMPT_ERROR_BYTES_MAX`, or empty if the stored errors have reached
+    /// `ATTEMPT_ERRORS_BYTES_MAX`.
     Failed(String),
     /// The job took longer than its time limit.
     TimedOut,
@@ -34,14 +35,14 @@ pub enum AttemptEnd {
     Lost(Loss),
     /// The node gave the job back because it could not run it there.
     Returned(Loss),
-    /// The job gave way to a more urgent one.
+    /// The job was preempted by a more urgent job.
     GaveWay,
     /// The job was cancelled.
     Cancelled,
 }
 
 impl AttemptEnd {
-    /// Whether the job is to be tried on another node next.
+    /// Returns true for a fault: a failure, a timeout or a return. The next attempt then prefers another node.
     pub fn is_wrong(&self) -> bool {
         match self {
             Self::Failed(_) | Self::TimedOut | Self::Returned(_) => true,
@@ -49,12 +50,12 @@ impl AttemptEnd {
         }
     }
 
-    /// Whether the job itself failed, whoever is to blame for it.
+    /// Returns true if the job failed or timed out.
     pub fn is_failure(&self) -> bool {
         matches!(self, Self::Failed(_) | Self::TimedOut)
     }
 
-    /// One word for it: `done`, `failed`, `lost`, `returned`, `gave way` or `cancelled`.
+    /// Returns `done`, `failed`, `lost`, `returned`, `preempted` or `cancelled`.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -66,7 +67,7 @@ impl AttemptEnd {
         }
     }
 
-    /// Why it ended so, if there is more to say than the word; may be empty.
+    /// Returns the cause of a failure, loss or return. The text may be empty.
     pub fn reason(&self) -> Option<String> {
         match self {
             Self::Done | Self::GaveWay | Self::Cancelled => None,
@@ -77,7 +78,7 @@ impl AttemptEnd {
     }
 }
 
-/// The reason, or the word where there is none.
+/// Shows the reason if there is one, and otherwise [`AttemptEnd::word`].
 impl Display for AttemptEnd {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
@@ -89,33 +90,33 @@ impl Display for AttemptEnd {
     }
 }
 
-/// How the attempts of a node ended, since the cluster is at level 8.
+/// The outcomes of a node's attempts since the cluster reached level 8.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkRecord {
-    /// Jobs done.
+    /// The number of completed jobs.
     pub done: u64,
-    /// Attempts that failed there.
+    /// The number of attempts that failed or timed out.
     pub failed: u64,
-    /// Jobs that were lost with the node, or taken from it.
+    /// The number of jobs that were lost with the node, or taken from it.
     pub lost: u64,
-    /// Jobs that it gave back because it could not run them.
+    /// The number of jobs that it gave back because it could not run them.
     pub returned: u64,
-    /// Different jobs that went wrong there since one was done, the last `FAILURES_BEFORE_REST` of them.
+    /// The last `FAILURES_BEFORE_REST` distinct jobs that failed or were returned since the node completed a job.
     pub wrong_in_a_row: Vec<JobId>,
-    /// How the last of these ended.
+    /// The outcome of the most recent fault.
     pub last_wrong: Option<AttemptEnd>,
-    /// Cluster time until which the node gets no work. After that it gets one job at a time until one is done. None as
-    /// long as it is trusted with all it can take.
+    /// The cluster time at which the node's cooldown ends. It then gets one job at a time until it completes a job,
+    /// which resets this to `None`.
     pub rests_until: Option<Millis>,
 }
 
-/// A node that gets no work for a while because of what became of its last jobs.
+/// The cooldown of a node: it gets no jobs for a while because of repeated faults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestingNode {
-    /// Which.
+    /// The node's id.
     pub node: NodeId,
-    /// How long it still gets none, in cluster time. Zero if it is to be tried with one job now.
+    /// The remaining cluster time. Zero if the node may now run one trial job.
     pub left: Millis,
-    /// What went wrong, in words.
+    /// A description of the faults.
     pub reason: String,
 }

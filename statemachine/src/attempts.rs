@@ -1,7 +1,8 @@
-//! What the state remembers of attempts, and what follows for the next one.
+//! Records attempts, and steers retries away from failing nodes.
 //!
-//! A job that went wrong on a node may be at fault, or the node. So another node tries it next, and that one's outcome tells
-//! more: a job that fails on several nodes is to blame itself, and a node where one job after the other goes wrong rests.
+//! A fault (a failure, a timeout or a return) can be caused by the job or by the node, so the retry prefers another
+//! node. A job that fails on several nodes does not count against them. A node on which several jobs in a row have a
+//! fault enters a cooldown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,19 +23,19 @@ use crate::note::JobEvent;
 use crate::queue::{Class, class};
 use crate::state::{State, Turn};
 
-/// The last attempts at each job, and how the nodes fared.
+/// The recent attempts of each job, and the record of each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempts {
-    /// Of jobs in the queue, the oldest attempt first. Shared with what is frozen.
+    /// The attempts of the jobs in the queue, oldest first. Shared with frozen copies.
     jobs: BTreeMap<JobId, Arc<Vec<JobAttempt>>>,
-    /// Jobs that are better run on another node than those where they went wrong, and until when they wait for one.
+    /// Jobs that prefer another node after a fault, with the time at which the preference expires.
     preferences: BTreeMap<JobId, Millis>,
     nodes: BTreeMap<NodeId, WorkRecord>,
     #[serde(skip)]
     index: AttemptIndex,
 }
 
-/// What follows from the rest.
+/// Data that is derived from [`Attempts`] and not stored in snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AttemptIndex {
     preferences: BTreeSet<(Millis, JobId)>,
@@ -50,7 +51,7 @@ fn error_bytes(attempt: &JobAttempt) -> u64 {
 }
 
 impl Attempts {
-    /// The last attempts at a job, the oldest first.
+    /// Returns the last attempts at a job, the oldest first.
     pub fn of(&self, job: JobId) -> &[JobAttempt] {
         self.jobs.get(&job).map_or(&[], |known| known.as_slice())
     }
@@ -72,7 +73,7 @@ impl Attempts {
         &self.index
     }
 
-    /// The index as it follows from the rest.
+    /// Computes the index from the tables.
     pub fn derived_index(&self) -> AttemptIndex {
         let preferences = self.preferences.iter();
         let attempts = self.jobs.values().flat_map(|known| known.iter());
@@ -82,12 +83,12 @@ impl Attempts {
         }
     }
 
-    /// Builds what is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.index = self.derived_index();
     }
 
-    /// As it is now, without the index.
+    /// Returns a copy without the index.
     pub fn frozen(&self) -> Self {
         Self {
             jobs: self.jobs.clone(),
@@ -115,25 +116,25 @@ impl Attempts {
         }
     }
 
-    /// A job has left the queue.
+    /// Drops the attempts of a job that has left the queue.
     pub fn forget_job(&mut self, job: JobId) {
         if let Some(known) = self.jobs.remove(&job) {
             self.index.error_bytes -= known.iter().map(error_bytes).sum::<u64>();
         }
     }
 
-    /// A node has left the roster.
+    /// Drops the record of a node that has left the roster.
     pub fn forget_node(&mut self, node: NodeId) {
         self.nodes.remove(&node);
     }
 
-    /// Nodes where a job went wrong, as far as its attempts are kept.
+    /// Returns the nodes on which a stored attempt of the job had a fault.
     fn wrong_on(&self, job: JobId) -> BTreeSet<NodeId> {
         let wrong = self.of(job).iter().filter(|known| known.end.is_wrong());
         wrong.map(|known| known.node).collect()
     }
 
-    /// How many times in a row a job was given back, as far as its attempts are kept.
+    /// Counts the consecutive returns at the end of the job's stored attempts.
     fn returns(&self, job: JobId) -> usize {
         let last = self.of(job).iter().rev();
         last.take_while(|known| matches!(known.end, AttemptEnd::Returned(_)))
@@ -146,14 +147,13 @@ impl Attempts {
         self.index.preferences.insert((until, job));
     }
 
-    /// The job is granted or over, or any node will do.
     pub fn drop_preference(&mut self, job: JobId) {
         if let Some(until) = self.preferences.remove(&job) {
             self.index.preferences.remove(&(until, job));
         }
     }
 
-    /// Jobs that have waited long enough for another node may go to any.
+    /// Drops the preferences that have expired.
     pub fn end_preferences(&mut self, now: Millis) {
         while let Some((until, job)) = self.index.preferences.first().copied()
             && until <= now
@@ -162,7 +162,7 @@ impl Attempts {
         }
     }
 
-    /// The next time at which a job may go to any node, or a resting node is to be tried.
+    /// Returns the next time at which a preference or a cooldown ends.
     pub fn next_deadline(&self, now: Millis) -> Option<Millis> {
         let rests = self.nodes.values().filter_map(|record| record.rests_until);
         let rests = rests.filter(|until| *until > now);
@@ -172,7 +172,7 @@ impl Attempts {
 }
 
 impl State {
-    /// Notes how the grant of a held job ended. From level 8 on; before that nothing is remembered.
+    /// Records the outcome of a leased job's attempt. Does nothing below level 8.
     pub(crate) fn note_attempt(&mut self, turn: &mut Turn, job: JobId, end: AttemptEnd) {
         let record = self.queue.get(job).filter(|_| self.has_level_8());
         let Some(lease) = record.and_then(|record| record.state.lease()) else {
@@ -213,7 +213,7 @@ impl State {
             }
             AttemptEnd::Returned(reason) => {
                 record.returned += 1;
-                // No node has a file that nobody gives.
+                // A missing input is not the node's fault.
                 if *reason != Loss::MissingInput {
                     self.blame(turn, node, job, end);
                 }
@@ -223,7 +223,8 @@ impl State {
         }
     }
 
-    /// A job that has failed on other nodes too is to blame itself: those nodes are rid of it. False if there is none.
+    /// Clears the job from the records of other nodes on which it failed, because the job itself is the likely cause.
+    /// Returns false if there are no such nodes.
     fn pardon_others(&mut self, turn: &mut Turn, node: NodeId, job: JobId) -> bool {
         let failed = self.attempts.of(job).iter();
         let failed = failed.filter(|known| known.end.is_failure() && known.node != node);
@@ -241,7 +242,7 @@ impl State {
         !others.is_empty()
     }
 
-    /// Notes that a job went wrong on a node, which rests if that is one too many and another node works.
+    /// Counts a fault against a node. Starts a cooldown at the threshold, provided that another node is healthy.
     fn blame(&mut self, turn: &mut Turn, node: NodeId, job: JobId, end: &AttemptEnd) {
         let is_other = |other: &Session| other.record.node != node && other.record.slots > 0;
         let has_others = self.trusted_sessions().any(is_other);
@@ -257,7 +258,7 @@ impl State {
         }
         record.last_wrong = Some(end);
         let begins = match record.rests_until {
-            // It had one job to try.
+            // A fault of the trial job starts another cooldown.
             Some(until) => until <= turn.now,
             None => record.wrong_in_a_row.len() >= FAILURES_BEFORE_REST,
         };
@@ -268,7 +269,7 @@ impl State {
         }
     }
 
-    /// Sessions of nodes that get work and have not lost the cluster's trust.
+    /// Returns the sessions of nodes that are neither draining, in a cooldown nor on trial.
     fn trusted_sessions(&self) -> impl Iterator<Item = &Session> {
         let sessions = self.nodes.sessions.values();
         sessions.filter(|session| {
@@ -277,8 +278,9 @@ impl State {
         })
     }
 
-    /// How many jobs a session may be granted now, after what became of its node's last ones. A node rests only while
-    /// another one works: if jobs go wrong everywhere it is not for the nodes, and nothing is learned from a pause.
+    /// Returns the number of jobs that the node's cooldown lets a session claim now.
+    ///
+    /// A cooldown applies only while another node is healthy: if jobs fail everywhere, the nodes are not the cause.
     pub(crate) fn trusted_with(&self, session: &Session) -> usize {
         let record = self.attempts.nodes.get(&session.record.node);
         let Some(until) = record.and_then(|record| record.rests_until) else {
@@ -294,7 +296,7 @@ impl State {
         }
     }
 
-    /// Whether a node that gets work and where the job has not gone wrong could run it, if it had nothing else to do.
+    /// Returns true if a healthy node outside `wrong_on` could run a job of `class` when idle.
     fn has_fresh_node(&self, class: &Class, wrong_on: &BTreeSet<NodeId>) -> bool {
         let mut fresh = self.trusted_sessions();
         fresh.any(|session| {
@@ -302,7 +304,7 @@ impl State {
         })
     }
 
-    /// Whether a ready job went wrong on `node` and waits for another one, which there is.
+    /// Returns true if a ready job had a fault on `node` and still waits for another suitable node.
     pub(crate) fn is_better_elsewhere(&self, job: JobId, class: &Class, node: NodeId) -> bool {
         if !self.attempts.preferences.contains_key(&job) {
             return false;
@@ -311,15 +313,15 @@ impl State {
         wrong_on.contains(&node) && self.has_fresh_node(class, &wrong_on)
     }
 
-    /// A job that can run from `ready` on is not to run where it went wrong, as long as it can be helped.
+    /// Makes a job avoid the nodes of its faults until `PREFER_OTHERS_MAX` after `ready`.
     pub(crate) fn prefer_others(&mut self, job: JobId, ready: Millis) {
         if !self.attempts.wrong_on(job).is_empty() {
             self.attempts.set_preference(job, ready + PREFER_OTHERS_MAX);
         }
     }
 
-    /// Takes a job back that its holder cannot run. It costs the job nothing. If there is no other node for it, it comes
-    /// back later and later: one broken worker must not be granted it again and again.
+    /// Requeues a job that its worker cannot run, without counting a failure or a loss. If no other node can run the
+    /// job, it is delayed with exponential backoff so that the broken worker does not claim it in a loop.
     pub(crate) fn take_return(&mut self, turn: &mut Turn, job: JobId, token: Token, reason: Loss) {
         turn.tell(Effect::JobReturned { job, token, reason });
         self.give_back(turn, job, AttemptEnd::Returned(reason));
@@ -346,18 +348,18 @@ impl State {
         }
     }
 
-    /// What became of the last attempts at a job, the oldest first; at most `ATTEMPTS_KEPT`, and none from before level 8.
-    /// An attempt that goes on is not among them: it is the job's lease.
+    /// Returns the last `ATTEMPTS_KEPT` finished attempts of a job, oldest first. Attempts are recorded from level 8
+    /// on.
     pub fn attempts(&self, job: JobId) -> &[JobAttempt] {
         self.attempts.of(job)
     }
 
-    /// How the attempts of a node ended; none if it has had none since level 8.
+    /// Returns the record of a node, or `None` if it has finished no attempt at level 8.
     pub fn node_record(&self, node: NodeId) -> Option<&WorkRecord> {
         self.attempts.nodes.get(&node)
     }
 
-    /// Whether a node gets no work, or one job to try, because of what became of its last ones.
+    /// Returns the cooldown of a node, if it currently gets no jobs or only a trial job.
     pub fn resting_node(&self, node: NodeId) -> Option<RestingNode> {
         let record = self.attempts.nodes.get(&node)?;
         let left = record.rests_until?.since(self.head.now);
@@ -368,7 +370,7 @@ impl State {
         is_resting.then_some(RestingNode { node, left, reason })
     }
 
-    /// All nodes of which that is so.
+    /// Returns the cooldowns of all nodes.
     pub fn resting_nodes(&self) -> Vec<RestingNode> {
         let nodes = self.attempts.nodes.keys();
         nodes.filter_map(|node| self.resting_node(*node)).collect()
@@ -376,7 +378,7 @@ impl State {
 }
 
 impl WorkRecord {
-    /// What went wrong last, in words; none if nothing did since a job was done.
+    /// Describes the faults since the node last completed a job, if there were any.
     pub fn trouble(&self) -> Option<String> {
         let last = self.last_wrong.as_ref()?;
         let job = self.wrong_in_a_row.last()?;

@@ -1,4 +1,4 @@
-//! The table behind [`rotation`](crate::rotation).
+//! Stores the certificate authorities and applies rotation commands.
 
 use std::collections::BTreeMap;
 
@@ -14,27 +14,27 @@ use crate::rotation::{
 use crate::state::{State, Turn};
 use crate::trust::TrustEvent;
 
-/// The authority in force, once there was a rotation, and the rotation under way.
+/// The current certificate authority and the rotation in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Authorities {
-    /// None before the first rotation: the one that the nodes were given.
+    /// `None` before the first rotation, when nodes trust the authority that they were set up with.
     present: Option<AuthorityRecord>,
     rotation: Option<Rotation>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Rotation {
-    /// In force meanwhile.
+    /// The authority that is being replaced.
     present: AuthorityRecord,
     next: AuthorityRecord,
     phase: RotationPhase,
     begun: Millis,
-    /// How far each node is; nodes that the cluster knows, so no more than those.
+    /// The last phase that each node has completed. Contains only known nodes, which bounds its size.
     adopted: BTreeMap<NodeId, RotationPhase>,
 }
 
 impl Authorities {
-    /// Nodes whose reports are kept.
+    /// Returns the nodes whose reports are kept.
     pub fn reports(&self) -> impl Iterator<Item = NodeId> {
         let rotation = self.rotation.iter();
         rotation.flat_map(|rotation| rotation.adopted.keys().copied())
@@ -156,7 +156,7 @@ impl State {
                 first: *first,
             });
         }
-        // Without its key nobody could be certified by it, and the one in force would run out.
+        // A voter must have the new key, or no certificate could be issued after the rotation.
         let roster = &self.nodes.roster;
         let votes = |node| roster.get(node).map(|entry| entry.record.role) == Some(Role::Voter);
         let done = rotation.adopted.iter().filter(|(_, step)| **step >= phase);
@@ -212,8 +212,8 @@ impl State {
         }
     }
 
-    /// Nodes that have not done what the rotation's phase asks for: those of the roster, and those with a certificate that
-    /// is good at `at`. Who is trusted no more, or came with a token and let its certificate run out, is not waited for.
+    /// Returns the nodes that have not completed the current phase, among roster members and nodes with a certificate
+    /// that is valid at `at`. Revoked nodes and nodes whose recorded certificate has expired are skipped.
     fn awaited(&self, at: Millis) -> Vec<NodeId> {
         let Some(rotation) = &self.authorities.rotation else {
             return Vec::new();
@@ -230,7 +230,7 @@ impl State {
         nodes
     }
 
-    /// The rotation under way; `at` is wall-clock time.
+    /// Returns the rotation under way; `at` is wall-clock time.
     pub fn rotation(&self, at: Millis) -> Option<RotationView> {
         let rotation = self.authorities.rotation.as_ref()?;
         let done = rotation.adopted.iter();
@@ -245,8 +245,8 @@ impl State {
         })
     }
 
-    /// The authorities whose certificates are trusted, the one in force first; none before the first rotation, when every
-    /// node trusts the one that it was given.
+    /// Returns the trusted authorities, the current authority first. Empty before the first rotation, when nodes trust
+    /// the authority that they were set up with.
     pub fn authorities(&self) -> Vec<&AuthorityRecord> {
         match &self.authorities.rotation {
             Some(rotation) => vec![&rotation.present, &rotation.next],

@@ -1,7 +1,7 @@
-//! The bounds of the replicated state that concern nothing outside it.
+//! The limits of the replicated state.
 //!
-//! They decide how commands are answered, so every replica must use the same ones: they are part of the state and of
-//! its snapshots, and a change of a default here needs a new command version.
+//! They decide the replies to commands, so all replicas must agree on them. [`Bounds`] is stored in snapshots; the
+//! constants are compiled in. Changing a constant or a default needs a new level.
 
 use riftmesh_base::Millis;
 use riftmesh_base::limits::{
@@ -13,129 +13,126 @@ use serde::{Deserialize, Serialize};
 pub const AGE_PER_PRIORITY: Millis = Millis(10_000);
 /// A refused submission may be repeated after this time.
 pub const RETRY_AFTER: Millis = Millis(5_000);
-/// Most slots a session offers or a job needs.
+/// The maximum number of slots that a session offers or a job needs.
 pub const SLOTS_MAX: u16 = 1_024;
-/// Jobs one job waits for.
+/// The maximum number of dependencies of a job.
 pub const AFTER_MAX: usize = 64;
-/// Outputs of one job.
+/// The maximum number of outputs of a job.
 pub const OUTPUTS_MAX: usize = 64;
-/// Bytes of a unique key, a network shape, an address, or the name of a lock or setting.
+/// The maximum length of a unique key, a network shape, an address, or the name of a lock or setting.
 pub const NAME_BYTES_MAX: usize = 256;
-/// Attempts a retry policy may ask for.
+/// The maximum number of attempts in a retry policy.
 pub const ATTEMPTS_MAX: u32 = 1_000;
-/// Nodes known to hold one blob.
+/// The maximum number of recorded holders of a blob.
 pub const HOLDERS_MAX: usize = 64;
-/// A cancelled job's holder may take this long to answer, from level 2 on: time for a keep-alive to tell it, and for a
-/// process to be killed.
+/// The time that a worker has to confirm a cancellation. It covers one keep-alive and killing the process.
 pub const CANCEL_GRACE: Millis = Millis(60_000);
-/// A holder that is asked to give way may take this long to write a checkpoint and give the job back.
+/// The time that a preempted job has to write a checkpoint and release its lease.
 pub const YIELD_GRACE: Millis = Millis(60_000);
-/// Urgent jobs looked at, of different needs, before it is clear that nobody is asked to give way for now. Bounds the
-/// time that takes.
+/// The maximum number of job classes that are considered for a preemption, which bounds the cost per entry.
 pub const YIELD_HEADS_MAX: usize = 16;
-/// Attempts of a job that the state keeps, the last ones.
+/// The number of recent attempts that are kept per job.
 pub const ATTEMPTS_KEPT: usize = 8;
-/// Bytes of the error of such an attempt. The last error of a job is its note, which may be longer.
+/// The maximum length of an attempt's error. The job's note holds the last error and may be longer.
 pub const ATTEMPT_ERROR_BYTES_MAX: usize = 200;
-/// Bytes of the errors of all attempts. When these are used up, attempts are noted without their errors.
+/// The maximum total length of stored errors. Beyond it, attempts are recorded without their errors.
 pub const ATTEMPT_ERRORS_BYTES_MAX: u64 = 8 << 20;
-/// A job that a node gave back because it could not run it, and that no other node can run, waits this long. Doubled for
-/// each further time in a row.
+/// The delay of a returned job that no other node can run. It doubles with each consecutive return.
 pub const RETURN_BACKOFF: Millis = Millis(2_000);
-/// The longest such wait.
+/// The maximum delay of a returned job.
 pub const RETURN_BACKOFF_MAX: Millis = Millis(240_000);
-/// How long a job that can run waits for another node than those where it went wrong.
+/// The maximum time that a ready job waits for a node on which it has had no fault.
 pub const PREFER_OTHERS_MAX: Millis = Millis(60_000);
-/// Jobs of one need that a claim passes over because they are better run elsewhere. Bounds the time that takes.
+/// The maximum number of jobs per class that a claim skips because they prefer another node.
 pub const PASSED_OVER_MAX: usize = 32;
-/// A node rests when this many different jobs in a row went wrong there.
+/// The number of consecutive faults of distinct jobs that starts a node's cooldown.
 pub const FAILURES_BEFORE_REST: usize = 5;
-/// How long a node rests before it is given one job to try.
+/// The length of a node's cooldown, after which it gets one trial job.
 pub const NODE_REST: Millis = Millis(600_000);
 /// Shortest time limit of a job.
 pub const TIME_LIMIT_MIN: Millis = Millis(1_000);
 /// Longest time limit of a job.
 pub const TIME_LIMIT_MAX: Millis = Millis::from_secs(365 * 24 * 3_600);
-/// Points at which cluster time and the calendar are compared.
+/// The maximum number of marks that map cluster time to wall-clock time.
 pub const DATE_MARKS_MAX: usize = 1_024;
 /// Jobs in one batch of the archive.
 pub const ARCHIVE_BATCH_JOBS: usize = 256;
 /// A batch of the archive is closed when its jobs' payloads, keys and outputs have this many bytes.
 pub const ARCHIVE_BATCH_BYTES: u64 = 1 << 20;
-/// Nodes that must have said to have a batch of the archive before the state lets go of it; all voters if there are fewer.
+/// The number of nodes that must store an archive batch before the state drops it, or all voters if there are fewer.
 pub const ARCHIVE_COPIES: usize = 2;
-/// When as many batches wait for a second copy as the state keeps, and the oldest for so long, one copy of each has to do.
+/// One copy of each batch is enough once the outbox is full and its oldest batch has waited this long.
 pub const ARCHIVE_PATIENCE: Millis = Millis::from_secs(600);
-/// Batches of the archive that the state keeps at most until they are copied.
+/// The maximum number of archive batches that wait in the state to be copied.
 pub const ARCHIVE_OUTBOX_MAX: usize = 16;
-/// Labels of a job or a worker.
+/// The maximum number of labels of a job or a worker.
 pub const LABELS_MAX: usize = 16;
-/// Bytes of a label or of a tenant's name.
+/// The maximum length of a label or of a tenant's name.
 pub const LABEL_BYTES_MAX: usize = 64;
-/// Tenants with unfinished jobs or a share.
+/// The maximum number of tenants with unfinished jobs or a share.
 pub const TENANTS_MAX: usize = 256;
-/// Different needs (kind, slots, device, memory, labels, tenant) among unfinished jobs, before jobs with terms of their
-/// own are refused. A claim looks at the first job of each, so this bounds its time.
+/// The maximum number of classes (kind, slots, device, memory, labels, tenant) among unfinished jobs. Jobs with default
+/// terms are exempt. A claim examines the first job of each class, so this bounds its cost.
 pub const CLASSES_MAX: usize = 1_024;
 /// Largest weight of a tenant.
 pub const WEIGHT_MAX: u16 = 1_000;
-/// A recurring job waits at least this long from one time to the next.
+/// The shortest period of a recurring job.
 pub const EVERY_MIN: Millis = Millis(1_000);
-/// Locks held at once.
+/// The maximum number of locks held at once.
 pub const LOCKS_MAX: usize = 1_024;
-/// Shortest time a lock is held for: several entries of a leader that is busy.
+/// The shortest time to live of a lock. It spans several entries of a busy leader.
 pub const LOCK_TTL_MIN: Millis = Millis(1_000);
 /// Longest time a lock is held for without being renewed.
 pub const LOCK_TTL_MAX: Millis = Millis(24 * 3_600_000);
-/// Settings.
+/// The maximum number of settings.
 pub const SETTINGS_MAX: usize = 1_024;
-/// Bytes of a setting's value.
+/// The maximum length of a setting's value.
 pub const SETTING_BYTES_MAX: usize = 4 << 10;
 /// Changes of settings kept in the history.
 pub const SETTING_CHANGES_KEPT: usize = 1_024;
 
-/// Join tokens.
+/// The maximum number of stored join tokens.
 pub const TOKENS_MAX: usize = 256;
-/// Nodes one join token lets in.
+/// The maximum number of nodes that one join token admits.
 pub const TOKEN_USES_MAX: u32 = 1_000;
-/// Longest life of a join token.
+/// The maximum lifetime of a join token.
 pub const TOKEN_LIFE_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
-/// Certificates issued to nodes that came with a token.
+/// The maximum number of recorded certificates.
 pub const CERTIFICATES_MAX: usize = 4_096;
-/// Nodes that are trusted no more.
+/// The maximum number of revoked nodes.
 pub const REVOCATIONS_MAX: usize = 4_096;
 
-/// Bytes of an authority's certificate.
+/// The maximum length of a certificate authority's certificate.
 pub const AUTHORITY_BYTES_MAX: usize = 4 << 10;
-/// Longest time that a node being drained may be given for the jobs it holds.
+/// The longest grace period of a drain.
 pub const DRAIN_GRACE_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
 
 /// The caps of the maps in the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
-    /// Nodes in the roster, and so sessions.
+    /// The maximum number of nodes in the roster, and therefore of sessions.
     pub nodes_max: usize,
-    /// Clients whose last reply is kept. The one silent for longest, in log order, is forgotten first.
+    /// The number of clients whose last reply is kept. The least recently active client is evicted first.
     pub clients_max: usize,
-    /// Jobs that are not finished.
+    /// The maximum number of unfinished jobs.
     pub jobs_live_max: usize,
-    /// Bytes of payloads and keys of jobs that are not finished.
+    /// The maximum estimated size of all unfinished jobs.
     pub jobs_live_bytes_max: u64,
-    /// Finished jobs kept for queries.
+    /// The number of finished jobs kept for queries.
     pub jobs_finished_kept: usize,
-    /// Bytes of payloads and keys of finished jobs kept.
+    /// The maximum estimated size of the finished jobs that are kept.
     pub jobs_finished_bytes_kept: u64,
-    /// Losses after which a job is quarantined.
+    /// The number of losses after which a job is quarantined.
     pub losses_max: u32,
-    /// Configurations.
+    /// The maximum number of configurations.
     pub configurations_max: usize,
-    /// Segments listed per configuration. Older ones are retired; the totals keep counting them.
+    /// The number of segments listed per configuration. Older ones are retired; the totals keep counting them.
     pub segments_kept: usize,
-    /// Models kept per configuration, the champion, its predecessor and the latest always among them.
+    /// The number of models kept per configuration, the champion, its predecessor and the latest always among them.
     pub models_kept: usize,
-    /// Pairs of players whose games are kept per configuration.
+    /// The number of pairs of players whose games are kept per configuration.
     pub pairs_kept: usize,
-    /// Names of reported matches remembered.
+    /// The number of match ids that are kept for deduplication.
     pub matches_kept: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The last reply of each client, so that a repeated command is answered and not applied again.
+//! Deduplicates retried commands by storing the last reply to each client.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::queue::Queue;
 use crate::reply::Reply;
 use crate::submission::JobOption;
 
-/// Bounded: with one client more than the cap, the one whose last command is oldest in log order is forgotten. A
-/// command that it repeats after that is told from a new one by the entries that may hold it ([`Clients::forgotten`]).
+/// A bounded table that evicts the client whose last command is oldest. [`Clients::forgotten`] detects commands that
+/// may be retries of an evicted client.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Clients {
     entries: BTreeMap<u64, ClientEntry>,
@@ -23,7 +23,7 @@ pub(crate) struct Clients {
     oldest: BTreeMap<Position, u64>,
 }
 
-/// Where in the log a command stands: entry and ordinal within it.
+/// The log index of a command and its ordinal within the entry.
 pub(crate) type Position = (LogIndex, u32);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,15 +33,14 @@ struct ClientEntry {
     reply: StoredReply,
 }
 
-/// A reply as it is kept. Grants leave the specification out, which the queue has: a table of replies must not hold
-/// another copy of every payload.
+/// A stored reply. Grants omit the job's specification, so that payloads are stored only in the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StoredReply {
     Granted(Vec<StoredGrant>),
     Other(Reply),
-    /// With the checkpoints that some of the jobs could go on from.
+    /// Grants with checkpoints.
     GrantedFrom(Vec<StoredGrant>, Vec<(JobId, JobCheckpoint)>),
-    /// And with the options of those that had some.
+    /// Grants with checkpoints and options.
     GrantedWith(
         Vec<StoredGrant>,
         Vec<(JobId, JobCheckpoint)>,
@@ -81,7 +80,7 @@ impl StoredReply {
         }
     }
 
-    /// The reply as it was. A grant whose job has left even the ring of finished jobs is left out: it is over.
+    /// Reconstructs the reply. Grants of jobs that have since been archived are omitted.
     pub fn reply(&self, queue: &Queue, level: u32) -> Reply {
         match self {
             Self::Value(outcome) => outcome.clone().into_reply(level),
@@ -125,11 +124,11 @@ fn restored(grants: &[StoredGrant], queue: &Queue) -> Vec<Grant> {
     grants.collect()
 }
 
-/// What the table says about an origin.
+/// The result of looking up an origin.
 pub(crate) enum Seen<'a> {
-    /// Apply it.
+    /// The command has not been applied yet.
     New,
-    /// The same command again.
+    /// The command is a retry.
     Repeat(&'a StoredReply),
     /// The client has sent a later command already.
     Stale { last: u64 },
@@ -145,10 +144,10 @@ impl Clients {
         }
     }
 
-    /// The entry after which all clients are known, if `origin` is of one that is not and may be from before.
+    /// Returns the index of the oldest stored reply if `origin` may be a retry of an evicted client.
     ///
-    /// Clients are forgotten in the order of the log and only by a full table. So whatever a forgotten one sent lies before
-    /// everything that is remembered.
+    /// Only a full table evicts, and it evicts in log order. So every command of an evicted client precedes all stored
+    /// replies.
     pub fn forgotten(&self, origin: Origin, clients_max: usize) -> Option<LogIndex> {
         let earliest = origin.earliest()?;
         let ((oldest, _), _) = self.oldest.first_key_value()?;
@@ -179,7 +178,7 @@ impl Clients {
         self.entries.len()
     }
 
-    /// Builds the index that is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.oldest = self.entries.iter().map(|(id, e)| (e.at, *id)).collect();
     }

@@ -1,4 +1,4 @@
-//! What can be asked of the replicated state. One closed enum; nothing changes the state but these.
+//! The commands of the state machine. Nothing else changes the state.
 
 use std::fmt;
 
@@ -23,10 +23,10 @@ use encoding::EncodedBody;
 
 pub use crate::origin::{Origin, Sequence};
 
-/// The highest version of an entry's encoding that this build reads. It rises when the bytes of an entry change, and
-/// old versions stay readable: entries replay the same for ever.
+/// The newest entry encoding that this build reads. It increases when the encoding changes, and old versions stay
+/// readable.
 ///
-/// Entries of version 1 have cluster time and commands; those of version 2 have the date between them.
+/// Version 1 contains cluster time and commands. Version 2 adds the date between them.
 pub const COMMAND_VERSION: u16 = 2;
 
 /// One Raft log entry: commands that were packed together, and the cluster time they are applied at.
@@ -34,15 +34,15 @@ pub const COMMAND_VERSION: u16 = 2;
 pub struct Batch {
     /// Cluster time, stamped by the leader. The state machine ignores a value lower than one it has seen.
     pub now: Millis,
-    /// The leader's wall clock, in milliseconds since the Unix epoch. Only for people, who want to know when something
-    /// happened: no decision depends on it. From level 8 on; builds that know no such level cannot read such an entry.
+    /// The leader's wall-clock time in milliseconds since the Unix epoch, for display only. Needs level 8, because
+    /// older builds cannot decode an entry with a date.
     pub date: Option<Millis>,
-    /// In order.
+    /// The commands, in the order in which they are applied.
     pub commands: Vec<Command>,
 }
 
 impl Batch {
-    /// A batch without a date.
+    /// Returns a batch without a date.
     pub fn new(now: Millis, commands: Vec<Command>) -> Self {
         Self {
             now,
@@ -51,7 +51,7 @@ impl Batch {
         }
     }
 
-    /// Its bytes, as they stand in the log.
+    /// Encodes the batch for the log.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Self::head(self.now, self.date, self.commands.len());
         for command in &self.commands {
@@ -60,7 +60,7 @@ impl Batch {
         bytes
     }
 
-    /// The bytes in front of `count` encoded commands, which make a whole entry with them.
+    /// Encodes the header that precedes `count` encoded commands in an entry.
     pub fn head(now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
         match date {
             None => riftmesh_base::encode(&(1_u16, now, count)),
@@ -68,11 +68,11 @@ impl Batch {
         }
     }
 
-    /// Reads what [`Batch::to_bytes`] wrote. The version is looked at before anything else, so that an entry of a
-    /// later build stops this one instead of being misread.
+    /// Decodes the output of [`Batch::to_bytes`]. The version is checked first, so that an entry of a newer build is
+    /// never misread.
     ///
     /// # Errors
-    /// [`BatchError`]; the node must stop before this entry.
+    /// Fails if the version is unknown or the bytes are invalid. The node must stop before this entry.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BatchError> {
         let (version, rest) = riftmesh_base::codec::decode_first::<u16>(bytes)?;
         let (now, date, commands) = match version {
@@ -94,8 +94,7 @@ impl Batch {
     }
 }
 
-/// Why the bytes of a log entry cannot be applied. The log was written by a later build or is damaged; the state is
-/// untouched.
+/// An error for a log entry that is damaged or was written by a newer build. The state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// A version this build does not know.
@@ -112,41 +111,41 @@ pub enum BatchError {
         crate::level::LEVEL
     )]
     Level {
-        /// The level.
+        /// The unknown level.
         found: u32,
     },
-    /// Not a batch.
+    /// The bytes are not a valid batch.
     #[error("log entry: {0}")]
     Decode(#[from] riftmesh_base::DecodeError),
 }
 
-/// A command and who sent it.
+/// A command with its optional deduplication id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Set by clients that may repeat themselves: a command whose origin was seen before is not applied again;
-    /// the stored reply is given, or [`Refusal::Forgotten`](crate::Refusal::Forgotten) if it is kept no more.
+    /// Set by clients that retry. A command with a known origin is not applied again: it gets the stored reply, or
+    /// [`Refusal::Forgotten`](crate::Refusal::Forgotten) if that reply may have been evicted.
     pub origin: Option<Origin>,
-    /// What to do.
+    /// The operation to apply.
     pub body: Body,
 }
 
-/// What to do.
+/// An operation on the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedBody", into = "EncodedBody")]
 pub enum Body {
-    /// First entry of a cluster: names it. Refused when the cluster has a name.
+    /// Sets the cluster's id. Refused if the cluster already has a different id.
     FoundCluster {
-        /// The minted id.
+        /// The new cluster's id.
         cluster: ClusterId,
     },
-    /// Enters a node in the roster, or updates its record.
+    /// Adds a node to the roster, or updates its record.
     AdmitNode(NodeRecord),
     /// Removes a node whose sessions are gone.
     ForgetNode {
-        /// Which.
+        /// The node to remove.
         node: NodeId,
     },
-    /// Begins a life of a worker. An older session of the same node ends and its jobs are lost to it.
+    /// Opens a worker's session. An older session of the same node ends and loses its jobs.
     OpenSession {
         /// The admitted node.
         node: NodeId,
@@ -155,107 +154,107 @@ pub enum Body {
         /// The slots, device and labels that the worker offers.
         offer: Offer,
     },
-    /// Ends a session; its jobs become ready again, with one loss more and no attempt burnt.
+    /// Ends a session. Its jobs become ready again, which counts as a loss but not as an attempt.
     ExpireSession {
-        /// Which.
+        /// The session to end.
         session: SessionId,
-        /// Why.
+        /// The cause of the loss.
         reason: Loss,
     },
     /// Adds jobs to the queue, all or none.
     Submit(Submission),
     /// Asks for work.
     Claim {
-        /// On behalf of this session.
+        /// The session that will hold the leases.
         session: SessionId,
         /// Kinds the worker can run now.
         kinds: Vec<JobKind>,
-        /// At most this many jobs.
+        /// The maximum number of jobs to grant.
         jobs_max: u16,
     },
-    /// Says how far a job is.
+    /// Reports the progress of a running job.
     Progress {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Its current token.
+        /// The holder's fencing token.
         token: Token,
-        /// Done, in the kind's unit.
+        /// The work done so far, in games or steps.
         done: u64,
-        /// Out of.
+        /// The total work, in the same unit.
         total: u64,
     },
-    /// Ends a job well: its outputs become visible in the same entry.
+    /// Completes a job. Its outputs become visible in the same entry.
     Complete {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Its current token.
+        /// The holder's fencing token.
         token: Token,
-        /// What it made.
+        /// The results of the job.
         outputs: Vec<Output>,
     },
-    /// Ends an attempt badly. The job is tried again if the policy and `retry` allow.
+    /// Reports a failed attempt. The job is retried if its policy and `retry` allow it.
     Fail {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Its current token.
+        /// The holder's fencing token.
         token: Token,
-        /// What went wrong.
+        /// The job's error message.
         error: String,
-        /// Whether another attempt could help.
+        /// True if another attempt could help.
         retry: bool,
     },
-    /// Gives a job back without blame: its process was lost, or the worker is leaving.
+    /// Gives up a lease without counting a failure, for example because the process was lost or the worker is leaving.
     Release {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Its current token.
+        /// The holder's fencing token.
         token: Token,
-        /// Why.
+        /// The cause of the loss.
         reason: Loss,
     },
     /// Stops a job in any state that is not final.
     Cancel {
-        /// Which.
+        /// The job to cancel.
         job: JobId,
         /// The node at which an operator gave the order. The leader fills it in.
         ordered_at: Option<NodeId>,
     },
     /// Makes a dead or cancelled job ready again with fresh counters.
     Requeue {
-        /// Which.
+        /// The job to requeue.
         job: JobId,
         /// The node at which an operator gave the order. The leader fills it in.
         ordered_at: Option<NodeId>,
     },
-    /// Enters a model from outside the loop as a candidate.
+    /// Registers an imported model as a candidate.
     RegisterModel {
-        /// For which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The model.
+        /// The model to register.
         model: ModelRecord,
     },
-    /// Enters match evidence from outside the loop. `id` is unique; a repeat changes nothing.
+    /// Records a match that was not played by a job. Duplicates are detected by `id` and ignored.
     ReportMatch {
         /// Unique name of the match.
         id: BlobHash,
-        /// For which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The result.
+        /// The players and the score.
         result: MatchRecord,
     },
     /// Evaluates the promotion rule on the evidence in the state and, if it says so, moves the champion pointer.
     /// Compare-and-set: refused when the champion is not `expected`.
     Promote {
-        /// For which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The candidate.
+        /// The candidate to test.
         model: BlobHash,
         /// The champion the proposer saw.
         expected: Option<BlobHash>,
     },
-    /// Puts a former champion back. An operator's decision, recorded as such.
+    /// Makes a former champion the champion again.
     Rollback {
-        /// For which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
         /// A model that was champion before.
         model: BlobHash,
@@ -264,15 +263,14 @@ pub enum Body {
         /// An operator's text, or the scheduler's reason as a value.
         reason: Note<ModelReason>,
     },
-    /// A node has a copy of a blob.
+    /// Records that a node has a copy of a blob.
     AddHolder {
-        /// The blob.
+        /// The hash of the blob.
         blob: BlobHash,
-        /// The node.
+        /// The node that has the copy.
         node: NodeId,
     },
-    /// Lets time pass: delayed jobs whose time has come become ready. Every batch does that; this one only carries
-    /// the time when there is nothing else to say.
+    /// Does nothing. Every batch advances cluster time, so an idle leader proposes this to make deadlines take effect.
     Tick,
     /// Stops granting jobs to a node.
     DrainNode {
@@ -287,43 +285,43 @@ pub enum Body {
         /// The drained node.
         node: NodeId,
     },
-    /// Takes, holds or gives back a lock.
+    /// Acquires, renews or releases a lock.
     Lock(LockVerb),
     /// Writes or deletes a setting.
     WriteSetting(SettingWrite),
-    /// Takes a job from whoever holds it, as if the holder had been lost: its token is over, the job is ready again with
-    /// one loss more, or cancelled if that was being waited for. An operator's decision about a holder that is stuck.
+    /// Takes a job from a stuck worker, as if the worker had been lost. The job becomes ready with one more loss, or
+    /// cancelled if it was being cancelled.
     TakeBack {
-        /// Which.
+        /// The running job.
         job: JobId,
         /// The node at which an operator gave the order. The leader fills it in.
         ordered_at: Option<NodeId>,
     },
-    /// Rejects a candidate whatever its evidence: an operator's decision, or the leader's about one that fell below a floor.
+    /// Rejects a candidate regardless of its evidence, by decision of an operator or the scheduler.
     RejectModel {
-        /// For which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The candidate.
+        /// The candidate to reject.
         model: BlobHash,
         /// An operator's text, or the scheduler's reason as a value.
         reason: Note<ModelReason>,
     },
     /// Gives a tenant its share of the cluster, or takes it away.
     SetTenant {
-        /// Whose.
+        /// The tenant's name.
         tenant: String,
-        /// What it is entitled to from now on; none for what anybody is.
+        /// The new share, or `None` to restore the default.
         share: Option<TenantShare>,
     },
-    /// Raises the level of the cluster by one (see [`level`](crate::level)). Refused unless every voter in the roster is
-    /// among those that have said they know it; a repeat changes nothing.
+    /// Raises the cluster's [`level`](crate::level) by one. Refused unless every voter in the roster is in
+    /// `advertised`. Idempotent.
     UpgradeTo {
         /// The next level.
         level: u32,
-        /// Voters whose builds know it.
+        /// The voters whose builds support the level.
         advertised: Vec<NodeId>,
     },
-    /// Changes who may join and who is trusted.
+    /// Changes join tokens, certificates or the certificate authority.
     Trust(TrustVerb),
     /// Replaces the checkpoint of a running job. Later grants of the job carry it. The reply is that of `Progress`.
     Checkpoint {
@@ -335,25 +333,25 @@ pub enum Body {
         checkpoint: JobCheckpoint,
     },
 
-    /// Ends an attempt that took longer than the job's time limit. Like [`Body::Fail`] otherwise: the job is tried again
-    /// if its policy allows. From level 8 on.
+    /// Ends an attempt that took longer than the job's time limit. Like [`Body::Fail`] otherwise: the job is tried
+    /// again if its policy allows. From level 8 on.
     TimedOut {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Its current token.
+        /// The holder's fencing token.
         token: Token,
     },
 }
 
-/// Why a grant ended without the job's fault.
+/// The reason why a lease ended through no fault of the job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
-    /// The session fell silent for longer than it may.
+    /// The session sent no keep-alive within its time to live.
     Silent,
-    /// Gossip and silence agree that the node is down.
+    /// Gossip reports the node as down, and its keep-alives have stopped.
     Down,
-    /// The node's supervisor testified that its process died.
+    /// The node's supervisor reported that its process died.
     Died,
     /// A newer session of the same node replaced it.
     Replaced,
@@ -363,24 +361,24 @@ pub enum Loss {
     Process,
     /// An operator took the job from its holder.
     TakenBack,
-    /// The node was drained, and did not finish it in the time it was given.
+    /// The node was drained and did not finish the job within the grace period.
     Drained,
-    /// The node cannot start the job's process: its program file is gone, or there is no room for another process. Like
-    /// the reasons behind this one: from level 8 on, and neither an attempt nor a loss of the job ([`Loss::is_return`]).
+    /// The node cannot start the job's process, because the executable is missing or resources are exhausted. This and
+    /// the following reasons need level 8 and count as returns ([`Loss::is_return`]).
     CannotStart,
     /// The node has no space left on its disk.
     NoSpace,
-    /// The node does not get the device that the job needs.
+    /// The device that the job needs is unavailable on the node.
     NoDevice,
-    /// A file that the job needs is nowhere to be had now.
+    /// An input file of the job is unavailable.
     MissingInput,
     /// The job made no progress on the node.
     Stalled,
 }
 
 impl Loss {
-    /// Whether a node gives a job back with this because it cannot run it there. The job is as good as before: it goes
-    /// to another node if there is one, and otherwise comes back after a while.
+    /// Returns true if the reason means that the node cannot run the job. A return counts as neither a failure nor a
+    /// loss: the job goes to another node, or is retried after a delay.
     pub fn is_return(self) -> bool {
         match self {
             Self::CannotStart

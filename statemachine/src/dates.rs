@@ -1,8 +1,7 @@
-//! When something happened, for people.
+//! Maps cluster time to wall-clock time, for display only.
 //!
-//! The state counts cluster time, which stands still while the cluster has no leader. Leaders stamp the calendar's time
-//! on entries beside it. So it is enough to know how far the two were apart, and since when: that dates everything that
-//! has a cluster time, and no decision depends on it.
+//! Cluster time stops while there is no leader. Leaders also stamp entries with their wall-clock time, and the state
+//! stores a mark whenever the offset between the two changes.
 
 use riftmesh_base::Millis;
 use serde::{Deserialize, Serialize};
@@ -10,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::DATE_MARKS_MAX;
 use crate::state::State;
 
-/// The calendar may be this far from what the last mark says before there is another one.
+/// The change of the offset, in milliseconds, above which a new mark is stored.
 const DRIFT_MAX: u64 = 1_000;
-/// The first mark dates what happened this long before it too. A new cluster has entries before it has dates.
+/// The first mark also covers this much time before it, because a new cluster's first entries have no date.
 const BEFORE_FIRST: Millis = Millis(60_000);
 
-/// Points at which cluster time and the calendar were compared, in the order of cluster time.
+/// Pairs of cluster time and wall-clock time, sorted by cluster time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Dates(Vec<DateMark>);
 
@@ -28,12 +27,12 @@ struct DateMark {
 }
 
 impl DateMark {
-    /// The date of a cluster time behind this mark.
+    /// Returns the date of a cluster time at or after this mark.
     fn date_of(&self, at: Millis) -> Millis {
         self.date + at.since(self.at)
     }
 
-    /// How far the mark is from what `before` says of its time.
+    /// Returns the difference between this mark's date and the date that `before` predicts.
     fn news(&self, before: &Self) -> u64 {
         before.date_of(self.at).0.abs_diff(self.date.0)
     }
@@ -44,7 +43,7 @@ impl Dates {
         self.0.len()
     }
 
-    /// Whether each mark is later than the one before.
+    /// Returns true if each mark is later than the one before.
     pub fn is_ordered(&self) -> bool {
         self.0.is_sorted_by(|a, b| a.at < b.at)
     }
@@ -68,7 +67,7 @@ impl Dates {
         }
     }
 
-    /// Drops the mark that says least beyond the one before it. The first and the last stay.
+    /// Drops the mark with the smallest drift from its predecessor. The first and last marks stay.
     fn drop_least(&mut self) {
         let inner = self.0.windows(2).take(self.0.len() - 2).enumerate();
         let least = inner.min_by_key(|(_, pair)| pair[1].news(&pair[0]));
@@ -89,15 +88,15 @@ impl Dates {
 }
 
 impl State {
-    /// Notes the date that a leader has stamped on an entry.
+    /// Records the date that a leader has stamped on an entry.
     pub(crate) fn note_date(&mut self, date: Option<Millis>) {
         if let Some(date) = date.filter(|_| self.has_dates()) {
             self.dates.note(self.head.now, date);
         }
     }
 
-    /// The date of a cluster time, in milliseconds since the Unix epoch, about a second more or less. None of times before
-    /// entries had dates, which they have from level 8 on.
+    /// Converts a cluster time to milliseconds since the Unix epoch, accurate to about a second. Returns `None` for
+    /// times before entries had dates, which start at level 8.
     pub fn date_of(&self, at: Millis) -> Option<Millis> {
         self.dates.of(at)
     }
@@ -107,7 +106,6 @@ impl State {
 mod tests {
     use super::*;
 
-    /// Cluster time stands still without a leader, and clocks are set. Dates follow.
     #[test]
     fn dates_follow_the_calendar_across_pauses() {
         let mut dates = Dates::default();
@@ -137,7 +135,6 @@ mod tests {
         assert_eq!(late.of(Millis(30_000)), None);
     }
 
-    /// However often clocks are set, the marks stay few, and what happened last keeps its date.
     #[test]
     fn marks_are_bounded() {
         let mut dates = Dates::default();

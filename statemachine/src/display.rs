@@ -1,6 +1,6 @@
-//! Commands, replies and effects as sentences: what logs, `inspect` and golden scripts print.
+//! Formats commands, replies and effects for logs, `inspect` and test scripts.
 //!
-//! A token is written `entry.ordinal`, the place in the log of the grant it belongs to.
+//! A fencing token is written as `entry.ordinal`, the log position of its grant.
 
 use std::fmt::{Display, Formatter, Result};
 
@@ -12,7 +12,7 @@ use crate::job::{Grant, JobSpec, JobState, MatchRecord, ModelRecord, Output, Seg
 use crate::models::{ModelState, Verdict};
 use crate::reply::Reply;
 
-/// `entry.ordinal` of a token.
+/// Formats a token as `entry.ordinal`.
 pub(crate) fn place(token: Token) -> impl Display {
     struct Place(Token);
     impl Display for Place {
@@ -23,7 +23,7 @@ pub(crate) fn place(token: Token) -> impl Display {
     Place(token)
 }
 
-/// A short hash, or `none`.
+/// Returns a short hash, or `none`.
 pub(crate) fn short(hash: Option<BlobHash>) -> String {
     hash.map_or_else(|| "none".to_owned(), |hash| hash.short())
 }

@@ -1,4 +1,4 @@
-//! Nodes that are being left without work, and when what they still hold is taken back.
+//! The deadlines of draining nodes.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::command::Loss;
 use crate::reply::Reply;
 use crate::state::{State, Turn};
 
-/// When the jobs of draining nodes are taken back, in cluster time. A node that is drained without such a time may finish
-/// whatever it holds.
+/// When the jobs of draining nodes are taken back, in cluster time. A node that is drained without such a time may
+/// finish whatever it holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drains(BTreeMap<NodeId, Millis>);
 
@@ -24,12 +24,11 @@ impl Drains {
         self.0.iter().map(|(node, until)| (*node, *until))
     }
 
-    /// The next time that one of them ends.
+    /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.0.values().min().copied()
     }
 
-    /// The node is not drained any more, or not in the roster.
     pub fn clear(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
@@ -56,7 +55,7 @@ impl State {
         Ok(reply)
     }
 
-    /// Takes back what nodes hold whose time to finish it is over. They stay drained, so it comes to this once.
+    /// Takes back the jobs of nodes whose deadline has passed. The nodes stay drained.
     pub(crate) fn end_drains(&mut self, turn: &mut Turn) {
         while let Some(node) = self.drains.take_due(turn.now) {
             let entry = self.nodes.roster.get(&node);
@@ -69,7 +68,7 @@ impl State {
         }
     }
 
-    /// When what a draining node still holds is taken back, in cluster time.
+    /// Returns the cluster time at which a draining node's remaining jobs are taken back.
     pub fn drained_by(&self, node: NodeId) -> Option<Millis> {
         self.drains.of(node)
     }

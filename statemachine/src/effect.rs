@@ -1,7 +1,7 @@
-//! What happened: facts for watchers, in the order they came about.
+//! The events that applying an entry produces.
 //!
-//! The same entry gives the same effects on every replica. They ask for nothing to be done to the state; a leader uses
-//! them to wake waiting workers and to tell a holder that its job was cancelled.
+//! An entry has the same effects on every replica. They are notifications only: the leader uses them to wake idle
+//! workers and to inform a worker that its job was cancelled.
 
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, JobId, Millis, NodeId, SessionId, Token,
@@ -13,144 +13,144 @@ use crate::command::Loss;
 use crate::order::Ordered;
 use crate::trust::TrustEvent;
 
-/// One thing that happened.
+/// An event that a log entry caused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Effect {
-    /// The cluster has a name.
+    /// The cluster's id was set.
     ClusterFounded {
-        /// Its id.
+        /// The cluster's id.
         cluster: ClusterId,
     },
     /// A node is in the roster, or its record changed.
     NodeAdmitted {
-        /// Which.
+        /// The node's id.
         node: NodeId,
     },
     /// A node will get no more work, or gets work again.
     NodeDraining {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// Whether it is left without new work.
+        /// True if the node gets no new jobs.
         drain: bool,
     },
     /// A node left the roster.
     NodeForgotten {
-        /// Which.
+        /// The node's id.
         node: NodeId,
     },
-    /// A worker began a life.
+    /// A worker opened a session.
     SessionOpened {
-        /// The session.
+        /// The id of the worker's session.
         session: SessionId,
-        /// Its node.
+        /// The node's id.
         node: NodeId,
     },
-    /// A worker's life is over; effects for each of its jobs follow.
+    /// A session ended. Effects for each of its jobs follow.
     SessionEnded {
-        /// The session.
+        /// The id of the worker's session.
         session: SessionId,
-        /// Its node.
+        /// The node's id.
         node: NodeId,
-        /// Why.
+        /// The cause of the loss.
         reason: Loss,
     },
     /// A job may be granted.
     JobReady {
-        /// Which.
+        /// The job's id.
         job: JobId,
     },
     /// A job was granted.
     JobGranted {
-        /// Which.
+        /// The job's id.
         job: JobId,
-        /// To whom.
+        /// The session that holds the lease.
         session: SessionId,
-        /// Under which token.
+        /// The holder's fencing token.
         token: Token,
     },
-    /// A job was lost with its worker and will be granted again or is dead; an effect that says which follows.
+    /// A job lost its worker. `JobReady` or `JobDead` follows.
     JobLost {
-        /// Which.
+        /// The job's id.
         job: JobId,
         /// The grant that ended.
         token: Token,
-        /// Why.
+        /// The cause of the loss.
         reason: Loss,
     },
     /// An attempt failed; the job is tried again later or is dead.
     JobFailed {
-        /// Which.
+        /// The job's id.
         job: JobId,
         /// The grant that ended.
         token: Token,
     },
     /// A job is done and its outputs are visible.
     JobDone {
-        /// Which.
+        /// The job's id.
         job: JobId,
     },
-    /// The holder of a job is to stop.
+    /// A running job was cancelled, and its worker must stop it.
     JobCancelling {
-        /// Which.
+        /// The job's id.
         job: JobId,
-        /// The holder.
+        /// The id of the worker's session.
         session: SessionId,
-        /// The grant.
+        /// The holder's fencing token.
         token: Token,
     },
     /// A job is cancelled.
     JobCancelled {
-        /// Which.
+        /// The job's id.
         job: JobId,
     },
     /// A job is given up; its note says why.
     JobDead {
-        /// Which.
+        /// The job's id.
         job: JobId,
     },
-    /// A segment counts.
+    /// A segment was added to the training data.
     SegmentAccepted {
-        /// For this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The segment.
+        /// The hash of the segment file.
         segment: BlobHash,
     },
     /// A segment is no longer listed; its bytes may be deleted.
     SegmentRetired {
-        /// Of this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The segment.
+        /// The hash of the segment file.
         segment: BlobHash,
     },
     /// A candidate is in the registry.
     ModelRegistered {
-        /// For this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The model.
+        /// The hash of the model's weights.
         model: BlobHash,
-        /// Its number.
+        /// The model's sequence number within the configuration.
         number: u32,
     },
     /// The champion pointer moved to a candidate.
     ModelPromoted {
-        /// For this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
         /// The champion now.
         model: BlobHash,
         /// The champion before.
         previous: Option<BlobHash>,
     },
-    /// A candidate was refused by the promotion rule.
+    /// A candidate was rejected.
     ModelRejected {
-        /// For this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The candidate.
+        /// The hash of the model's weights.
         model: BlobHash,
     },
     /// The champion pointer moved back.
     ModelRolledBack {
-        /// For this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
         /// The champion that was taken back.
         from: BlobHash,
@@ -159,137 +159,137 @@ pub enum Effect {
     },
     /// A model is no longer listed; its bytes may be deleted.
     ModelRetired {
-        /// Of this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The model.
+        /// The hash of the model's weights.
         model: BlobHash,
     },
     /// Games were counted.
     MatchCounted {
-        /// For this configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// How many.
+        /// The number of games in the match.
         games: u32,
     },
     /// A lock was taken.
     LockAcquired {
-        /// Its name.
+        /// The lock's name.
         name: String,
-        /// Under which token.
+        /// The holder's fencing token.
         token: Token,
     },
     /// A lock was given back.
     LockReleased {
-        /// Its name.
+        /// The lock's name.
         name: String,
-        /// The token that is over.
+        /// The token that is no longer valid.
         token: Token,
     },
-    /// A lock's time was over before it was given back.
+    /// A lock expired before it was released.
     LockExpired {
-        /// Its name.
+        /// The lock's name.
         name: String,
-        /// The token that is over.
+        /// The token that is no longer valid.
         token: Token,
     },
     /// A setting was written or deleted.
     SettingChanged {
-        /// Which.
+        /// The setting's key.
         key: String,
         /// The revision of the write.
         revision: u64,
     },
-    /// The cluster behaves by another level.
+    /// The cluster's level was raised.
     LevelRaised {
-        /// Which.
+        /// The new level.
         level: u32,
     },
-    /// A tenant has another share.
+    /// A tenant's share changed.
     TenantChanged {
-        /// Whose.
+        /// The tenant's name.
         tenant: String,
     },
-    /// A recurring job is over and was entered again.
+    /// A recurring job finished, and its successor was submitted.
     JobRecurs {
-        /// The one that is over.
+        /// The finished job.
         job: JobId,
-        /// The one that follows.
+        /// The job's successor.
         next: JobId,
     },
-    /// Who may join or who is trusted changed.
+    /// A join token, a certificate or the certificate authority changed.
     Trust(TrustEvent),
     /// The holder of a job has written a checkpoint.
     JobCheckpointed {
-        /// Which.
+        /// The job's id.
         job: JobId,
-        /// The grant.
+        /// The holder's fencing token.
         token: Token,
-        /// The checkpoint.
+        /// The hash of the checkpoint.
         blob: BlobHash,
     },
-    /// A checkpoint was replaced, or its job is over; its bytes may be deleted.
+    /// A checkpoint was replaced, or its job has ended; its bytes may be deleted.
     CheckpointRetired {
-        /// Of which job.
+        /// The job's id.
         job: JobId,
-        /// The checkpoint.
+        /// The hash of the checkpoint.
         blob: BlobHash,
     },
-    /// The holder of a job is to write a checkpoint and give the job back, for a more urgent one.
+    /// A job is being preempted: its worker must write a checkpoint and release it.
     JobYielding {
-        /// Which.
+        /// The job's id.
         job: JobId,
-        /// The holder.
+        /// The id of the worker's session.
         session: SessionId,
-        /// The grant.
+        /// The holder's fencing token.
         token: Token,
-        /// Cluster time at which it is taken.
+        /// The cluster time at which the lease is revoked.
         until: Millis,
     },
     /// A batch of the archive is closed; its bytes are to be copied.
     ArchiveClosed {
-        /// Which.
+        /// The batch's number and hash.
         link: ArchiveLink,
     },
     /// Enough nodes have a batch of the archive.
     ArchiveStored {
-        /// Which.
+        /// The batch's number and hash.
         link: ArchiveLink,
     },
-    /// A job was given back for a more urgent one, or taken because its holder did not; nobody is to blame.
+    /// A preempted job was released, or its lease was revoked at the deadline.
     JobGaveWay {
-        /// Which.
+        /// The job's id.
         job: JobId,
         /// The grant that ended.
         token: Token,
     },
-    /// What happened to these jobs just before was ordered by somebody.
+    /// The preceding changes to these jobs were ordered by an operator.
     JobsOrdered {
-        /// Which.
+        /// The affected jobs.
         jobs: Vec<JobId>,
-        /// At this node.
+        /// The node at which the order was given.
         node: NodeId,
-        /// What.
+        /// The action that was ordered.
         what: Ordered,
     },
-    /// A node gave a job back because it cannot run it; the job is as good as before.
+    /// A worker returned a job that it cannot run. This counts as neither a failure nor a loss.
     JobReturned {
-        /// Which.
+        /// The job's id.
         job: JobId,
         /// The grant that ended.
         token: Token,
-        /// Why.
+        /// The cause of the loss.
         reason: Loss,
     },
-    /// Several jobs in a row went wrong on a node. It gets no work for a while, then one job to try.
+    /// A node entered a cooldown after several consecutive faults.
     NodeResting {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// Cluster time until which it gets none.
+        /// The cluster time from which the node may run one trial job.
         until: Millis,
     },
-    /// A node that rested gets work again as before.
+    /// A node's cooldown was lifted.
     NodeTrusted {
-        /// Which.
+        /// The node's id.
         node: NodeId,
     },
 }

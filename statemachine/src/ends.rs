@@ -1,4 +1,4 @@
-//! How jobs end, and what that means for the jobs that wait for them.
+//! Finishes jobs, and updates their dependants and recurring successors.
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,8 @@ use crate::state::{State, Turn};
 use crate::terms::AfterPolicy;
 
 impl State {
-    /// Ends a job that nobody holds. Jobs that wait for it become ready, or share its fate if it is not done and their
-    /// terms say so. A recurring job is entered again.
+    /// Finishes a job whose reservation has been released. Depending on their policy, its dependants become ready or
+    /// end in the same state. A recurring job gets a successor.
     pub(crate) fn finish(
         &mut self,
         turn: &mut Turn,
@@ -22,7 +22,7 @@ impl State {
     ) {
         let mut ends = VecDeque::from([(job, end, note)]);
         while let Some((job, end, note)) = ends.pop_front() {
-            // A job that waits for two others that end together is met twice.
+            // A job is queued twice if two of its dependencies end together.
             if !self.queue.is_live(job) {
                 continue;
             }
@@ -62,7 +62,7 @@ impl State {
         self.trim_ring(turn);
     }
 
-    /// Whether a job that waits has lost what it waits for, now that one of those is over and not done.
+    /// Returns true if a waiting job can never run, given that one of its dependencies just died or was cancelled.
     fn is_doomed(&self, job: JobId) -> bool {
         let Some(record) = self.queue.get(job) else {
             return false;
@@ -87,7 +87,8 @@ impl State {
         }
     }
 
-    /// Enters a recurring job again. The series goes on with the new one: requeueing the old one must not start a second.
+    /// Submits the successor of a recurring job. Clears the old job's period, so that requeueing it starts no second
+    /// series.
     fn recur(&mut self, turn: &mut Turn, job: JobId) {
         let Some((record, every)) = self
             .queue
@@ -99,7 +100,7 @@ impl State {
         let mut spec = record.spec.clone();
         let terms = record.terms.clone();
         spec.not_before = next_time(record, every, turn.now);
-        // They are over, and what they came to was for the first time.
+        // Dependencies apply only to the first job of a series.
         spec.after.clear();
         let known = self.queue.entered();
         let next = self.enter(turn, &spec, &terms);
@@ -115,7 +116,7 @@ impl State {
     }
 }
 
-/// The first time after `now` that is a whole number of periods after the job's own.
+/// Returns the first time after `now` that is a whole number of periods after the job's scheduled start.
 fn next_time(record: &StoredJob, every: Millis, now: Millis) -> Millis {
     let first = record.submitted.max(record.spec.not_before);
     let periods = now.since(first).0 / every.0.max(1) + 1;

@@ -1,5 +1,7 @@
-//! Jobs by configuration, kind and state, kept as jobs change. Listing or counting some of them reads no others: the queue
-//! may hold 200,000, and nothing is applied while somebody reads it.
+//! An index of jobs by configuration, kind and state.
+//!
+//! Queries use it to avoid scanning the queue, which may hold 200,000 jobs, because a reader blocks the applying of
+//! entries.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound;
@@ -12,11 +14,11 @@ use crate::job::{JobKind, JobPhase, StoredJob};
 use crate::query::{JobCount, JobFilter};
 use crate::state::State;
 
-/// The ids of all jobs, live or finished, by what people and the scheduler ask for.
+/// The ids of all jobs in the queue, including finished jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct JobGroups {
     groups: BTreeMap<ConfigurationName, BTreeMap<(JobKind, JobPhase), BTreeSet<JobId>>>,
-    /// Ready jobs, the one that has been ready for longest first.
+    /// Ready jobs, sorted by the time at which they became ready.
     ready_since: BTreeSet<(Millis, JobId)>,
 }
 
@@ -34,7 +36,7 @@ impl JobGroups {
         }
     }
 
-    /// Undoes [`JobGroups::add`] of the same record. Empty groups go, so that equal jobs give equal groups.
+    /// Undoes [`JobGroups::add`]. Empty groups are removed, so that equal queues have equal indexes.
     pub fn remove(&mut self, record: &StoredJob) {
         let name = &record.spec.configuration;
         if let Some(groups) = self.groups.get_mut(name) {
@@ -53,7 +55,7 @@ impl JobGroups {
         }
     }
 
-    /// The jobs of one configuration, kind and state.
+    /// Returns the jobs of one configuration, kind and state.
     fn of(
         &self,
         name: &ConfigurationName,
@@ -63,7 +65,7 @@ impl JobGroups {
         self.groups.get(name)?.get(&(kind, phase))
     }
 
-    /// The jobs of the groups that a filter admits, newest first.
+    /// Returns the jobs of the groups that a filter admits, newest first.
     fn newest<'a>(&'a self, filter: &JobFilter) -> impl Iterator<Item = JobId> + use<'a> {
         let admitted = |(kind, phase): &(JobKind, JobPhase)| {
             let is_held = matches!(phase, JobPhase::Leased | JobPhase::Cancelling);
@@ -99,16 +101,16 @@ fn key(record: &StoredJob) -> (JobKind, JobPhase) {
     (record.spec.kind, record.state.phase())
 }
 
-/// Dead jobs of one configuration and kind, none of which was followed by one that was done.
+/// The dead jobs of one configuration and kind that are newer than its last completed job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadJobs {
-    /// Of this configuration.
+    /// The configuration's name, such as `hex8_2p`.
     pub configuration: ConfigurationName,
-    /// Of this kind.
+    /// The kind of the jobs.
     pub kind: JobKind,
-    /// How many.
+    /// The number of dead jobs.
     pub jobs: u64,
-    /// The one that was submitted last.
+    /// The most recently submitted dead job.
     pub newest: JobId,
 }
 
@@ -117,7 +119,7 @@ impl State {
         self.queue.groups()
     }
 
-    /// Jobs that match, newest first. Takes time for those that it gives, not for all there are.
+    /// Returns the matching jobs, newest first, without scanning the whole queue.
     pub fn jobs(&self, filter: &JobFilter) -> Vec<&StoredJob> {
         let newest = self.groups().newest(filter);
         let records = newest.filter_map(|job| self.queue.get(job));
@@ -125,7 +127,7 @@ impl State {
         matching.take(filter.limit).collect()
     }
 
-    /// The same, shared with the state and not copied: their payloads may be long.
+    /// Like [`State::jobs`], but returns shared records that outlive the borrow without copying their payloads.
     pub fn shared_jobs(&self, filter: &JobFilter) -> Vec<Arc<StoredJob>> {
         let newest = self.groups().newest(filter);
         let records = newest.filter_map(|job| self.queue.shared(job));
@@ -133,7 +135,7 @@ impl State {
         matching.take(filter.limit).cloned().collect()
     }
 
-    /// Jobs by configuration, kind and state.
+    /// Counts the jobs by configuration, kind and state.
     pub fn job_counts(&self) -> Vec<JobCount> {
         let groups = self.groups().groups.iter().flat_map(|(name, groups)| {
             groups.iter().map(move |((kind, phase), jobs)| JobCount {
@@ -146,19 +148,18 @@ impl State {
         groups.collect()
     }
 
-    /// The job that has been ready for longest, and since when.
+    /// Returns the job that has been ready for longest, and since when.
     pub fn longest_ready(&self) -> Option<(JobId, Millis)> {
         let (since, job) = self.groups().ready_since.first()?;
         Some((*job, *since))
     }
 
-    /// How many jobs of a kind died since one was done, in the order in which they were submitted.
+    /// Counts the dead jobs of a kind that were submitted after its last completed job.
     pub fn deaths_in_a_row(&self, name: &ConfigurationName, kind: JobKind) -> u64 {
         self.dead_since_done(name, kind).count() as u64
     }
 
-    /// Dead jobs that nobody has reason to take for a thing of the past: after them no job of their configuration and kind
-    /// was done.
+    /// Returns the dead jobs that are newer than the last completed job of their configuration and kind.
     pub fn dead_jobs(&self) -> Vec<DeadJobs> {
         let mut all = Vec::new();
         for name in self.groups().groups.keys() {
@@ -176,7 +177,7 @@ impl State {
         all
     }
 
-    /// Oldest first.
+    /// Returns the dead jobs after the last completed job, oldest first.
     fn dead_since_done(
         &self,
         name: &ConfigurationName,
@@ -189,8 +190,7 @@ impl State {
         dead.flat_map(move |jobs| jobs.range((begin, Bound::Unbounded)).copied())
     }
 
-    /// Unfinished jobs whose unique keys, among those of the whole cluster, begin with `prefix`, in the order of the keys.
-    /// Reads no others.
+    /// Returns the unfinished jobs whose cluster-wide unique key starts with `prefix`, in key order. Uses an index.
     pub fn jobs_keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a StoredJob> {
         let jobs = self.queue.keyed(prefix);
         jobs.filter_map(|job| self.queue.get(job))
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
     use crate::script::Script;
 
-    /// Jobs of two configurations in every state but being cancelled.
+    /// Creates jobs of two configurations in a variety of states.
     const STORY: &[&str] = &[
         "admit n1 worker ; open n1 slots=8",
         "submit self-play hex8_2p x=6 ; submit train hex8_2p key=train/1 ; submit evaluate square8_2p x=3",
@@ -217,7 +217,7 @@ mod tests {
         "submit self-play hex8_2p x=2",
     ];
 
-    /// Every job, as it is found without an index.
+    /// Applies the filter by scanning all jobs.
     fn naive(state: &State, filter: &JobFilter) -> Vec<JobId> {
         let all = state.queue.records().rev();
         let some = all.filter(|record| filter.admits(record));
@@ -228,7 +228,6 @@ mod tests {
         JobPhase::ALL.into_iter().map(Some).chain([None])
     }
 
-    /// After each entry every filter finds what reading all jobs finds, and the counts are those of all jobs.
     #[test]
     fn indexes_agree_with_reading_every_job() {
         let mut story = Script::new();
@@ -283,7 +282,6 @@ mod tests {
         assert!(held > 0);
     }
 
-    /// The scheduler finds its own jobs by their keys, however many others there are.
     #[test]
     fn unfinished_jobs_are_found_by_how_their_keys_begin() {
         let mut story = Script::new();
@@ -304,7 +302,6 @@ mod tests {
         assert!(keyed("unknown/").is_empty());
     }
 
-    /// A job that died is a thing of the past once a later one of its configuration and kind was done.
     #[test]
     fn deaths_are_over_when_a_later_job_is_done() {
         let mut story = Script::new();

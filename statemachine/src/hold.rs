@@ -1,4 +1,4 @@
-//! What lets a job stop and go on elsewhere: checkpoints, and giving way to a more urgent job.
+//! Checkpoints and preemption, which let a job stop and continue elsewhere.
 
 use std::fmt::{Display, Formatter, Result};
 
@@ -8,26 +8,26 @@ use serde::{Deserialize, Serialize};
 /// A blob from which the next attempt at a job can start, instead of from the beginning.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCheckpoint {
-    /// Name of the bytes. What they mean is the affair of the kind's runner.
+    /// The hash of the checkpoint. Only the job's runner interprets the contents.
     pub blob: BlobHash,
     /// Length of the bytes; at least 1, at most `BLOB_BYTES_MAX`.
     pub bytes: u64,
-    /// How far the job was, in the kind's unit.
+    /// The job's progress at the checkpoint, in games or steps.
     pub done: u64,
     /// A node that has the bytes.
     pub holder: NodeId,
 }
 
-/// A holder that was asked to give way.
+/// A request to a worker to release a job for a more urgent job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Yielding {
-    /// The job it holds.
+    /// The job that is being preempted.
     pub job: JobId,
-    /// Under this token.
+    /// The fencing token of its lease.
     pub token: Token,
-    /// For this one, which fitted nowhere.
+    /// The more urgent job, which fits on no worker.
     pub urgent: JobId,
-    /// Cluster time at which the job is taken from it.
+    /// The cluster time at which the lease is revoked.
     pub until: Millis,
 }
 

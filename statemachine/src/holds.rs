@@ -1,8 +1,8 @@
-//! Checkpoints of running jobs, and holders that are asked to give way.
+//! Stores checkpoints and decides which job to preempt.
 //!
-//! At most one holder is asked at a time. Asking more at once would stop jobs for an urgent one that the first release
-//! has made room for. From level 5 on the place that it leaves is kept for that urgent job: claims look at whose turn it is
-//! before they look at urgency, so the next one might give it back to the very job that has just been stopped.
+//! At most one preemption is in progress, so that one urgent job never stops several jobs. The freed slots are reserved
+//! for the urgent job. Claims rank tenants before urgency, so without the reservation the next claim could grant the
+//! preempted job again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,38 +22,37 @@ use crate::queue::{Awaiting, Class, Rank, class, rank};
 use crate::reply::Reply;
 use crate::state::{State, Turn};
 
-/// What is kept of jobs that can stop and go on.
+/// The checkpoints, the preemptible jobs and the preemption in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holds {
-    /// Of unfinished jobs.
+    /// The latest checkpoint of each unfinished job.
     checkpoints: BTreeMap<JobId, JobCheckpoint>,
-    /// Jobs that give way, the finished ones that are still listed among them.
+    /// The preemptible jobs, including finished jobs that are still in the ring.
     yielding: BTreeSet<JobId>,
     way: Way,
-    /// Those that somebody holds, the most urgent first. Follows from the leases and is not part of the image.
+    /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
     #[serde(skip)]
     held: BTreeSet<(Rank, JobId)>,
 }
 
-/// How far it is with making way for an urgent job. The first two are encoded as the option they were before there was a
-/// third.
+/// The progress of the current preemption.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Way {
-    /// Nobody has to.
+    /// No preemption is in progress.
     #[default]
     Free,
-    /// Somebody is asked to.
+    /// A worker was asked to release a job.
     Asked(Yielding),
-    /// Somebody has.
+    /// The job was released, and its slots are reserved.
     Made(KeptPlace),
 }
 
-/// A place that was made for a job.
+/// A reservation of freed slots for an urgent job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptPlace {
-    /// Which is ready, and is granted before any other wherever it fits.
+    /// The ready job that is granted before all others on any worker where it fits.
     pub job: JobId,
-    /// Cluster time until which that is so.
+    /// The cluster time at which the reservation expires.
     pub until: Millis,
 }
 
@@ -92,18 +91,17 @@ impl Holds {
         &self.held
     }
 
-    /// Whether the grant `token` of `job` is to be given back.
+    /// Returns the preemption request for this lease, if there is one.
     fn is_asked(&self, job: JobId, token: Token) -> Option<Yielding> {
         let asked = self.asked().copied();
         asked.filter(|asked| (asked.job, asked.token) == (job, token))
     }
 
-    /// A job gives way from now on.
     pub fn set_yielding(&mut self, job: JobId) {
         self.yielding.insert(job);
     }
 
-    /// Somebody holds a job now.
+    /// Records that a job was leased, which ends its reservation.
     pub fn grant(&mut self, record: &StoredJob) {
         if self
             .kept_place()
@@ -116,25 +114,25 @@ impl Holds {
         }
     }
 
-    /// Nobody holds a job any more, so nobody is asked for it.
+    /// Records that a job's lease ended, which withdraws its preemption request.
     pub fn give_back(&mut self, record: &StoredJob) {
         self.held.remove(&(rank(record), record.id));
         self.withdraw(record.id);
     }
 
-    /// Nobody is asked to give `job` back any more.
+    /// Withdraws the preemption request for `job`, if there is one.
     pub fn withdraw(&mut self, job: JobId) {
         if self.asked().is_some_and(|asked| asked.job == job) {
             self.way = Way::Free;
         }
     }
 
-    /// A job has left the list of jobs.
+    /// Drops a job that has left the queue.
     pub fn forget(&mut self, job: JobId) {
         self.yielding.remove(&job);
     }
 
-    /// What `held` must be, given the jobs.
+    /// Computes `held` from the jobs.
     pub fn derived<'a>(
         &self,
         records: impl Iterator<Item = &'a StoredJob>,
@@ -144,7 +142,7 @@ impl Holds {
         held.map(|record| (rank(record), record.id)).collect()
     }
 
-    /// Builds what is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
         self.held = self.derived(records);
     }
@@ -172,7 +170,7 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
-    /// The answer to a holder that tells how far it is.
+    /// Returns the reply to a progress report or a checkpoint.
     pub(crate) fn holder_reply(&self, job: JobId, token: Token, held: Held) -> Reply {
         match (held, self.holds.is_asked(job, token)) {
             (Held::Cancelling, _) => Reply::Cancelled { job },
@@ -184,13 +182,13 @@ impl State {
         }
     }
 
-    /// Whether a job that somebody was asked for still waits for a place. Who has heard of it may give way all the same.
+    /// Returns true if the urgent job still waits. A worker that has seen the request may release its job regardless.
     fn needs_place(&self, urgent: JobId) -> bool {
         let record = self.queue.get(urgent);
         record.is_some_and(|record| record.state == JobState::Ready)
     }
 
-    /// A job is over: nobody will start from its checkpoint.
+    /// Retires the checkpoint of a finished job.
     pub(crate) fn drop_checkpoint(&mut self, turn: &mut Turn, job: JobId) {
         if let Some(checkpoint) = self.holds.checkpoints.remove(&job) {
             turn.tell(Effect::CheckpointRetired {
@@ -200,7 +198,7 @@ impl State {
         }
     }
 
-    /// Gives a job back if its holder was asked to: ready again, and nobody is to blame. False if it was not asked.
+    /// Completes a requested preemption: the job becomes ready without a loss. Returns false if none was requested.
     pub(crate) fn give_way(&mut self, turn: &mut Turn, job: JobId, token: Token) -> bool {
         let Some(asked) = self.holds.is_asked(job, token) else {
             return false;
@@ -221,7 +219,7 @@ impl State {
         true
     }
 
-    /// Takes the job from a holder that was asked for it and has had its time. Nor is a place kept for ever.
+    /// Enforces the deadline of a preemption request or a reservation.
     pub(crate) fn end_yielding(&mut self, turn: &mut Turn) {
         match self.holds.way {
             Way::Asked(asked) if asked.until <= turn.now => {
@@ -236,7 +234,7 @@ impl State {
         }
     }
 
-    /// The job that a place was made for, if `session` can run it now.
+    /// Returns the job with the reservation, if `session` can run it now.
     pub(crate) fn kept_for(&self, session: &Session, kinds: &[JobKind]) -> Option<JobId> {
         let record = self.next_in_place()?;
         let class = class(record);
@@ -246,7 +244,7 @@ impl State {
         fits.then_some(record.id)
     }
 
-    /// The job that a place was made for, while it waits and its tenant may have it.
+    /// Returns the job with the reservation, if it is ready and within its tenant's share.
     fn next_in_place(&self) -> Option<&StoredJob> {
         let place = self.holds.kept_place()?;
         let record = self.queue.get(place.job);
@@ -255,11 +253,10 @@ impl State {
         entitled.then_some(record)
     }
 
-    /// Asks a holder to give way if a more urgent job fits nowhere and would fit where that one runs: the least urgent of
-    /// those that would do.
+    /// Requests a preemption if an urgent job fits on no worker but would fit in place of a less urgent job.
     pub(crate) fn ask_to_yield(&mut self, turn: &mut Turn) {
         if let Some(asked) = self.holds.asked() {
-            // The job that it was asked for runs elsewhere by now, and another one may need the place.
+            // If the urgent job no longer waits, transfer the request to another job that needs the same slots.
             if !self.needs_place(asked.urgent)
                 && let Some((urgent, _)) = self.next_urgent(|victim| victim == asked.job)
             {
@@ -268,7 +265,7 @@ impl State {
             return;
         }
         if self.holds.kept_place().is_some() {
-            // Once it runs elsewhere, or its place is gone with the worker, others may need one.
+            // Keep the reservation only while its job can use it, because it blocks other preemptions.
             if self
                 .next_in_place()
                 .is_some_and(|record| self.fits_somewhere(&class(record)))
@@ -299,7 +296,7 @@ impl State {
         });
     }
 
-    /// The most urgent job that fits nowhere and would fit where a less urgent one runs, with that one, if it `will` do.
+    /// Returns the most urgent job that needs a preemption, and its victim, among victims that `accepts` allows.
     fn next_urgent(&self, will: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
         let (last, _) = self.holds.held.last()?;
         let could = |class: &Class| self.suits_somebody(class);
@@ -313,7 +310,7 @@ impl State {
         })
     }
 
-    /// Jobs that wait for room in their tenants' shares, from the level on at which others wait behind them.
+    /// Returns the first job of each tenant that waits for room in the tenant's share.
     pub(crate) fn awaiting_share(&self) -> Awaiting {
         let could = |class: &Class| self.suits_somebody(class);
         self.queue.awaiting_share(&self.tenants, could)
@@ -324,25 +321,26 @@ impl State {
         entry.is_none_or(|entry| entry.draining)
     }
 
-    /// Whether a session is granted work at all now.
+    /// Returns true if the session's node is neither draining nor blocked by a cooldown.
     fn gets_work(&self, session: &Session) -> bool {
         !self.is_draining(session) && self.trusted_with(session) > 0
     }
 
-    /// Whether somebody who is granted work could run a job of `class` if there was room.
+    /// Returns true if an available worker could run a job of `class` when idle.
     fn suits_somebody(&self, class: &Class) -> bool {
         let mut sessions = self.nodes.sessions.values();
         sessions.any(|session| class.suits(session, &JobKind::ALL) && self.gets_work(session))
     }
 
-    /// Whether somebody who is granted work has room for a job of `class`.
+    /// Returns true if an available worker has room for a job of `class` now.
     fn fits_somewhere(&self, class: &Class) -> bool {
         let mut sessions = self.nodes.sessions.values();
         sessions.any(|session| class.fits(session) && self.gets_work(session))
     }
 
-    /// The least urgent held job that has to go for a job of `class`, if that fits nowhere as it is. From level 5 on nobody
-    /// gives way to a tenant that has had more: urgency would be a way around the shares.
+    /// Returns the least urgent job whose preemption makes room for a job of `class`, unless that already fits.
+    ///
+    /// No job is preempted for a tenant that has received more, because priority would then bypass the shares.
     fn victim(&self, urgent: Rank, class: &Class) -> Option<JobId> {
         if self.fits_somewhere(class) {
             return None;
@@ -367,7 +365,7 @@ impl State {
         less_urgent.find_map(|(_, job)| makes_room(job))
     }
 
-    /// Cluster time at which a holder that was asked to give way has had its time, or a place is kept no longer.
+    /// Returns the cluster time at which the preemption request or the reservation expires.
     pub(crate) fn yield_deadline(&self) -> Option<Millis> {
         match self.holds.way {
             Way::Free => None,

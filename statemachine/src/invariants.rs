@@ -1,4 +1,4 @@
-//! What must hold after every command, as code with names. Run after each apply in tests and on every restored image.
+//! The invariants of the state. They are checked on every restored snapshot, and after every entry in tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,206 +16,205 @@ use crate::terms::AfterPolicy;
 mod attempts;
 mod services;
 
-/// A rule the state breaks. Finding one means a bug here or a damaged image, never a mistake of a client.
+/// A broken invariant. It indicates a bug or a damaged snapshot, never a client's mistake.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// One live lease per job: a held job's session does not exist or does not list the job.
+    /// A leased job's session does not exist or does not list the job.
     #[error("{job} is leased to {session}, which does not hold it")]
     LeaseNotHeld {
-        /// The job.
+        /// The job's id.
         job: JobId,
         /// The session of its lease.
         session: SessionId,
     },
-    /// One live lease per job: a session lists a job that is not leased to it.
+    /// A session lists a job that is not leased to it.
     #[error("{session} holds {job} without a lease")]
     HeldWithoutLease {
-        /// The session.
+        /// The id of the worker's session.
         session: SessionId,
-        /// The job.
+        /// The job's id.
         job: JobId,
     },
-    /// Reservations sum up.
+    /// A session's reserved slots differ from the needs of its jobs, or exceed its offer.
     #[error("{session} has {reserved} slots reserved; its jobs need {needed} of {offered}")]
     Reservation {
-        /// The session.
+        /// The id of the worker's session.
         session: SessionId,
-        /// Slots reserved.
+        /// The number of reserved slots.
         reserved: u16,
-        /// Slots its jobs need.
+        /// The number of slots its jobs need.
         needed: u32,
-        /// Slots it offers.
+        /// The number of slots it offers.
         offered: u16,
     },
-    /// The CUDA device of a session is given to one job, or to jobs that fit its memory together, and only if there is
-    /// one.
+    /// A session's CUDA device is missing, overcommitted or wrongly accounted for.
     #[error("{session} has given its device to {jobs} jobs")]
     Device {
-        /// The session.
+        /// The id of the worker's session.
         session: SessionId,
-        /// How many hold it.
+        /// The number of jobs that use the device.
         jobs: usize,
     },
-    /// Tokens rise: a token is of an entry that was not applied yet.
+    /// A token belongs to an entry that has not been applied.
     #[error("{job} has token {token}, later than entry {applied}")]
     TokenFromFuture {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Its token.
+        /// The holder's fencing token.
         token: Token,
         /// The last entry.
         applied: LogIndex,
     },
-    /// Tokens rise: two jobs were granted under the same token, or a lease has an older one than its job.
+    /// Two jobs have the same token, or a lease's token is not the job's latest.
     #[error("token {token} of {job} is not its own last one")]
     TokenReused {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// The token.
+        /// The holder's fencing token.
         token: Token,
     },
-    /// Indexes match states.
+    /// The queue's indexes do not match its jobs.
     #[error("the queue's indexes do not follow from its jobs")]
     QueueIndex,
-    /// Unique keys are unique among live jobs.
+    /// Two unfinished jobs have the same unique key.
     #[error("two live jobs have the unique key `{0}`")]
     UniqueKey(String),
-    /// The ring of finished jobs lists exactly the finished ones.
+    /// The ring does not list exactly the finished jobs.
     #[error("{0} is finished and not in the ring, or the reverse")]
     FinishedRing(JobId),
-    /// A waiting job waits for a live one, and no other job has a live dependency.
+    /// A job's state contradicts the states of its dependencies.
     #[error("{0} is in the wrong state for the jobs it waits for")]
     Dependency(JobId),
-    /// A delayed job waits for the future.
+    /// A job is still delayed after its delay has ended.
     #[error("{0} is delayed until a time that has come")]
     Overdue(JobId),
-    /// From level 2 on a cancellation has an end.
+    /// A job is still being cancelled after the grace period.
     #[error("{0} was cancelled longer ago than its holder may take to answer")]
     CancelledTooLong(JobId),
-    /// Counts balance: a live job has failures or losses enough to be dead.
+    /// An unfinished job has used up its attempts or losses.
     #[error("{0} has used up its attempts or losses and is alive")]
     Exhausted(JobId),
-    /// Ids rise: a job or session has a number that was not given out yet.
+    /// A job, session or model has a number that has not been assigned yet.
     #[error("{0} was never given out")]
     UnknownId(String),
-    /// A session belongs to an admitted node which names it.
+    /// A session and its node's roster entry do not refer to each other.
     #[error("{session} and node {node} do not name each other")]
     SessionNode {
-        /// The session.
+        /// The id of the worker's session.
         session: SessionId,
-        /// The node.
+        /// The node's id.
         node: NodeId,
     },
-    /// The champion and the former ones are registered, and the champion alone is promoted.
+    /// A current or former champion is missing from the registry or in the wrong state.
     #[error("champion {model} of {configuration} is not registered, or not in the right state")]
     Champion {
-        /// Of which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The model.
+        /// The hash of the model's weights.
         model: BlobHash,
     },
-    /// Nothing but the champion is promoted.
+    /// A model other than the champion is in the promoted state.
     #[error("{model} of {configuration} is promoted and not champion")]
     SecondChampion {
-        /// Of which configuration.
+        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The model.
+        /// The hash of the model's weights.
         model: BlobHash,
     },
-    /// Counts balance: every segment ever accepted is listed or retired, and the totals cover the listed ones.
+    /// The ledger's totals do not match its listed and retired segments.
     #[error("the totals of {0} do not cover its segments")]
     LedgerTotals(ConfigurationName),
-    /// Hash indexes match what they index.
+    /// The hash index of a ledger or registry does not match its table.
     #[error("an index of {0} does not follow from its table")]
     ConfigurationIndex(ConfigurationName),
     /// The names of matches and their index differ.
     #[error("the index of match names does not follow from its list")]
     MatchIndex,
-    /// A lock is held that should be free, or from a time that has not come.
+    /// A lock is held after its expiry or before its acquisition.
     #[error("lock `{0}` is held outside its time")]
     LockTime(String),
-    /// Tokens rise: a lock has one that was not given out yet, or that something else has.
+    /// A lock's token has not been issued yet or is not unique.
     #[error("lock `{name}` has token {token}, which is not its own")]
     LockToken {
-        /// Which lock.
+        /// The lock's name.
         name: String,
-        /// Its token.
+        /// The holder's fencing token.
         token: Token,
     },
-    /// The locks and the order in which they run out differ.
+    /// The expiry index does not match the locks.
     #[error("the index of locks does not follow from its table")]
     LockIndex,
-    /// Revisions rise one by one, and the history ends with the last.
+    /// The history of settings has a gap or does not end at the current revision.
     #[error("the history of settings has a gap or another end")]
     SettingHistory,
-    /// A setting is what its last change made it.
+    /// A setting differs from its last recorded change.
     #[error("setting `{0}` is not what its history says")]
     Setting(String),
-    /// A join token lets in as many nodes as it was made for.
+    /// A join token admitted more nodes than it has uses.
     #[error("join token {0} let in more nodes than it was made for")]
     TokenOverspent(JoinTokenId),
-    /// A node that is trusted no more has no session.
+    /// A revoked node has a session.
     #[error("node {0} was revoked and has a session")]
     RevokedSession(NodeId),
-    /// A checkpoint belongs to a job that is not over.
+    /// A checkpoint belongs to a finished or unknown job.
     #[error("a checkpoint of {0}, which is over or unknown")]
     Checkpoint(JobId),
-    /// A job that gives way is listed, and so is each that somebody holds.
+    /// The table of preemptible jobs does not match the queue.
     #[error("the table of jobs that give way does not follow from the jobs")]
     HoldIndex,
-    /// Who is asked to give way holds a job that does, under that token, and has time left.
+    /// A preemption request has expired or does not match the lease of a preemptible job.
     #[error("{0} is asked for and not held by one who could give it back")]
     Asked(JobId),
-    /// A place is kept for a job that waits, and only for a while.
+    /// A reservation has expired, or its job is not ready.
     #[error("a place is kept for {0}, which does not wait for one or has had its time")]
     KeptPlace(JobId),
-    /// The batches that the state keeps are the last ones of the chain, and what is open fills no batch.
+    /// A batch in the outbox does not fit the chain, or an archived job is still in the queue.
     #[error("the archive's chain does not end in {0}")]
     Archive(String),
-    /// Only nodes that the cluster knows report in a rotation.
+    /// An unknown node has reported progress in a rotation.
     #[error("node {0} is unknown and has reported in a rotation")]
     Adoption(NodeId),
-    /// Only a draining node has a time by which it is drained, and what is due is done.
+    /// A drain deadline has passed or belongs to a node that is not draining.
     #[error("node {0} has a time to be drained by, and is not draining or past it")]
     Drain(NodeId),
-    /// Attempts are kept of known jobs, some of each, and the nodes that made them are counted while they are in the roster.
+    /// A job's stored attempts are invalid, or attempts or options belong to an unknown job.
     #[error("attempts at {0} are kept that should not be, or too many")]
     Attempts(JobId),
-    /// The index of the attempts follows from them.
+    /// The index of attempts does not match its tables.
     #[error("the index of attempts does not follow from its tables")]
     AttemptIndex,
-    /// Only a job that is to run waits for another node, and not for ever.
+    /// A preference for another node has expired, or its job is neither ready nor delayed.
     #[error("{0} waits for another node, and does not wait or has had its time")]
     Preference(JobId),
-    /// Only nodes of the roster have a record.
+    /// A node outside the roster has a work record.
     #[error("node {0} is unknown and has a record of its work")]
     WorkRecord(NodeId),
-    /// Only unfinished jobs have a purpose.
+    /// A finished or unknown job has a purpose.
     #[error("{0} has a purpose, but is finished or unknown")]
     Purpose(JobId),
-    /// The dates are in order.
+    /// The date marks are not sorted.
     #[error("the dates of cluster time are not in order")]
     Dates,
-    /// What came with level 8 is empty before that: builds that know no such level would not have it.
+    /// A table of level 8 is in use below that level, where older builds would not have it.
     #[error("the cluster is at level {0} and has attempts, options or dates")]
     TooEarly(u32),
-    /// Every map has a cap.
+    /// A table exceeds its limit.
     #[error("{what}: {found} entries, at most {max} are allowed")]
     Bound {
-        /// Which map.
+        /// The name of the table.
         what: &'static str,
-        /// Entries.
+        /// The number of entries.
         found: usize,
-        /// The cap.
+        /// The maximum number of entries.
         max: usize,
     },
 }
 
 impl State {
-    /// Checks every rule.
+    /// Checks every invariant.
     ///
     /// # Errors
-    /// The rules that are broken.
+    /// Returns all violations.
     pub fn validate(&self) -> Result<(), Vec<Violation>> {
         let mut found = Vec::new();
         self.check_bounds(&mut found);
@@ -241,7 +240,7 @@ impl State {
 
     fn check_bounds(&self, found: &mut Vec<Violation>) {
         let bounds = &self.head.bounds;
-        // A full outbox holds the ring up, and new jobs with it, but not those that recur.
+        // The ring is unbounded while the outbox is full, because recurring jobs keep finishing.
         let ring_max = if self.archive.has_room() {
             bounds.jobs_finished_kept
         } else {
@@ -358,8 +357,8 @@ impl State {
             }
             let waits = self.waits(&record.spec, record.terms.after);
             let waiting = record.state == JobState::Waiting;
-            // One that was over and is tried again does not hold up those that were content with its end, and the ring may
-            // have forgotten the one that was done. So only of the default policy both directions can be told.
+            // Only the default policy can be checked in both directions. With other policies a dependency may have been
+            // requeued after it released the job, or the completed dependency may have been archived.
             let strict = record.terms.after == AfterPolicy::AllDone;
             if live && (waiting && !waits || strict && waits && !waiting) {
                 found.push(Violation::Dependency(job));

@@ -1,4 +1,4 @@
-//! What a job is: the specification a client submits and the record the cluster keeps of it.
+//! Jobs: the specification that a client submits and the record that the cluster keeps.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,7 +24,7 @@ pub enum JobKind {
 }
 
 impl JobKind {
-    /// All of them.
+    /// All job kinds.
     pub const ALL: [Self; 3] = [Self::Selfplay, Self::Train, Self::Evaluate];
 }
 
@@ -57,26 +57,26 @@ pub struct ParseKindError(String);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeviceNeed {
-    /// Whatever the worker has.
+    /// Any device, including the CPU.
     Any,
     /// A CUDA device.
     Cuda,
 }
 
-/// What a worker must have free to be granted the job. Reserved in the state at claim. The CUDA device of a session is
-/// given to one job at a time.
+/// The resources that a claim reserves for the job. A CUDA device is used exclusively unless the job's terms declare
+/// its GPU memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Needs {
-    /// Slots (a slot is one core, or one device) the job occupies while it runs; at least 1.
+    /// The number of slots (a slot is one core, or one device) the job occupies while it runs; at least 1.
     pub slots: u16,
     /// The device it needs.
     pub device: DeviceNeed,
 }
 
-/// How often and how fast a job that reports failure is tried again. Losing the worker is not a failure.
+/// The number and backoff of retries after a failure. Losing the worker is not a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryPolicy {
-    /// Attempts in all; at least 1.
+    /// The total number of attempts, at least 1.
     pub attempts_max: u32,
     /// Wait before the second attempt, doubled for each further one.
     pub backoff: Millis,
@@ -87,31 +87,31 @@ pub struct RetryPolicy {
 /// A job as a client submits it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// What is to be done.
+    /// The kind of work.
     pub kind: JobKind,
-    /// For which configuration.
+    /// The configuration's name, such as `hex8_2p`.
     pub configuration: ConfigurationName,
     /// Parameters of the job as JSON, understood by the kind's runner and opaque here.
     pub payload: String,
     /// 0 to 255; higher is granted first. A job overtakes a later one of the next higher priority by waiting
     /// [`AGE_PER_PRIORITY`](crate::bounds::AGE_PER_PRIORITY), so nothing waits for ever.
     pub priority: u8,
-    /// A second submission with the same key, while the first job is not finished, gives that job instead of a new one.
+    /// A deduplication key. While this job is unfinished, a submission with the same key returns this job.
     pub unique_key: Option<String>,
-    /// Jobs that must be done before this one is ready. If one of them dies or is cancelled, so is this one, unless its
-    /// terms say otherwise.
+    /// The job's dependencies. By default all must be done first, and if one dies or is cancelled, this job ends the
+    /// same way.
     pub after: Vec<JobId>,
     /// Cluster time before which it is not granted; zero for at once.
     pub not_before: Millis,
-    /// What it needs to run.
+    /// The resources that the job needs.
     pub needs: Needs,
-    /// When to give up.
+    /// The policy for retries after a failure.
     pub retry: RetryPolicy,
 }
 
 impl JobSpec {
-    /// A job without particular wishes: priority 100, one slot on any device, ready at once, three attempts a second and
-    /// more apart.
+    /// Creates a job with defaults: priority 100, one slot on any device, no delay, and three attempts with a backoff
+    /// that starts at one second.
     pub fn plain(
         kind: JobKind,
         configuration: ConfigurationName,
@@ -138,27 +138,27 @@ impl JobSpec {
     }
 }
 
-/// One grant of a job to a session. Everything the worker says about the job carries the token.
+/// A grant of a job to a session. Every command of the worker about the job carries the token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The job.
+    /// The job's id.
     pub job: JobId,
     /// The fencing token of this grant.
     pub token: Token,
-    /// Which attempt this is, from 1. Losses do not count.
+    /// The number of this attempt, from 1. Losses do not count.
     pub attempt: u32,
-    /// How many workers were lost with this job before.
+    /// The number of earlier losses of this job.
     pub losses: u32,
-    /// What is to be done.
+    /// The job's specification.
     pub spec: JobSpec,
 }
 
-/// Who holds a job now.
+/// A worker's exclusive right to run a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// The holder's session.
     pub session: SessionId,
-    /// The holder.
+    /// The node that runs the job.
     pub node: NodeId,
     /// The fencing token.
     pub token: Token,
@@ -166,7 +166,7 @@ pub struct Lease {
     pub since: Millis,
 }
 
-/// Where a job stands.
+/// The state of a job.
 ///
 /// ```text
 /// waiting(after) -> delayed -> ready -> leased(token) -> done
@@ -181,25 +181,25 @@ pub enum JobState {
     Waiting,
     /// Not to be granted before this cluster time.
     Delayed {
-        /// The cluster time.
+        /// The cluster time at which the job becomes ready.
         until: Millis,
     },
     /// May be granted.
     Ready,
-    /// Granted.
+    /// A worker holds the job.
     Leased(Lease),
-    /// Cancelled while it was granted; the holder has been told to stop.
+    /// The job was cancelled while it was leased, and its worker has not stopped yet.
     Cancelling(Lease),
     /// Done; its outputs are visible.
     Done,
-    /// Cancelled.
+    /// The job was cancelled and is not running.
     Cancelled,
-    /// Failed for good, or quarantined after too many losses; the error says which.
+    /// The job failed permanently or was quarantined after too many losses. Its note gives the cause.
     Dead,
 }
 
 impl JobState {
-    /// The state without its particulars.
+    /// Returns the state without its data.
     pub fn phase(&self) -> JobPhase {
         match self {
             Self::Waiting => JobPhase::Waiting,
@@ -213,7 +213,7 @@ impl JobState {
         }
     }
 
-    /// The lease, while somebody holds the job.
+    /// Returns the lease, if a worker holds the job.
     pub fn lease(&self) -> Option<&Lease> {
         match self {
             Self::Leased(lease) | Self::Cancelling(lease) => Some(lease),
@@ -227,7 +227,7 @@ impl JobState {
     }
 }
 
-/// A [`JobState`] without its particulars, for filters and counts.
+/// A [`JobState`] without its data, for filters and counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobPhase {
@@ -237,20 +237,20 @@ pub enum JobPhase {
     Delayed,
     /// May be granted.
     Ready,
-    /// Granted.
+    /// A worker holds the job.
     Leased,
     /// Cancelled, and the holder has not stopped yet.
     Cancelling,
-    /// Done.
+    /// The job completed successfully.
     Done,
-    /// Cancelled.
+    /// The job was cancelled and is not running.
     Cancelled,
-    /// Given up.
+    /// The job failed permanently or was quarantined.
     Dead,
 }
 
 impl JobPhase {
-    /// All of them, in the order of a job's life.
+    /// All phases, in lifecycle order.
     pub const ALL: [Self; 8] = [
         Self::Waiting,
         Self::Delayed,
@@ -262,7 +262,7 @@ impl JobPhase {
         Self::Dead,
     ];
 
-    /// Whether the job is over.
+    /// Returns true if the job has ended.
     pub fn is_final(self) -> bool {
         match self {
             Self::Done | Self::Cancelled | Self::Dead => true,
@@ -270,7 +270,7 @@ impl JobPhase {
         }
     }
 
-    /// As it is written in JSON and on the command line.
+    /// Returns the name that is used in JSON and on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -308,7 +308,7 @@ impl FromStr for JobPhase {
 )]
 pub struct ParsePhaseError(String);
 
-/// Something a job made. It becomes visible with the `Complete` that carries it, and only then.
+/// A result of a job. It becomes visible only when the job's `Complete` is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Output {
@@ -323,15 +323,15 @@ pub enum Output {
 /// A replay segment in the blob store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentRecord {
-    /// Name of the bytes.
+    /// The hash of the segment file.
     pub hash: BlobHash,
     /// Length of the bytes.
     pub bytes: u64,
-    /// Games in it.
+    /// The number of games.
     pub games: u32,
-    /// Training rows (decisions with a search target) in it.
+    /// The number of training rows (decisions with a search target) in it.
     pub rows: u32,
-    /// The model that played, none for the untrained start.
+    /// The model that played, or `None` for the untrained network.
     pub model: Option<BlobHash>,
     /// A node that has the bytes.
     pub holder: NodeId,
@@ -340,17 +340,17 @@ pub struct SegmentRecord {
 /// A network in the blob store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelRecord {
-    /// Name of the weights file. This is the model's id.
+    /// The hash of the weights file, which is the model's id.
     pub hash: BlobHash,
     /// Length of the weights file.
     pub bytes: u64,
-    /// Name of the manifest (JSON: shape, codec, encoder, parent, data range, steps, seed, metrics).
+    /// The hash of the manifest (JSON: shape, codec, encoder, parent, data range, steps, seed, metrics).
     pub manifest: BlobHash,
-    /// The model it was trained from, none for a fresh start.
+    /// The model it was trained from, `None` for a fresh start.
     pub parent: Option<BlobHash>,
     /// Network shape, such as `tiny`.
     pub shape: String,
-    /// Training rows available when it was trained.
+    /// The number of training rows available when it was trained.
     pub rows: u64,
     /// Optimiser steps since the fresh start.
     pub steps: u64,
@@ -358,7 +358,7 @@ pub struct ModelRecord {
     pub holder: NodeId,
 }
 
-/// Who plays: a network at a search budget, or a fixed player.
+/// A participant in a match: a network with a search budget, or a baseline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Player {
@@ -373,25 +373,24 @@ pub enum Player {
     },
     /// A network from the registry, searched with a budget.
     Model {
-        /// Which.
+        /// The hash of the model's weights.
         model: BlobHash,
         /// Simulations per decision; 0 plays the bare policy.
         simulations: u32,
     },
-    /// A network whose decisions are made by another engine, or by several in turn. From level 4 on.
+    /// A network that plays with an engine other than Gumbel search, or with a mix of engines.
     Engine {
-        /// Which engines.
+        /// The engines and their weights.
         engines: EngineMix,
         /// A network from the registry, or the freshly initialised one.
         model: Option<BlobHash>,
-        /// Simulations per decision of those that search.
+        /// Simulations per decision, for engines that search.
         simulations: u32,
     },
 }
 
 impl Player {
-    /// The player that a network, the freshly initialised one if none is given, is with these engines. What a plainer
-    /// player does too is that player.
+    /// Creates the simplest variant that describes this player. A `model` of `None` is the untrained network.
     pub fn new(model: Option<BlobHash>, engines: EngineMix, simulations: u32) -> Self {
         let simulations = match engines.sole() {
             Some(Engine::Random) => return Self::Random,
@@ -412,7 +411,7 @@ impl Player {
         }
     }
 
-    /// Simulations per decision; 0 for players that do not search.
+    /// Returns the simulations per decision; 0 for players that do not search.
     pub fn simulations(&self) -> u32 {
         match self {
             Self::Random | Self::Heuristic => 0,
@@ -422,7 +421,7 @@ impl Player {
         }
     }
 
-    /// The model that plays, if it is one.
+    /// Returns the player's model, if it uses one from the registry.
     pub fn model(&self) -> Option<BlobHash> {
         match self {
             Self::Model { model, .. } => Some(*model),
@@ -458,27 +457,27 @@ pub struct MatchRecord {
     pub candidate: Player,
     /// The player it is judged against.
     pub opponent: Player,
-    /// Games the candidate won. There are no draws.
+    /// The number of games the candidate won. There are no draws.
     pub wins: u32,
-    /// Games the opponent won.
+    /// The number of games the opponent won.
     pub losses: u32,
 }
 
-/// A job as the cluster knows it.
+/// The cluster's record of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRecord<N = String> {
-    /// Its id.
+    /// The job's id.
     pub id: JobId,
-    /// The token of its last grant, none when it was never granted. Kept after the end, so that a repeated
+    /// The token of its last grant, `None` when it was never granted. Kept after the end, so that a repeated
     /// `Complete` is recognised.
     pub last_token: Option<Token>,
-    /// As submitted.
+    /// The specification as it was submitted.
     pub spec: JobSpec,
-    /// Where it stands.
+    /// The job's current state.
     pub state: JobState,
-    /// Attempts that ended in `Fail`.
+    /// The number of attempts that ended in `Fail`.
     pub failures: u32,
-    /// Workers lost with it.
+    /// The number of times that the job lost its worker.
     pub losses: u32,
     /// Progress of the current grant: done and total, in the kind's unit (games, steps).
     pub progress: (u64, u64),
@@ -488,7 +487,7 @@ pub struct JobRecord<N = String> {
     pub changed: Millis,
     /// The last error or reason, cut to `NOTE_BYTES_MAX`.
     pub note: N,
-    /// What it made, once done.
+    /// The job's results, once it is done.
     pub outputs: Vec<Output>,
     /// The terms it was submitted on.
     #[serde(default)]

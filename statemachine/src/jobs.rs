@@ -1,4 +1,4 @@
-//! Jobs from submission to their end, except while somebody holds them.
+//! Submits, cancels and requeues jobs.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::tenants::check_terms;
 use crate::terms::{AfterPolicy, Terms};
 
 impl State {
-    /// Enters all of `specs` or none.
+    /// Submits all of `specs` or none.
     pub(crate) fn submit(
         &mut self,
         turn: &mut Turn,
@@ -54,7 +54,7 @@ impl State {
         job
     }
 
-    /// The state of a job that nobody has tried yet.
+    /// Returns the initial state of a job.
     pub(crate) fn first_state(&self, spec: &JobSpec, policy: AfterPolicy, now: Millis) -> JobState {
         if self.waits(spec, policy) {
             JobState::Waiting
@@ -67,7 +67,7 @@ impl State {
         }
     }
 
-    /// Whether a job has to wait for those it runs after.
+    /// Returns true if a job must wait for its dependencies.
     pub(crate) fn waits(&self, spec: &JobSpec, policy: AfterPolicy) -> bool {
         let live = spec.after.iter().any(|job| self.queue.is_live(*job));
         match policy {
@@ -81,7 +81,7 @@ impl State {
         record.is_some_and(|record| record.state == JobState::Done)
     }
 
-    /// Whether a new job can ever have what it waits for.
+    /// Checks that the dependencies of a new job exist and can still satisfy its policy.
     fn check_after(&self, spec: &JobSpec, policy: AfterPolicy) -> Result<(), Cause> {
         let mut hopeless = 0;
         for job in &spec.after {
@@ -128,7 +128,7 @@ impl State {
         self.check_shares(&fresh)
     }
 
-    /// The configuration, entered now if it is new.
+    /// Returns the configuration, creating it if necessary.
     pub(crate) fn configuration_mut(
         &mut self,
         name: &ConfigurationName,
@@ -140,7 +140,7 @@ impl State {
         Ok(self.configurations.entry(name.clone()).or_default())
     }
 
-    /// Makes delayed jobs ready whose time has come.
+    /// Makes the jobs whose delay has ended ready.
     pub(crate) fn wake_delayed(&mut self, turn: &mut Turn) {
         for job in self.queue.due(turn.now) {
             self.make_ready(turn, job);
@@ -201,7 +201,7 @@ impl State {
         self.check_requeue(record)?;
         let mut spec = record.spec.clone();
         if record.last_token.is_some() {
-            // What it waited for it has had.
+            // The job has run before, so its dependencies were satisfied.
             spec.after.clear();
         }
         let state = self.first_state(&spec, record.terms.after, turn.now);
@@ -228,11 +228,11 @@ impl State {
         if let Some(other) = self.queue.by_key(spec, terms) {
             return Err(Cause::UniqueKeyTaken { job, other });
         }
-        // A job that was granted once had all it waits for, even if the ring has forgotten that.
+        // A job that was granted before had its dependencies satisfied, even if they have since been archived.
         if record.last_token.is_none() {
             let mut spec = spec.clone();
 
-            // Of those that are forgotten nobody knows what they came to, and none will run again.
+            // Ignore archived dependencies: their outcome is unknown here, and they cannot run again.
             spec.after
                 .retain(|parent| self.queue.get(*parent).is_some());
             self.check_after(&spec, terms.after)?;
@@ -245,7 +245,7 @@ impl State {
     }
 }
 
-/// Whether a table that would have `wanted` entries keeps to its bound.
+/// Checks that a table has room for `wanted` entries.
 pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), Cause> {
     if wanted <= max {
         return Ok(());
@@ -253,10 +253,10 @@ pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), C
     Err(Cause::Full { table, max })
 }
 
-/// Whether a name is 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces: it is typed on command lines.
+/// Checks that a name can be typed on a command line.
 ///
 /// # Errors
-/// [`Cause`], which says `what` it is the name of.
+/// Fails unless the name is 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
 pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
     Quantity::NameBytes(kind).check(name.len())?;
     if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -265,10 +265,10 @@ pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
     Ok(())
 }
 
-/// Whether a job keeps to its bounds, whatever else is in the state: whoever enters it can know that beforehand.
+/// Runs the checks on a job that do not depend on the state, so that a client can run them before submitting.
 ///
 /// # Errors
-/// [`Cause`], which says what is out of bounds.
+/// Fails if a field is invalid or out of range.
 pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     check_spec(spec)?;
     check_terms(spec, terms)
@@ -283,7 +283,7 @@ fn check_spec(spec: &JobSpec) -> Result<(), Cause> {
     Quantity::Attempts.check(spec.retry.attempts_max)
 }
 
-/// A note cut to its bound, between characters.
+/// Truncates a note to `NOTE_BYTES_MAX` at a character boundary.
 pub(crate) fn cut(note: &str) -> String {
     note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }

@@ -1,7 +1,6 @@
-//! Granting jobs, and what the holders say about them.
+//! Grants jobs and handles the reports of workers.
 //!
-//! Every verb of a worker names a job and a token. Unless the job's current lease has that very token the verb is
-//! fenced: the grant is over, whatever its holder believes.
+//! Every report carries a job id and a fencing token. It is refused unless the token matches the job's current lease.
 
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId, SessionId, Token};
@@ -20,11 +19,10 @@ use crate::reply::Reply;
 use crate::state::{State, Turn};
 
 impl State {
-    /// Grants up to `jobs_max` jobs, and never more than [`CLAIM_JOBS_MAX`]. A node that is draining or rests is granted
+    /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining or in a cooldown gets
     /// none.
     ///
-    /// Each need of ready jobs is compared with `kinds` for each grant, and entries are as long as a log takes. So the list is looked through
-    /// once.
+    /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
     pub(crate) fn claim(
         &mut self,
         turn: &mut Turn,
@@ -117,7 +115,7 @@ impl State {
         })
     }
 
-    /// The job that `session` is granted next, and whether that is a matter of turns.
+    /// Returns the next job for `session`, and true if it was chosen by fair share instead of by reservation.
     fn next_for(&self, session: &Session, kinds: &[JobKind]) -> Option<(JobId, bool)> {
         if let Some(job) = self.kept_for(session, kinds) {
             return Some((job, false));
@@ -135,7 +133,7 @@ impl State {
         }
     }
 
-    /// The job of one of `kinds` that `node` would be granted first if it claimed some now.
+    /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
     pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&StoredJob> {
         let entry = self.nodes.roster.get(&node);
         let session = entry.filter(|entry| !entry.draining)?.session?;
@@ -147,7 +145,7 @@ impl State {
         self.queue.get(job)
     }
 
-    /// The fence: whether the grant `token` of `job` still holds, and whether it is being cancelled.
+    /// Checks the fencing token against the job's lease, and returns the status of the lease.
     pub(crate) fn fence(&self, job: JobId, token: Token) -> Result<Held, Cause> {
         let state = self.queue.get(job).map(|record| &record.state);
         match state {
@@ -216,7 +214,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether this very completion was applied before. A worker that lost the first reply asks again.
+    /// Returns true if the same completion was already applied. A worker retries when it misses the reply.
     fn is_repeat(&self, job: JobId, token: Token, outputs: &[Output]) -> bool {
         self.queue.get(job).is_some_and(|record| {
             record.state == JobState::Done
@@ -284,7 +282,7 @@ impl State {
         })
     }
 
-    /// Loses a job on an operator's word, without the token that only its holder knows.
+    /// Ends a lease on an operator's order, which needs no fencing token.
     pub(crate) fn take_back(
         &mut self,
         turn: &mut Turn,
@@ -301,7 +299,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Ends the grant of a held job without blame: ready again, or quarantined after too many losses.
+    /// Ends a lease as a loss. The job becomes ready, or is quarantined after too many losses.
     pub(crate) fn lose(&mut self, turn: &mut Turn, job: JobId, reason: Loss) {
         let Some(record) = self.queue.get(job) else {
             return;
@@ -361,20 +359,20 @@ impl State {
     }
 }
 
-/// The kinds that `named` has, in their own order.
+/// Removes duplicates from a list of kinds.
 fn each_once(named: &[JobKind]) -> Vec<JobKind> {
     let all = JobKind::ALL.into_iter();
     all.filter(|kind| named.contains(kind)).collect()
 }
 
-/// How a grant that still holds is held.
+/// The status of a valid lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Held {
     Leased,
     Cancelling,
 }
 
-/// The wait after the `failures`-th failure: doubled each time, up to the policy's longest.
+/// Returns the wait after the `failures`-th failure: doubled each time, up to the policy's longest.
 fn backoff(policy: RetryPolicy, failures: u32) -> Millis {
     let doublings = failures.saturating_sub(1).min(63);
     let wait = policy.backoff.0.saturating_mul(1 << doublings);

@@ -1,4 +1,4 @@
-//! What a configuration's training data is: the accepted segments and their totals.
+//! The training data of a configuration: the accepted segments and their totals.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,11 @@ use crate::job::SegmentRecord;
 use crate::reply::Reply;
 use crate::state::{State, Turn};
 
-/// Every segment is counted once: a job completes once, and a hash that is listed is not accepted again. The newest
-/// segments are listed; retired ones live on in the totals.
+/// The newest segments, and totals that include retired segments. A listed hash is never counted twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
     totals: LedgerTotals,
-    /// By serial number; shared with what is frozen, like the jobs of the queue.
+    /// The segments by serial number. Shared with frozen copies.
     segments: BTreeMap<u64, Arc<SegmentEntry>>,
     #[serde(skip)]
     by_hash: BTreeMap<BlobHash, u64>,
@@ -27,28 +26,28 @@ pub(crate) struct Ledger {
 /// Everything ever accepted, retired segments included.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerTotals {
-    /// Segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Games in them.
+    /// The number of games.
     pub games: u64,
-    /// Training rows in them.
+    /// The number of training rows.
     pub rows: u64,
-    /// Bytes of them.
+    /// The total size in bytes.
     pub bytes: u64,
-    /// Segments among them that are no longer listed.
+    /// The number of segments that are no longer listed.
     pub retired: u64,
 }
 
-/// A segment that counts.
+/// An accepted segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentEntry {
     /// Counts the segments of a configuration from 1, in the order they were accepted.
     pub serial: u64,
-    /// As its job reported it.
+    /// The segment as its job reported it.
     pub record: SegmentRecord,
     /// The job that made it.
     pub job: JobId,
-    /// Nodes known to have the bytes, at most `HOLDERS_MAX`, the longest known first.
+    /// Nodes known to have the bytes, at most `HOLDERS_MAX`, oldest first.
     pub holders: Vec<NodeId>,
     /// Cluster time of acceptance.
     pub accepted: Millis,
@@ -59,12 +58,12 @@ impl Ledger {
         self.totals
     }
 
-    /// The listed segments, oldest first.
+    /// Returns the listed segments, oldest first.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = &SegmentEntry> {
         self.segments.values().map(Arc::as_ref)
     }
 
-    /// The segments as they are now, without the index. Copies no entry.
+    /// Returns a copy without the index. The entries are shared.
     pub fn frozen(&self) -> Self {
         Self {
             totals: self.totals,
@@ -143,13 +142,13 @@ impl Ledger {
         &self.by_hash
     }
 
-    /// Builds the index that is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.by_hash = self.derived_index();
     }
 }
 
-/// Notes that `node` holds a blob. With the list full, the holder known for longest makes room.
+/// Records that `node` holds a blob. A full list evicts its oldest holder.
 pub(crate) fn add_holder(holders: &mut Vec<NodeId>, node: NodeId) {
     if holders.contains(&node) {
         return;
@@ -161,7 +160,7 @@ pub(crate) fn add_holder(holders: &mut Vec<NodeId>, node: NodeId) {
 }
 
 impl State {
-    /// Lets a segment of a finished job count, unless its hash is listed already.
+    /// Adds a completed job's segment to the ledger, unless its hash is already listed.
     pub(crate) fn accept(
         &mut self,
         turn: &mut Turn,

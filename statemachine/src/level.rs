@@ -90,7 +90,7 @@ impl Default for Level {
 }
 
 impl State {
-    /// The level the cluster is at.
+    /// Returns the level the cluster is at.
     pub fn level(&self) -> u32 {
         self.level.0
     }
@@ -114,16 +114,16 @@ impl State {
         self.level.0 > BASE_LEVEL
     }
 
-    /// Whether entries have dates, which older builds cannot read.
+    /// Returns true if entries have dates, which older builds cannot read.
     pub fn has_dates(&self) -> bool {
         self.has_level_8()
     }
 
-    /// Whether this build may apply a batch. Levels rise one by one, so only the one after the highest that it knows can
-    /// be in force without its knowing; any other is refused by every build alike.
+    /// Checks that this build can apply a batch. Levels rise in steps of one, so only an upgrade to `LEVEL + 1` could
+    /// succeed on a newer build. All builds refuse larger steps.
     ///
     /// # Errors
-    /// [`BatchError::Level`]; the node must stop before this entry.
+    /// Returns [`BatchError::Level`] for such an upgrade. The node must stop before this entry.
     pub fn check(&self, batch: &Batch) -> Result<(), BatchError> {
         let raises =
             |body: &Body| matches!(body, Body::UpgradeTo { level, .. } if *level == LEVEL + 1);
@@ -134,11 +134,11 @@ impl State {
         Ok(())
     }
 
-    /// Whether the level may be raised to `level`, which those in `advertised` have said to know. A leader has to ask before it writes
-    /// the entry: builds that do not know the level stop there, also if it is refused.
+    /// Checks that the cluster may be upgraded to `level`. A leader must check before it writes the entry, because
+    /// builds that lack the level stop at it even if it is refused.
     ///
     /// # Errors
-    /// [`Cause`]: a voter has not said so, or a level is left out.
+    /// Fails if a level is skipped, there is no voter, or a voter is missing from `advertised`.
     pub fn check_upgrade(&self, level: u32, advertised: &[NodeId]) -> Result<(), Cause> {
         let current = self.level.0;
         if level <= current {
@@ -162,7 +162,7 @@ impl State {
     }
 
     /// # Panics
-    /// When the level is beyond this build's: [`State::check`] comes before.
+    /// If this build does not support the level. [`State::check`] detects that beforehand.
     pub(crate) fn upgrade(
         &mut self,
         turn: &mut Turn,

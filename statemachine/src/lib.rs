@@ -1,13 +1,15 @@
-//! The replicated state of a riftmesh cluster: `apply(index, batch) -> (replies, effects)`, and nothing else.
+//! The replicated state machine of a riftmesh cluster: `apply(index, batch) -> (replies, effects)`.
 //!
-//! No clock, no randomness, no I/O, no hash-ordered iteration, no floating point: the same entries give the same
-//! state on every voter, for ever. Time is a number carried by the entry.
+//! It uses no clock, randomness, I/O, hash-ordered iteration or floating point, so the same entries give the same state
+//! on every voter. Each entry carries its own time.
 //!
-//! Vocabulary: a *command* is asked, a *reply* answers it, an *effect* is a fact for watchers. A *grant* gives a
-//! *job* to a *session* under a fencing *token*; the *lease* is the grant as the state remembers it. A *loss* is the
-//! infrastructure's fault, a *failure* the job's. The *ledger* counts training data, the *registry* holds models. A
-//! *lock* is held under a token too, and a *setting* may ask for one. A *join token* is something else: it lets a
-//! machine into the cluster.
+//! - A *command* gets one *reply* and may cause *effects*, which are events for observers.
+//! - A *grant* leases a *job* to a worker's *session* under a fencing *token*. The worker is then its *holder*.
+//! - A *loss* is caused by the infrastructure, a *failure* by the job.
+//! - A job is *live* until it is done, dead or cancelled. It then stays in a bounded *ring* until it is archived.
+//! - The *ledger* lists training data, and the *registry* lists models.
+//! - A *lock* also has a fencing token, which can guard writes to *settings*.
+//! - A *join token* is unrelated to fencing: it admits a worker to the cluster.
 
 mod apply;
 pub mod archive;

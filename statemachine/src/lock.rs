@@ -1,8 +1,8 @@
-//! Locks: what can be asked of them and what the cluster keeps of them.
+//! Distributed locks with fencing tokens.
 //!
-//! A lock without a checked token is not a lock: its holder may have been paused for a minute without noticing. So
-//! every lock has the fencing token of the entry that gave it, tokens only rise, and whatever the lock protects has to
-//! refuse an older token than it has seen. Settings do that here ([`LockGuard`]); anything outside does it by itself.
+//! A holder can be paused past the expiry of its lock without noticing. So every acquisition gets a higher token, and
+//! the protected resource must refuse tokens below the highest that it has seen. Settings check tokens through
+//! [`LockGuard`]; external resources must check them themselves.
 
 use std::fmt::{Display, Formatter, Result};
 
@@ -11,44 +11,44 @@ use serde::{Deserialize, Serialize};
 
 use crate::display::place;
 
-/// What can be asked of a lock.
+/// An operation on a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LockVerb {
-    /// Takes a free lock and gives it a new token. Refused while anybody holds it, the same owner included: a process
-    /// that was started again must not share the lock with the one it replaces.
+    /// Acquires a free lock with a new token. Refused while the lock is held, even by the same owner, because a
+    /// restarted process must not share the lock with its predecessor.
     Acquire {
-        /// Which lock; 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
+        /// The lock's name: 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
         name: String,
-        /// Who takes it, for people; the same bound.
+        /// The holder's name, for display. It has the same limits as `name`.
         owner: String,
-        /// For how long in cluster time, `LOCK_TTL_MIN` to `LOCK_TTL_MAX`.
+        /// The time to live in cluster time, from `LOCK_TTL_MIN` to `LOCK_TTL_MAX`.
         ttl: Millis,
     },
-    /// Holds it for longer. Never shortens the time that was promised before.
+    /// Extends the lock. The expiry never moves earlier.
     Renew {
-        /// Which lock.
+        /// The lock's name.
         name: String,
         /// The token it was acquired under.
         token: Token,
-        /// For how long from now.
+        /// The new time to live, counted from now.
         ttl: Millis,
     },
-    /// Gives it back before its time.
+    /// Releases the lock before it expires.
     Release {
-        /// Which lock.
+        /// The lock's name.
         name: String,
         /// The token it was acquired under.
         token: Token,
     },
 }
 
-/// A lock that somebody holds.
+/// A lock that is currently held.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRecord {
-    /// Its name.
+    /// The lock's name.
     pub name: String,
-    /// Who holds it.
+    /// The holder's name.
     pub owner: String,
     /// The fencing token. Higher than that of every earlier holder.
     pub token: Token,
@@ -61,7 +61,7 @@ pub struct LockRecord {
 /// A condition on a command: it is refused unless the lock is held under this very token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockGuard {
-    /// Which lock.
+    /// The lock's name.
     pub name: String,
     /// The token the sender holds it under.
     pub token: Token,

@@ -30,7 +30,7 @@ impl Locks {
         self.held.get(name)
     }
 
-    /// The earliest time at which a lock runs out.
+    /// Returns the earliest time at which a lock runs out.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.expiring.first().map(|(until, _)| *until)
     }
@@ -61,7 +61,7 @@ impl Locks {
         &self.expiring
     }
 
-    /// Builds the index that is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.expiring = self.derived_index();
     }
@@ -141,7 +141,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The fence of locks: anything but the token of the present holder is refused.
+    /// Checks that `token` is the fencing token of the lock's current holder.
     fn check_held(&self, name: &str, token: Token) -> Result<(), Cause> {
         match self.locks.get(name) {
             Some(record) if record.token == token => Ok(()),
@@ -155,7 +155,7 @@ impl State {
         guard.map_or(Ok(()), |guard| self.check_held(&guard.name, guard.token))
     }
 
-    /// Frees the locks whose time is over, before the first command of an entry.
+    /// Frees the expired locks. Runs before the first command of an entry.
     pub(crate) fn expire_locks(&mut self, turn: &mut Turn) {
         while let Some(record) = self.locks.take_expired(turn.now) {
             turn.tell(Effect::LockExpired {

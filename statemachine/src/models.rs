@@ -7,42 +7,42 @@ use crate::job::ModelRecord;
 use crate::level7;
 use crate::note::{ModelReason, Note};
 
-/// Why a candidate was rejected. The text beside it is for people; nothing depends on its words.
+/// The category of a candidate's rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RejectReason {
-    /// The promotion rule, after its games against the champion.
+    /// The candidate failed the promotion test against the champion.
     Outplayed,
-    /// A later one was promoted first, so that its own games were against a champion that is gone.
+    /// A newer candidate was promoted first, which made this candidate's games obsolete.
     Overtaken,
-    /// It was not judged, since later networks stand for it.
+    /// The candidate was skipped in favour of a newer model.
     PassedOver,
-    /// Nobody has its weights any more.
+    /// No node has the candidate's weights.
     WeightsLost,
-    /// It beats the champion and does worse than that against others.
+    /// The candidate beats the champion, but does worse against a baseline.
     Regressed,
-    /// Somebody ordered it.
+    /// An operator rejected the candidate.
     Ordered,
 }
 
-/// Where a model stands.
+/// The status of a model in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ModelState<N = String> {
     /// Waiting for evidence.
     Candidate,
-    /// The champion.
+    /// The model is the current champion.
     Promoted,
-    /// Refused by the promotion rule.
+    /// The candidate was rejected.
     Rejected {
-        /// The rule's words.
+        /// The reason for the rejection.
         reason: N,
     },
-    /// Was champion until a better one came.
+    /// The model was champion until another model was promoted.
     Superseded,
-    /// Was champion until an operator or a regression took it back.
+    /// The model was champion until an operator or the scheduler rolled it back.
     RolledBack {
-        /// Why.
+        /// The reason for the rollback.
         reason: N,
     },
 }
@@ -50,17 +50,17 @@ pub enum ModelState<N = String> {
 /// A model in the registry. Its rating is not part of the state: see [`Rating`](crate::query::Rating).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelEntry<N = String> {
-    /// As registered.
+    /// The model as it was registered.
     pub record: ModelRecord,
-    /// Rises by one with every model of a configuration; for people.
+    /// The model's sequence number within its configuration, from 1.
     pub number: u32,
-    /// Where it stands.
+    /// The model's current status.
     pub state: ModelState<N>,
     /// Games won and lost against the champion it challenges, the evidence of the promotion rule.
     pub evidence: Evidence,
-    /// The last words of the promotion rule about it, empty before it was judged.
+    /// The explanation of the latest verdict. Empty before the first verdict.
     pub verdict: N,
-    /// Nodes known to have the weights, at most `HOLDERS_MAX`, the longest known first.
+    /// Nodes known to have the weights, at most `HOLDERS_MAX`, oldest first.
     pub holders: Vec<NodeId>,
     /// Cluster time of registration.
     pub registered: Millis,
@@ -112,34 +112,34 @@ impl StoredModel {
 /// Games of a candidate against one opponent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    /// The opponent: the champion when the first of these games was reported, none for the untrained start.
+    /// The champion against which the games were played, or `None` for the untrained network.
     pub opponent: Option<BlobHash>,
-    /// Simulations per decision on both sides; zero before the first game. Games at a smaller budget do not count,
-    /// games at a larger one start the evidence anew, or up to level 5 do so at any time.
+    /// Simulations per decision on both sides, or zero before the first game. The first counted match sets the budget,
+    /// and games at other budgets do not count.
     pub simulations: u32,
-    /// Won.
+    /// The number of games that the candidate won.
     pub wins: u32,
-    /// Lost.
+    /// The number of games that the candidate lost.
     pub losses: u32,
 }
 
-/// What the promotion rule says.
+/// The result of the promotion test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// The champion pointer moved to the candidate.
     Promoted {
-        /// Such as `+133 Elo after 92 games (63-29), SPRT 2.95 of 2.94`.
+        /// An explanation, such as `+133 Elo after 92 games (63-29), SPRT 2.95 of 2.94`.
         reason: String,
     },
     /// The candidate was rejected.
     Rejected {
-        /// Such as `-98 Elo after 97 games (35-62), SPRT -3.21 of 2.94`.
+        /// An explanation, such as `-98 Elo after 97 games (35-62), SPRT -3.21 of 2.94`.
         reason: String,
     },
     /// More games are needed.
     Undecided {
-        /// Where the test stands.
+        /// The score and the test statistic so far.
         reason: String,
     },
 }

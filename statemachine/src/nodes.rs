@@ -16,16 +16,16 @@ use crate::state::{State, Turn};
 use crate::tenants::check_labels;
 use crate::terms::{Offer, Terms};
 
-/// Who is in the cluster and who offers work to be done.
+/// The admitted nodes and their open sessions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Nodes {
     pub roster: BTreeMap<NodeId, NodeEntry>,
     pub sessions: BTreeMap<SessionId, Session>,
-    /// Sessions opened so far.
+    /// The number of sessions opened so far.
     pub opened: u64,
 }
 
-/// A session and what it holds. The latter follows from the leases and is not part of the image.
+/// A session and its reservations. The reservations are derived from the leases and not stored in snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub record: SessionRecord,
@@ -33,13 +33,13 @@ pub(crate) struct Session {
     pub held: BTreeSet<JobId>,
     #[serde(skip)]
     pub slots_used: u16,
-    /// Whether a job has the device, or a part of it.
+    /// True if a job has the device, or a part of it.
     #[serde(skip)]
     pub cuda_used: bool,
     /// Memory of the device that is reserved, in MiB.
     #[serde(skip)]
     pub gpu_memory_used: u32,
-    /// Jobs that share the device.
+    /// The number of jobs that share the device.
     #[serde(skip)]
     pub sharers: u32,
 }
@@ -60,8 +60,8 @@ impl Session {
         self.record.slots - self.slots_used
     }
 
-    /// Takes what `job` needs. The caller has checked that it is free; of a damaged image nobody has, so this
-    /// saturates and leaves it to the invariants to object.
+    /// Reserves the resources of `job`, which the caller has found free. The sums saturate, so that a damaged snapshot
+    /// fails validation instead of overflowing.
     pub fn reserve(&mut self, job: JobId, needs: Needs, terms: &Terms) {
         self.held.insert(job);
         self.slots_used = self.slots_used.saturating_add(needs.slots);
@@ -82,12 +82,12 @@ impl Session {
         }
     }
 
-    /// Whether a CUDA job that asks for this much memory, zero for the whole device, can have it now.
+    /// Returns true if the CUDA device has this much memory free. Zero asks for the whole device.
     pub fn device_free(&self, gpu_memory_mib: u32) -> bool {
         if gpu_memory_mib == 0 {
             return !self.cuda_used;
         }
-        // A device that is used and has no sharers is one job's alone.
+        // A device that is used and has no sharers is in exclusive use.
         let alone = self.cuda_used && self.sharers == 0;
         let free = self
             .record
@@ -156,7 +156,7 @@ impl State {
             entry.draining = drain;
             turn.tell(Effect::NodeDraining { node, drain });
         }
-        // Whoever is drained anew may take its time, unless this says otherwise too.
+        // A new drain replaces any earlier deadline.
         self.drains.clear(node);
         Ok(Reply::Done)
     }

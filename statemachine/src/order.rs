@@ -1,4 +1,4 @@
-//! What people order about jobs, and where they ordered it.
+//! Operators' orders about jobs, and the nodes at which they were given.
 
 use std::fmt::{Display, Formatter, Result as Written};
 
@@ -15,17 +15,17 @@ use crate::state::{State, Turn};
 use crate::submission::{NewJob, Submission};
 use crate::terms::{JobRequest, Terms};
 
-/// What was done with jobs because somebody ordered it.
+/// An action on jobs that an operator ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ordered {
-    /// They were entered, or were there under their unique keys.
+    /// The jobs were submitted.
     Submitted,
-    /// They were cancelled.
+    /// The jobs were cancelled.
     Cancelled,
-    /// They are tried again.
+    /// The jobs were requeued.
     Requeued,
-    /// They were taken from their holders.
+    /// The jobs were taken from their workers.
     TakenBack,
 }
 

@@ -1,44 +1,43 @@
-//! Which command of which client this is, and since when it may have been on its way.
+//! Client ids and sequence numbers, for deduplicating commands.
 //!
-//! The state keeps the last reply of a bounded number of clients. Of one that it does not know it has to tell whether it
-//! never heard of it or has forgotten it. So a client's numbers say which entries cannot hold the command: what its client
-//! had heard of before it sent the command for the first time.
+//! The state keeps the last reply for a bounded number of clients, so it must distinguish a new client from an evicted
+//! client. A sequence number therefore includes the earliest log index that can contain the command: the index after
+//! the last entry that the client saw before it first sent the command.
 
 use riftmesh_base::LogIndex;
 use serde::{Deserialize, Serialize};
 
-/// The low bits of a number count the commands since the client last heard of an entry: more than it can leave unanswered
-/// within months. The others are the index, enough for a thousand entries a second over thirty years.
+/// The low bits of a sequence number count the commands since the client last saw a new entry. The other 40 bits hold
+/// the log index, which lasts for thirty years at a thousand entries per second.
 const COUNT_BITS: u32 = 24;
-/// The last index that a number can say.
+/// The highest log index that fits into a sequence number.
 const INDEX_MAX: u64 = (1 << (u64::BITS - COUNT_BITS)) - 1;
 
-/// Names one command of one client, for ever.
+/// The unique id of a client's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Origin {
     /// A random number the client chose when it started.
     pub client: u64,
-    /// Rises from command to command; [`Sequence`] makes them. A client has at most one command outstanding per `client`
-    /// number, and repeats it under the same `seq` until it has the reply. Trying again after a refusal is a new command.
+    /// An increasing number from a [`Sequence`]. A client has at most one command outstanding per `client` id, and
+    /// retries it with the same `seq` until it gets a reply. Trying again after a refusal is a new command.
     ///
-    /// A client may also just count from 1. Then a command that it repeats after thousands of others have sent theirs may
-    /// be carried out twice.
+    /// A client may also count from 1, but then a retry after its eviction from the client table is applied again.
     pub seq: u64,
 }
 
 impl Origin {
-    /// The first entry that may hold the command; none if its client only counts.
+    /// Returns the first entry that can contain the command, or `None` if the client just counts from 1.
     pub fn earliest(self) -> Option<LogIndex> {
         let index = self.seq >> COUNT_BITS;
         (index > 0).then_some(LogIndex(index))
     }
 
-    /// How many commands the client had sent since it heard of an entry, or ever.
+    /// Returns the counter in the low bits of the sequence number.
     pub(crate) fn count(self) -> u64 {
         self.seq & ((1 << COUNT_BITS) - 1)
     }
 
-    /// The `count`-th command of a client that no entry before `earliest` can hold.
+    /// Creates an origin from the earliest possible log index and a counter.
     pub(crate) fn since(client: u64, earliest: LogIndex, count: u64) -> Self {
         let seq = (earliest.0.min(INDEX_MAX) << COUNT_BITS) + count;
         Self { client, seq }
@@ -54,7 +53,7 @@ pub struct Sequence {
 }
 
 impl Sequence {
-    /// For a client whose number is random and new, and that has heard of the entry at `heard`; zero if of none.
+    /// Creates a sequence for a new, random client id. `heard` is the last log index that the client has seen, or zero.
     pub fn new(client: u64, heard: LogIndex) -> Self {
         Self {
             client,
@@ -63,13 +62,12 @@ impl Sequence {
         }
     }
 
-    /// The client has heard of the entry at `index`, in an answer or anywhere: what it sends for the first time from now on
-    /// comes later.
+    /// Records that the entry at `index` exists, so that new commands can only be in later entries.
     pub fn hear(&mut self, index: LogIndex) {
         self.heard = self.heard.max(index);
     }
 
-    /// The name of the next command.
+    /// Returns the origin of the next command.
     pub fn advance(&mut self) -> Origin {
         let earliest = LogIndex(self.heard.0.saturating_add(1));
         let fresh = Origin::since(self.client, earliest, 0);
@@ -85,7 +83,6 @@ impl Sequence {
 mod tests {
     use super::*;
 
-    /// Numbers rise, whatever the client hears, and each says what was heard before it.
     #[test]
     fn numbers_rise_and_say_since_when() {
         let mut sequence = Sequence::new(7, LogIndex(0));

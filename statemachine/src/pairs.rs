@@ -1,4 +1,4 @@
-//! Games between players: who beat whom how often.
+//! Match results, summed per pair of players.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,25 +11,24 @@ use crate::job::{MatchRecord, Player};
 use crate::reply::Reply;
 use crate::state::{State, Turn};
 
-/// Most games in one match record.
+/// The maximum number of games in one match record.
 pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
 
-/// All games of a configuration, added up per pair of players. Bounded: the pair that has not played for longest is
-/// forgotten first.
+/// The scores of a configuration. When the table is full, the pair that played least recently is evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pairs {
     /// The smaller player of a pair comes first.
     scores: BTreeMap<(Player, Player), PairScore>,
-    /// Matches counted so far.
+    /// The number of matches counted so far.
     matches: u64,
 }
 
 /// The games between the two players of a pair.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PairScore {
-    /// Won by the first.
+    /// The wins of the first player.
     pub first: u64,
-    /// Won by the second.
+    /// The wins of the second player.
     pub second: u64,
     /// Number of the last match between them.
     last: u64,
@@ -44,7 +43,7 @@ impl Pairs {
         self.scores.len()
     }
 
-    /// Matches counted so far.
+    /// Returns the matches counted so far.
     pub fn matches(&self) -> u64 {
         self.matches
     }
@@ -77,7 +76,7 @@ impl Pairs {
     }
 }
 
-/// Names of reported matches, so that a repeat is not counted. Bounded: the oldest names are forgotten first.
+/// The ids of the most recently reported matches, for deduplication.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MatchNames {
     order: VecDeque<BlobHash>,
@@ -104,7 +103,7 @@ impl MatchNames {
         self.order.len()
     }
 
-    /// The names without the index.
+    /// Returns a copy without the index.
     pub fn frozen(&self) -> Self {
         Self {
             order: self.order.clone(),
@@ -112,18 +111,18 @@ impl MatchNames {
         }
     }
 
-    /// Whether the index agrees with the list.
+    /// Returns true if the index agrees with the list.
     pub fn is_consistent(&self) -> bool {
         self.known.len() == self.order.len() && self.order.iter().all(|id| self.known.contains(id))
     }
 
-    /// Builds the index that is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.known = self.order.iter().copied().collect();
     }
 }
 
-/// Whether a match record can be counted.
+/// Checks that a match has a valid number of games and two different players.
 pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
     let games = u64::from(result.wins) + u64::from(result.losses);
     Quantity::MatchGames.check(games)?;
@@ -151,7 +150,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Counts a match for the ratings and, where it is one, as evidence of the promotion rule.
+    /// Counts a match for the ratings and, if it qualifies, as evidence for a promotion.
     pub(crate) fn count_match(
         &mut self,
         turn: &mut Turn,

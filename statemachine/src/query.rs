@@ -22,25 +22,25 @@ pub use crate::standings::{ConfigurationCopy, RatingInput, RatingVersion, Rating
 use crate::state::{Configuration, State};
 use crate::terms::TenantShare;
 
-/// Which jobs to list. Empty fields do not restrict.
+/// A filter for listing jobs. A field that is `None` matches every job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobFilter {
-    /// Only in this state.
+    /// Matches jobs in this state.
     pub phase: Option<JobPhase>,
-    /// Only of this kind.
+    /// Matches jobs of this kind.
     pub kind: Option<JobKind>,
-    /// Only of this configuration.
+    /// Matches jobs of this configuration.
     pub configuration: Option<ConfigurationName>,
-    /// Only held by this node now.
+    /// Matches jobs that this node currently holds.
     pub node: Option<NodeId>,
-    /// Only older than this job, to page on.
+    /// Matches jobs older than this job, for paging.
     pub before: Option<JobId>,
-    /// At most this many.
+    /// The maximum number of jobs to return.
     pub limit: usize,
 }
 
 impl JobFilter {
-    /// Whether a job passes, whatever the limit says.
+    /// Returns true if the job matches. Ignores `limit`.
     pub fn admits(&self, record: &StoredJob) -> bool {
         let spec = &record.spec;
         let node = record.state.lease().map(|lease| lease.node);
@@ -55,53 +55,53 @@ impl JobFilter {
     }
 }
 
-/// How many jobs of a kind are in a state.
+/// The number of jobs of one configuration, kind and state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCount {
-    /// Of this configuration.
+    /// The configuration's name, such as `hex8_2p`.
     pub configuration: ConfigurationName,
-    /// Of this kind.
+    /// The kind of the jobs.
     pub kind: JobKind,
-    /// In this state. Finished jobs are counted while the ring keeps them.
+    /// The state of the jobs. Finished jobs are counted until they are archived.
     pub phase: JobPhase,
-    /// How many.
+    /// The number of jobs.
     pub jobs: u64,
 }
 
 /// A node of the roster with its session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterRow {
-    /// The node.
+    /// The node's roster entry.
     pub node: NodeEntry,
-    /// Its session, while it has one.
+    /// The node's open session, if any.
     pub session: Option<SessionView>,
-    /// When what it holds is taken back, in cluster time, if it is being drained and was given a time for that.
+    /// The cluster time at which the node's jobs are taken back, if it is draining with a deadline.
     pub drained_by: Option<Millis>,
 }
 
-/// A session and what it holds.
+/// A session with its leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionView {
-    /// As opened.
+    /// The session as it was opened.
     pub record: SessionRecord,
-    /// Slots reserved by its jobs.
+    /// The number of slots reserved by its jobs.
     pub slots_used: u16,
-    /// Whether one of them has the CUDA device.
+    /// True if a job uses the CUDA device.
     pub cuda_used: bool,
     /// The jobs it holds.
     pub jobs: Vec<JobId>,
 }
 
-/// A model with what follows from the state about it.
+/// A model with its rating and evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelView {
     /// The registry's entry.
     pub entry: ModelEntry,
-    /// Whether it is what self-play plays.
+    /// True if the model is the current champion.
     pub champion: bool,
-    /// Its rating at the budget it has played most games at, none before it has played.
+    /// The rating at the budget with the most games, or `None` if the model has not played.
     pub rating: Option<PlayerRating>,
-    /// The evidence that counts: a candidate's games against the present champion, a judged model's as it was judged.
+    /// A candidate's games against the current champion, or the games on which the model's verdict was based.
     pub evidence: Evidence,
     /// The kind of rejection, if the model was rejected.
     #[serde(default)]
@@ -111,125 +111,125 @@ pub struct ModelView {
 /// A participant and its rating.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlayerRating {
-    /// Who, at which budget.
+    /// The player, including its search budget.
     pub player: Player,
-    /// How strong.
+    /// The player's estimated strength.
     pub rating: Rating,
 }
 
-/// The games between two players. Enough to fit any rating outside.
+/// The score between two players. External tools can fit their own ratings to these scores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairView {
-    /// One player.
+    /// The first player.
     pub first: Player,
-    /// The other.
+    /// The second player.
     pub second: Player,
-    /// Games the first won.
+    /// The number of games the first won.
     pub first_wins: u64,
-    /// Games the second won.
+    /// The number of games the second won.
     pub second_wins: u64,
 }
 
-/// A configuration at a glance.
+/// An overview of a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigurationView {
-    /// Its name.
+    /// The configuration's name, such as `hex8_2p`.
     pub name: ConfigurationName,
-    /// The champion.
+    /// The current champion, if any.
     pub champion: Option<BlobHash>,
-    /// What a rollback would put back.
+    /// The champion that a rollback would restore.
     pub previous: Option<BlobHash>,
-    /// The model registered last, whatever became of it.
+    /// The most recently registered model, in any state.
     pub latest: Option<BlobHash>,
     /// Models, oldest first.
     pub models: Vec<ModelView>,
-    /// Everybody who played, strongest first.
+    /// All rated players, strongest first.
     pub ratings: Vec<PlayerRating>,
     /// All training data ever accepted.
     pub ledger: LedgerTotals,
-    /// Training rows in the segments still listed.
+    /// The number of training rows in the segments still listed.
     pub rows_listed: u64,
 }
 
 /// The queue as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueView {
-    /// Cluster time.
+    /// The current cluster time.
     pub now: Millis,
     /// Jobs by configuration, kind and state.
     pub counts: Vec<JobCount>,
-    /// Jobs that are not finished.
+    /// The number of jobs that are not finished.
     pub live: u64,
-    /// The most there may be.
+    /// The maximum number of unfinished jobs.
     pub live_max: u64,
-    /// Bytes of these jobs.
+    /// The estimated size of the unfinished jobs.
     pub live_bytes: u64,
-    /// The most there may be.
+    /// The limit on `live_bytes`.
     pub live_bytes_max: u64,
-    /// Finished jobs kept for queries.
+    /// The number of finished jobs kept for queries.
     pub finished: u64,
-    /// Live sessions.
+    /// The number of open sessions.
     pub sessions: usize,
-    /// Slots they offer.
+    /// The number of slots that all sessions offer.
     pub slots: u64,
-    /// Slots reserved.
+    /// The number of reserved slots.
     pub slots_used: u64,
     /// The job that has been ready for longest, and for how long in cluster time.
     pub longest_ready: Option<(JobId, Millis)>,
-    /// Who has how much of it.
+    /// The usage of each tenant.
     pub tenants: Vec<TenantView>,
 }
 
-/// What a tenant has, and what it is entitled to.
+/// A tenant's usage and share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantView {
-    /// Its name, empty for jobs of nobody in particular.
+    /// The tenant's name. Empty for the default tenant.
     pub tenant: String,
     /// Its share, if it was given one.
     pub share: Option<TenantShare>,
     /// Its unfinished jobs.
     pub jobs: u64,
-    /// Slots they hold.
+    /// The number of slots that the tenant's jobs hold.
     pub slots: u64,
 }
 
-/// The state in a few numbers: a status line, and the gauges of every map that has a cap.
+/// The sizes of the state's tables, for the status line and for metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateSummary {
     /// The cluster, once founded.
     pub cluster: Option<ClusterId>,
     /// The level of behaviour the cluster has agreed on.
     pub level: u32,
-    /// Cluster time.
+    /// The current cluster time.
     pub now: Millis,
     /// Last entry applied.
     pub applied: LogIndex,
-    /// Nodes in the roster.
+    /// The number of nodes in the roster.
     pub nodes: usize,
-    /// Live sessions.
+    /// The number of open sessions.
     pub sessions: usize,
-    /// Slots they offer.
+    /// The number of slots that all sessions offer.
     pub slots: u64,
-    /// Slots reserved.
+    /// The number of reserved slots.
     pub slots_used: u64,
-    /// Clients whose last reply is kept.
+    /// The number of clients whose last reply is kept.
     pub clients: usize,
     /// Jobs by state, every state listed.
     pub jobs: BTreeMap<JobPhase, u64>,
     /// Bytes of the jobs that are not finished.
     pub jobs_live_bytes: u64,
-    /// Names of reported matches remembered.
+    /// The number of match ids that are kept for deduplication.
     pub match_names: usize,
-    /// Locks that are held.
+    /// The number of locks that are held.
     pub locks: usize,
-    /// Settings.
+    /// The number of settings.
     pub settings: usize,
-    /// Configurations known.
+    /// The names of all configurations.
     pub configurations: Vec<ConfigurationName>,
 }
 
 impl State {
-    /// The state in a few numbers.
+    /// Returns the sizes of the state's tables.
     pub fn summary(&self) -> StateSummary {
         let sessions = self.nodes.sessions.values();
         let (slots, slots_used) = sessions.fold((0, 0), |(all, used), session| {
@@ -258,9 +258,8 @@ impl State {
         }
     }
 
-    /// Cluster time at which something happens by itself: a delayed job becomes ready, a lock runs out, a cancelled job's
-    /// grace is over, or that of a holder that was asked to give way, a node is drained or has rested, or a job has waited
-    /// long enough for another node. So a leader with nothing else to propose knows when to propose a `Tick`.
+    /// Returns the next cluster time at which a delay, lock, cancellation, preemption, drain, cooldown or node
+    /// preference expires. An idle leader proposes a `Tick` then.
     pub fn next_deadline(&self) -> Option<Millis> {
         let deadlines = [
             self.queue.next_deadline(),
@@ -273,17 +272,17 @@ impl State {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The last batch of the archive, from which the chain leads to the first; none before there is one.
+    /// Returns the link to the newest archive batch, if there is a batch.
     pub fn archive_head(&self) -> Option<ArchiveLink> {
         self.archive.head()
     }
 
-    /// Jobs in the batches of the archive.
+    /// Returns the number of jobs in all archive batches.
     pub fn archived_jobs(&self) -> u64 {
         self.archive.jobs()
     }
 
-    /// Batches that the state keeps until enough nodes have them: which, the bytes, and who has said to have it.
+    /// Returns the link, bytes and holders of each batch that still needs to be copied.
     pub fn archive_outbox(&self) -> impl Iterator<Item = (ArchiveLink, &[u8], &[NodeId])> {
         let outbox = self.archive.outbox().iter();
         outbox.map(|(number, outgoing)| {
@@ -293,60 +292,60 @@ impl State {
         })
     }
 
-    /// Finished jobs that are in no batch of the archive yet, the one that ended last first.
+    /// Returns the finished jobs that are not in an archive batch yet, most recently finished first.
     pub fn ended(&self) -> impl Iterator<Item = &StoredJob> {
         let ring = self.queue.finished().iter().rev();
         let ring = ring.filter_map(|job| self.queue.get(*job));
         ring.chain(self.archive.open().iter().rev())
     }
 
-    /// From where the next attempt at a job goes on, while the job is not over.
+    /// Returns the latest checkpoint of an unfinished job.
     pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
         self.holds.checkpoint(job)
     }
 
-    /// Whether a job gives way to a more urgent one.
+    /// Returns true if the job is preemptible.
     pub fn yields(&self, job: JobId) -> bool {
         self.holds.yields(job)
     }
 
-    /// The holder that is asked to give way, if one is.
+    /// Returns the pending preemption request, if any.
     pub fn yielding(&self) -> Option<&Yielding> {
         self.holds.asked()
     }
 
-    /// Locks that are held, in the order of their names.
+    /// Returns the locks that are held, in the order of their names.
     pub fn locks(&self) -> impl Iterator<Item = &LockRecord> {
         self.locks.records()
     }
 
-    /// A setting.
+    /// Looks up a setting by its key.
     pub fn setting(&self, key: &str) -> Option<&SettingRecord> {
         self.settings.get(key)
     }
 
-    /// Settings, in the order of their keys.
+    /// Returns the settings, in the order of their keys.
     pub fn settings(&self) -> impl Iterator<Item = &SettingRecord> {
         self.settings.records()
     }
 
-    /// The last changes of one setting, or of all, newest first.
+    /// Returns the last changes of one setting, or of all, newest first.
     pub fn setting_changes(&self, key: Option<&str>) -> impl Iterator<Item = &SettingChange> {
         let changes = self.settings.history().iter().rev();
         changes.filter(move |change| key.is_none_or(|key| change.key == key))
     }
 
-    /// A job, while it is live or in the ring of finished ones.
+    /// Returns a job, unless it is unknown or has left the ring of finished jobs.
     pub fn job_record(&self, job: JobId) -> Option<&StoredJob> {
         self.queue.get(job)
     }
 
-    /// The number of jobs in a state.
+    /// Returns the number of jobs in a state.
     pub fn jobs_in(&self, phase: JobPhase) -> u64 {
         self.queue.count(phase)
     }
 
-    /// The queue as a whole.
+    /// Returns the queue as a whole.
     pub fn queue_view(&self) -> QueueView {
         let summary = self.summary();
         let bounds = self.bounds();
@@ -367,7 +366,7 @@ impl State {
         }
     }
 
-    /// Tenants that have unfinished jobs or a share, in the order of their names.
+    /// Returns the tenants that have unfinished jobs or a share, in the order of their names.
     pub fn tenants(&self) -> Vec<TenantView> {
         let shares = self.tenants.shares();
         let with_jobs = self.queue.tenant_uses().map(|(tenant, _)| tenant);
@@ -384,7 +383,7 @@ impl State {
         rows.collect()
     }
 
-    /// The roster, in the order of ids.
+    /// Returns the roster, in the order of ids.
     pub fn roster(&self) -> Vec<RosterRow> {
         let entries = self.nodes.roster.values();
         let rows = entries.map(|entry| RosterRow {
@@ -395,94 +394,94 @@ impl State {
         rows.collect()
     }
 
-    /// The nodes of the roster, in the order of ids.
+    /// Returns the nodes of the roster, in the order of ids.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeEntry> {
         self.nodes.roster.values()
     }
 
-    /// A node of the roster.
+    /// Returns a node of the roster.
     pub fn node(&self, node: NodeId) -> Option<&NodeEntry> {
         self.nodes.roster.get(&node)
     }
 
-    /// A live session.
+    /// Returns a live session.
     pub fn session(&self, session: SessionId) -> Option<SessionView> {
         self.nodes.sessions.get(&session).map(session_view)
     }
 
-    /// Whose session it is.
+    /// Returns the node of an open session.
     pub fn session_node(&self, session: SessionId) -> Option<NodeId> {
         let known = self.nodes.sessions.get(&session)?;
         Some(known.record.node)
     }
 
-    /// Live sessions as opened, in the order of ids; a new leader gives each a full time to live.
+    /// Returns the open sessions, sorted by id. A new leader gives each a full time to live.
     pub fn sessions(&self) -> impl Iterator<Item = &SessionRecord> {
         self.nodes.sessions.values().map(|session| &session.record)
     }
 
-    /// Names of the configurations that have had a job, a model or a match.
+    /// Returns the names of the configurations that have had a job, a model or a match.
     pub fn configurations(&self) -> impl Iterator<Item = &ConfigurationName> {
         self.configurations.keys()
     }
 
-    /// The champion of a configuration.
+    /// Returns the champion of a configuration.
     pub fn champion(&self, name: &ConfigurationName) -> Option<BlobHash> {
         self.configurations.get(name)?.registry.champion()
     }
 
-    /// The champion before it.
+    /// Returns the predecessor of the current champion.
     pub fn previous_champion(&self, name: &ConfigurationName) -> Option<BlobHash> {
         self.configurations.get(name)?.registry.previous()
     }
 
-    /// The model of a configuration registered last, whatever became of it.
+    /// Returns the most recently registered model of a configuration, in any state.
     pub fn latest(&self, name: &ConfigurationName) -> Option<BlobHash> {
         self.configurations.get(name)?.registry.latest()
     }
 
-    /// Whether a candidate would be promoted if a verdict were asked for now.
+    /// Returns true if a `Promote` command would promote the candidate now.
     pub fn is_favoured(&self, name: &ConfigurationName, model: BlobHash) -> bool {
         let known = self.configurations.get(name);
         known.is_some_and(|known| known.registry.is_favoured(model))
     }
 
-    /// A model of a configuration.
+    /// Returns a model of a configuration.
     pub fn model(&self, name: &ConfigurationName, model: BlobHash) -> Option<&StoredModel> {
         self.configurations.get(name)?.registry.get(model)
     }
 
-    /// Models of a configuration, oldest first, without their ratings: those are fitted by [`State::configuration`].
+    /// Returns the models of a configuration, oldest first. For ratings, see [`State::configuration`].
     pub fn models(&self, name: &ConfigurationName) -> impl Iterator<Item = &StoredModel> {
         let known = self.configurations.get(name).into_iter();
         known.flat_map(|known| known.registry.models())
     }
 
-    /// A model, the one it was trained from, and so on, as far as the registry knows them.
+    /// Returns a model followed by its ancestors, as far as they are in the registry.
     pub fn lineage(&self, name: &ConfigurationName, model: BlobHash) -> Vec<&StoredModel> {
         let known = self.configurations.get(name);
         known.map_or_else(Vec::new, |known| known.registry.lineage(model))
     }
 
-    /// Models waiting for evidence, oldest first.
+    /// Returns the models waiting for evidence, oldest first.
     pub fn candidates(&self, name: &ConfigurationName) -> impl Iterator<Item = &StoredModel> {
         self.models(name)
             .filter(|model| model.state == ModelState::Candidate)
     }
 
-    /// All training data ever accepted for a configuration.
+    /// Returns all training data ever accepted for a configuration.
     pub fn ledger(&self, name: &ConfigurationName) -> LedgerTotals {
         let known = self.configurations.get(name);
         known.map(|known| known.ledger.totals()).unwrap_or_default()
     }
 
-    /// Listed segments of a configuration, newest first.
+    /// Returns the listed segments of a configuration, newest first.
     pub fn segments(&self, name: &ConfigurationName) -> impl Iterator<Item = &SegmentEntry> {
         let known = self.configurations.get(name).into_iter();
         known.flat_map(|known| known.ledger.segments().rev())
     }
 
-    /// Nodes known to have a segment, the weights of a model, or a checkpoint.
+    /// Returns the nodes known to have a segment, the weights of a model, or a checkpoint.
     pub fn holders(&self, blob: BlobHash) -> Vec<NodeId> {
         let mut holders = Vec::new();
         for configuration in self.configurations.values() {
@@ -500,8 +499,8 @@ impl State {
         holders
     }
 
-    /// Which of `blobs` something names: a listed segment, a model by its weights or its manifest, or a job that goes on
-    /// from it. What the archive names is not looked at; see [`ArchiveBatch::begins`](crate::archive::ArchiveBatch::begins).
+    /// Returns the `blobs` that the state references as a segment, weights, a manifest or a checkpoint. Archive batches
+    /// are not included; see [`ArchiveBatch::begins`](crate::archive::ArchiveBatch::begins).
     pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
         let mut named: BTreeSet<_> = blobs.iter().copied().collect();
         let models = self.configurations.values();
@@ -520,7 +519,7 @@ impl State {
         named
     }
 
-    /// All games of a configuration, per pair of players.
+    /// Returns all games of a configuration, per pair of players.
     pub fn pairs(&self, name: &ConfigurationName) -> Vec<PairView> {
         let known = self.configurations.get(name).into_iter();
         let scores = known.flat_map(|known| known.pairs.scores());

@@ -1,4 +1,4 @@
-//! The table of jobs and its indexes. One way to change a job's state, so that the indexes always follow it.
+//! The table of jobs and its indexes. All state changes go through [`Queue::change`], which updates the indexes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use crate::note::Note;
 use crate::tenants::Tenants;
 use crate::terms::{KeyScope, Terms};
 
-/// Jobs that are not finished, and the ring of those that are.
+/// The unfinished jobs and a bounded ring of finished jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Queue {
-    /// Jobs entered so far.
+    /// The number of jobs entered so far.
     entered: u64,
-    /// Shared with what is frozen: a change copies a record that somebody else still looks at.
+    /// Records are shared with frozen copies and copied on write.
     jobs: BTreeMap<JobId, Arc<StoredJob>>,
-    /// The finished ones, the longest finished first.
+    /// The ring of finished jobs, in the order in which they finished.
     finished: VecDeque<JobId>,
     #[serde(skip)]
     index: QueueIndex,
 }
 
-/// What follows from the jobs, kept up to date instead of searched for.
+/// Indexes that are derived from the jobs and updated incrementally.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct QueueIndex {
     ready: BTreeMap<Class, BTreeSet<(Rank, JobId)>>,
@@ -35,11 +35,11 @@ pub(crate) struct QueueIndex {
     /// Cancelled and still held, by the time of the cancellation.
     cancelling: BTreeSet<(Millis, JobId)>,
     keys: BTreeMap<Key, JobId>,
-    /// Of unfinished jobs.
+    /// The number of unfinished jobs per class.
     classes: BTreeMap<Class, u64>,
-    /// Of unfinished jobs.
+    /// The usage of each tenant with unfinished jobs.
     tenants: BTreeMap<String, TenantUse>,
-    /// From a job to the waiting jobs that name it.
+    /// Maps a job to the waiting jobs that depend on it.
     dependants: BTreeMap<JobId, BTreeSet<JobId>>,
     counts: BTreeMap<JobPhase, u64>,
     groups: JobGroups,
@@ -47,7 +47,7 @@ pub(crate) struct QueueIndex {
     finished_bytes: u64,
 }
 
-/// Jobs that the same workers can run, of one tenant.
+/// The requirements and tenant of a job. Jobs of one class can run on the same workers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
     kind: JobKind,
@@ -74,21 +74,21 @@ impl Class {
         &self.tenant
     }
 
-    /// Whether `session` could run such a job beside what it runs now.
+    /// Returns true if `session` could run such a job beside what it runs now.
     pub fn fits(&self, session: &Session) -> bool {
         self.suits(session, &JobKind::ALL)
             && self.slots <= session.slots_free()
             && (self.device == DeviceNeed::Any || session.device_free(self.gpu_memory_mib))
     }
 
-    /// Whether its tenant may hold such a job when it holds nothing else.
+    /// Returns true if its tenant may hold such a job when it holds nothing else.
     fn is_within_share(&self, tenants: &Tenants) -> bool {
         let share = tenants.share(&self.tenant);
         let max = share.and_then(|share| share.slots_max);
         max.is_none_or(|max| u32::from(self.slots) <= max)
     }
 
-    /// Whether `session` could run such a job if it had nothing else to do.
+    /// Returns true if `session` could run such a job if it had nothing else to do.
     pub fn suits(&self, session: &Session, kinds: &[JobKind]) -> bool {
         let offer = &session.record;
         let device = match self.device {
@@ -102,7 +102,7 @@ impl Class {
     }
 }
 
-/// A unique key where it is unique: its scope, the configuration or tenant that scope names, and the key.
+/// A scoped unique key: the scope, the name of the configuration or tenant, and the key.
 pub(crate) type Key = (KeyScope, String, String);
 
 pub(crate) fn key_of(spec: &JobSpec, terms: &Terms) -> Option<Key> {
@@ -114,19 +114,19 @@ pub(crate) fn key_of(spec: &JobSpec, terms: &Terms) -> Option<Key> {
     Some((terms.scope, space, spec.unique_key.clone()?))
 }
 
-/// What a tenant has in the queue.
+/// A tenant's usage of the queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TenantUse {
-    /// Unfinished jobs.
+    /// The number of unfinished jobs.
     pub jobs: u64,
-    /// Slots that its jobs hold.
+    /// The number of slots that its jobs hold.
     pub slots: u64,
 }
 
-/// Where a ready job stands among the others; the lowest is granted first.
+/// The sort key of a ready job. The lowest rank is granted first.
 ///
-/// Priority grows with waiting by one per [`AGE_PER_PRIORITY`], the same for every job. So the difference between
-/// two jobs never changes, and their order is that of `since - priority * AGE_PER_PRIORITY`, whatever the time is.
+/// Every job gains one step of priority per [`AGE_PER_PRIORITY`] of waiting. So the relative order of jobs never
+/// changes, and is given by `since - priority * AGE_PER_PRIORITY`.
 pub(crate) type Rank = u64;
 
 pub(crate) fn rank(record: &StoredJob) -> Rank {
@@ -139,8 +139,7 @@ pub(crate) fn class(record: &StoredJob) -> Class {
     Class::of(&record.spec, &record.terms)
 }
 
-/// About the bytes a job takes, for the bounds on memory. Default terms weigh nothing: bounds must not be reached
-/// earlier than they were before there were any.
+/// Estimates the size of a job in bytes. The estimate decides refusals, so changing it needs a new level.
 pub(crate) fn spec_weight(spec: &JobSpec, terms: &Terms) -> u64 {
     let key = spec.unique_key.as_ref().map_or(0, String::len);
     let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
@@ -151,11 +150,11 @@ pub(crate) fn weight(record: &StoredJob) -> u64 {
     spec_weight(&record.spec, &record.terms) + 150 * record.outputs.len() as u64
 }
 
-/// What a claim finds at the head of the queue.
+/// The result of looking for a session's next job.
 pub(crate) enum Head {
     /// A job the session has room for.
     Fits(JobId),
-    /// Nothing the session could run, or a job it has to free slots for first.
+    /// No job suits the session, or the first suitable job needs more slots than are free.
     Nothing,
 }
 
@@ -172,7 +171,7 @@ impl Queue {
         self.jobs.values().map(Arc::as_ref)
     }
 
-    /// The jobs as they are now, without the indexes. Copies no record.
+    /// Returns a copy without the indexes. The records are shared.
     pub fn frozen(&self) -> Self {
         Self {
             entered: self.entered,
@@ -202,7 +201,7 @@ impl Queue {
         &self.index.groups
     }
 
-    /// Unfinished jobs whose unique keys, among those of the whole cluster, begin with `prefix`.
+    /// Returns the unfinished jobs whose cluster-wide unique key starts with `prefix`.
     pub fn keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = JobId> + use<'a> {
         let first = (KeyScope::Cluster, String::new(), prefix.to_owned());
         let keys = self.index.keys.range(first..);
@@ -212,12 +211,12 @@ impl Queue {
         keyed.map(|(_, job)| *job)
     }
 
-    /// The ready jobs of each class.
+    /// Returns the ready jobs of each class.
     pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &BTreeSet<(Rank, JobId)>)> {
         self.index.ready.iter()
     }
 
-    /// How many jobs of this class are ready.
+    /// Returns the number of ready jobs of a class.
     pub fn ready_of(&self, class: &Class) -> usize {
         self.index.ready.get(class).map_or(0, BTreeSet::len)
     }
@@ -230,7 +229,7 @@ impl Queue {
         self.index.live_bytes
     }
 
-    /// The unfinished job that has the unique key of this one, if there is such a job.
+    /// Returns the unfinished job with the same unique key, if any.
     pub fn by_key(&self, spec: &JobSpec, terms: &Terms) -> Option<JobId> {
         self.index.keys.get(&key_of(spec, terms)?).copied()
     }
@@ -239,18 +238,18 @@ impl Queue {
         self.index.tenants.get(tenant).copied().unwrap_or_default()
     }
 
-    /// Whether a tenant with a name has an unfinished job. The nameless one is first in order.
+    /// Returns true if a named tenant has an unfinished job. The default tenant's empty name sorts first.
     pub fn has_tenants(&self) -> bool {
         let last = self.index.tenants.last_key_value();
         last.is_some_and(|(tenant, _)| !tenant.is_empty())
     }
 
-    /// Tenants with unfinished jobs, the nameless one left out.
+    /// Returns the number of named tenants with unfinished jobs.
     pub fn tenants(&self) -> usize {
         self.index.tenants.len() - usize::from(self.index.tenants.contains_key(""))
     }
 
-    /// Every tenant with unfinished jobs, and what it has.
+    /// Returns the usage of every tenant with unfinished jobs.
     pub fn tenant_uses(&self) -> impl Iterator<Item = (&str, TenantUse)> {
         let uses = self.index.tenants.iter();
         uses.map(|(tenant, used)| (tenant.as_str(), *used))
@@ -264,17 +263,17 @@ impl Queue {
         self.index.classes.contains_key(class)
     }
 
-    /// Whether `job` is known and not finished.
+    /// Returns true if `job` is known and not finished.
     pub fn is_live(&self, job: JobId) -> bool {
         self.get(job).is_some_and(|r| !r.state.phase().is_final())
     }
 
-    /// The earliest time a delayed job waits for.
+    /// Returns the earliest time a delayed job waits for.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.index.delayed.first().map(|(until, _)| *until)
     }
 
-    /// The delayed jobs whose time has come.
+    /// Returns the delayed jobs whose time has come.
     pub fn due(&self, now: Millis) -> Vec<JobId> {
         let due = self.index.delayed.iter();
         due.take_while(|(until, _)| *until <= now)
@@ -282,7 +281,7 @@ impl Queue {
             .collect()
     }
 
-    /// The held jobs that were cancelled more than the grace ago.
+    /// Returns the cancelled jobs that are still leased after the grace period.
     pub fn cancelled_too_long(&self, now: Millis) -> Vec<JobId> {
         let cancelling = self.index.cancelling.iter();
         cancelling
@@ -291,19 +290,19 @@ impl Queue {
             .collect()
     }
 
-    /// The earliest time at which the grace of a cancelled job is over.
+    /// Returns the earliest time at which the grace of a cancelled job has ended.
     pub fn next_cancellation(&self) -> Option<Millis> {
         let first = self.index.cancelling.first();
         first.map(|(since, _)| *since + CANCEL_GRACE)
     }
 
-    /// Takes the waiting jobs that name `job`, in the order of their ids.
+    /// Returns the waiting jobs that depend on `job`, sorted by id.
     pub fn dependants(&self, job: JobId) -> Vec<JobId> {
         let waiting = self.index.dependants.get(&job);
         waiting.into_iter().flatten().copied().collect()
     }
 
-    /// Enters a job that has no id yet.
+    /// Adds a job and assigns its id.
     pub fn enter(&mut self, spec: JobSpec, terms: Terms, state: JobState, now: Millis) -> JobId {
         self.entered += 1;
         let id = JobId(self.entered);
@@ -326,10 +325,10 @@ impl Queue {
         id
     }
 
-    /// The only way to change a job. The indexes and the ring follow the state that `change` leaves behind.
+    /// Applies `change` to a job, and updates the indexes and the ring.
     ///
     /// # Panics
-    /// When there is no such job: callers hold ids they have just looked up.
+    /// If the job does not exist.
     pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut StoredJob)) {
         #[expect(clippy::expect_used, reason = "callers have just looked the job up")]
         let record = self.jobs.get_mut(&job).expect("a job that was looked up");
@@ -346,20 +345,20 @@ impl Queue {
         }
     }
 
-    /// Notes the progress of a job, which no index depends on.
+    /// Records the progress of a job, which no index depends on.
     pub fn set_progress(&mut self, job: JobId, progress: (u64, u64)) {
         if let Some(record) = self.jobs.get_mut(&job) {
             Arc::make_mut(record).progress = progress;
         }
     }
 
-    /// Whether the ring holds more than it should.
+    /// Returns true if the ring holds more than it should.
     pub fn is_ring_over(&self, bounds: &Bounds) -> bool {
         self.finished.len() > bounds.jobs_finished_kept
             || self.index.finished_bytes > bounds.jobs_finished_bytes_kept
     }
 
-    /// Forgets the job that was finished first, and gives its record.
+    /// Removes and returns the oldest job of the ring.
     pub fn forget_oldest(&mut self) -> Option<StoredJob> {
         let job = self.finished.pop_front()?;
         let record = self.jobs.remove(&job)?;
@@ -367,8 +366,8 @@ impl Queue {
         Some(Arc::unwrap_or_clone(record))
     }
 
-    /// Of each tenant whose share has no room for it now, the first ready job that somebody `could` run. What the tenant has behind that
-    /// one waits too: it would take the room as it comes free.
+    /// Returns each tenant's first ready job that a worker `could` run but that must wait for room in the tenant's
+    /// share. The tenant's later jobs wait too, because they would otherwise take every freed slot.
     pub fn awaiting_share(&self, tenants: &Tenants, could: impl Fn(&Class) -> bool) -> Awaiting {
         let mut awaiting = Awaiting::new();
         for (class, jobs) in &self.index.ready {
@@ -384,8 +383,8 @@ impl Queue {
         awaiting
     }
 
-    /// The first ready job of each need that is more urgent than `than` and that somebody `could` run, the most urgent first, at most
-    /// `max` of them. A tenant's that has all the slots it may have is not among them: room would not help it.
+    /// Returns the first ready job of each class that ranks before `than` and that a worker `could` run: at most `max`
+    /// jobs, most urgent first. Jobs that wait for their tenant's share are skipped, because preemption would not help.
     pub fn heads(
         &self,
         than: Rank,
@@ -408,14 +407,13 @@ impl Queue {
             .collect()
     }
 
-    /// The first job that `session` could run now: one of `kinds`, not larger than what the session offers, of the tenant
-    /// that is next in turn, and of that tenant's jobs the first in rank.
+    /// Returns the next job of one of `kinds` that `session` can run, ordered by the tenant's pass and then by rank.
     ///
-    /// If that job needs more slots than are free, nothing is granted behind it. Otherwise narrow jobs would take each
-    /// slot as it comes free, and a wide one would wait for ever. The same goes for the device and the jobs that need it;
-    /// others are granted beside it. And it goes for the jobs of a tenant behind the one for which its share has no room.
+    /// If that job needs more slots than are free, no later job is granted, so that small jobs cannot starve it. In the
+    /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
+    /// blocks that tenant's later jobs.
     ///
-    /// Jobs that are better run `elsewhere` are passed over, [`PASSED_OVER_MAX`] of each need at most.
+    /// Up to [`PASSED_OVER_MAX`] jobs per class are skipped because they prefer to run `elsewhere`.
     pub fn head_for(
         &self,
         session: &Session,
@@ -456,7 +454,7 @@ impl Queue {
         Head::Nothing
     }
 
-    /// Whether a job of `class` would leave its tenant within its share of slots.
+    /// Returns true if a job of `class` would leave its tenant within its share of slots.
     pub fn may_hold(&self, class: &Class, tenants: &Tenants) -> bool {
         let share = tenants.share(&class.tenant);
         share.and_then(|share| share.slots_max).is_none_or(|max| {
@@ -464,14 +462,14 @@ impl Queue {
         })
     }
 
-    /// The indexes as they follow from the jobs.
+    /// Computes the indexes from the jobs.
     pub fn derived_index(&self) -> QueueIndex {
         let mut index = QueueIndex::default();
         self.jobs.values().for_each(|record| index.add(record));
         index
     }
 
-    /// Builds the indexes, which are not part of the image.
+    /// Builds the indexes, which are not part of the snapshot.
     pub fn rebuild(&mut self) {
         self.index = self.derived_index();
     }
@@ -523,7 +521,7 @@ impl QueueIndex {
         }
     }
 
-    /// Undoes [`QueueIndex::add`] of the same record. Empty entries go, so that equal jobs give equal indexes.
+    /// Undoes [`QueueIndex::add`]. Empty entries are removed, so that equal queues have equal indexes.
     fn remove(&mut self, record: &StoredJob) {
         let phase = record.state.phase();
         drop_one(&mut self.counts, phase);
@@ -564,7 +562,7 @@ impl QueueIndex {
     }
 }
 
-/// Slots that a job holds now.
+/// Returns the slots that a job holds now.
 fn held_slots(record: &StoredJob) -> u64 {
     let held = record.state.lease().is_some();
     u64::from(held) * u64::from(record.spec.needs.slots)

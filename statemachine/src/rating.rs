@@ -1,8 +1,7 @@
-//! Ratings in integers: Bradley-Terry over all games ever counted, anchored at random = 0.
+//! Bradley-Terry ratings in integer arithmetic, anchored at 0 for the random player.
 //!
-//! Ratings are not part of the state. They are a pure function of the table of pairs, computed when somebody asks, so
-//! they do not depend on the order of the matches and a better fit needs no migration. Integer arithmetic makes every
-//! replica print the same number.
+//! Ratings are not stored. They are computed on demand from the scores per pair, so they do not depend on the order of
+//! matches and a better fit needs no migration. Integer arithmetic gives the same result on every replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,25 +17,25 @@ const ONE: i64 = 1_000_000;
 const MILLI: i64 = 1_000;
 /// 400 / ln 10 in milli-Elo: the inverse slope of the curve, times E (1 - E).
 const MILLI_ELO_PER_NAT: i128 = 173_718;
-/// Sweeps over all players at most.
+/// The maximum number of sweeps over all players.
 const SWEEPS_MAX: usize = 400;
-/// A sweep in which no rating moved further ends the fit, in milli-Elo.
+/// The fit has converged when no rating moves further than this in a sweep, in milli-Elo.
 const SETTLED: i64 = 20;
 /// Longest move of a rating in one step, in milli-Elo. Newton's step overshoots where the curve is flat.
 const STEP_MAX: i64 = 200_000;
 
-/// How strong a player is.
+/// The estimated strength of a player.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rating {
     /// Milli-Elo over random.
     pub milli_elo: i64,
     /// Standard error in milli-Elo if the ratings of its opponents were exact, which understates it a little.
     pub standard_error: u64,
-    /// Games it has played.
+    /// The number of games it has played.
     pub games: u64,
 }
 
-/// Expected score in millionths of a player `milli_elo` above the opponent; flat beyond 1600 Elo.
+/// Returns the expected score in millionths of a player `milli_elo` above the opponent; flat beyond 1600 Elo.
 pub(crate) fn expectation(milli_elo: i64) -> i64 {
     if milli_elo < 0 {
         return ONE - expectation(-milli_elo);
@@ -49,7 +48,7 @@ pub(crate) fn expectation(milli_elo: i64) -> i64 {
     }
 }
 
-/// The difference in milli-Elo at which `score` (in millionths) is expected; at most 1600 Elo either way.
+/// Returns the difference in milli-Elo at which `score` (in millionths) is expected; at most 1600 Elo either way.
 fn difference(score: i64) -> i64 {
     if score < ONE / 2 {
         return -difference(ONE - score);
@@ -62,15 +61,15 @@ fn difference(score: i64) -> i64 {
     STEP_ELO * MILLI * (above as i64 - 1) + STEP_ELO * MILLI * (score - low) / (high - low)
 }
 
-/// The difference in milli-Elo that `wins` and `losses` speak for. Half a game is added to either side, so that a
-/// clean sweep has a finite answer.
+/// Estimates the rating difference in milli-Elo from a score. Half a game is added to each side, so that the result is
+/// always finite.
 pub(crate) fn milli_elo(wins: u64, losses: u64) -> i64 {
     let (wins, losses) = (2 * u128::from(wins) + 1, 2 * u128::from(losses) + 1);
     let score = wins * ONE.unsigned_abs() as u128 / (wins + losses);
     difference(i64::try_from(score).unwrap_or(ONE))
 }
 
-/// [`milli_elo`] as people write it: whole Elo with a sign.
+/// Formats [`milli_elo`] as whole Elo with a sign.
 pub(crate) fn signed_elo(wins: u64, losses: u64) -> String {
     let milli = milli_elo(wins, losses);
     let elo = (milli + MILLI / 2 * milli.signum()) / MILLI;
@@ -91,11 +90,11 @@ impl Edge {
     }
 }
 
-/// Ratings of everybody who played, `Random` always among them with 0.
+/// Fits the ratings of all players. `Random` is always included, with a rating of 0.
 ///
-/// `games` lists pairs once, with the wins of the first and of the second. Each player gets two drawn games against
-/// the player it came from (its parent at the same budget, else the untrained start at that budget, else random), so
-/// that every rating is finite and everybody is connected to the anchor.
+/// `games` lists each pair once, with the wins of both players. As a prior, each player gets two drawn games against
+/// its parent at the same budget, or else the untrained network, or else random. That keeps every rating finite and
+/// connected to the anchor.
 pub(crate) fn fit(
     games: &[(Player, Player, u64, u64)],
     parent: impl Fn(BlobHash) -> Option<BlobHash>,
@@ -148,7 +147,7 @@ pub(crate) fn fit(
     rated.collect()
 }
 
-/// Whom a player is compared with before it has played, the best choice first. The anchor has nobody.
+/// Returns the possible opponents for a player's prior, best first. The anchor has none.
 fn origins(player: &Player, parent: &impl Fn(BlobHash) -> Option<BlobHash>) -> Vec<Player> {
     match player {
         Player::Random => Vec::new(),
@@ -169,8 +168,8 @@ fn origins(player: &Player, parent: &impl Fn(BlobHash) -> Option<BlobHash>) -> V
     }
 }
 
-/// The most likely ratings in milli-Elo: a start along the heaviest tree, then Newton's step for one player after
-/// the other until nobody moves. The likelihood is concave, so this climbs to its only top.
+/// Returns the maximum-likelihood ratings in milli-Elo, applying Newton steps to one player at a time until they
+/// converge. The likelihood is concave, so the maximum is unique.
 fn settle(edges: &[Vec<Edge>], anchor: usize) -> Vec<i64> {
     let mut ratings = start(edges, anchor);
     for _ in 0..SWEEPS_MAX {
@@ -187,8 +186,8 @@ fn settle(edges: &[Vec<Edge>], anchor: usize) -> Vec<i64> {
     ratings
 }
 
-/// First guesses: from the anchor along the edges with the most games, each player placed by its games against the
-/// one it was reached from. A long chain of champions starts where it belongs instead of diffusing there.
+/// Estimates initial ratings along a spanning tree of the edges with the most games, starting at the anchor. Without it
+/// a long chain of champions would converge slowly.
 fn start(edges: &[Vec<Edge>], anchor: usize) -> Vec<i64> {
     let mut ratings = vec![None; edges.len()];
     let mut reachable = BTreeSet::from([(0, anchor, 0)]);
@@ -208,7 +207,7 @@ fn start(edges: &[Vec<Edge>], anchor: usize) -> Vec<i64> {
     ratings.into_iter().map(Option::unwrap_or_default).collect()
 }
 
-/// Score above expectation, and the curve's slope, summed over the games of one player.
+/// Returns the score above expectation, and the curve's slope, summed over the games of one player.
 fn slope(edges: &[Edge], ratings: &[i64], at: usize) -> (i128, i128) {
     let mut surplus = 0;
     let mut curvature = 0;
@@ -228,7 +227,7 @@ fn newton(edges: &[Edge], ratings: &[i64], at: usize) -> i64 {
     i64::try_from(step).unwrap_or_default()
 }
 
-/// From the curvature of the likelihood along this player's rating alone.
+/// Estimates the standard error from the curvature of the likelihood along this player's rating.
 fn standard_error(edges: &[Edge], ratings: &[i64], at: usize) -> u64 {
     let (_, curvature) = slope(edges, ratings, at);
     let variance = MILLI_ELO_PER_NAT * MILLI_ELO_PER_NAT * i128::from(ONE) / curvature.max(1);
@@ -245,7 +244,6 @@ mod tests {
         1.0 / (1.0 + 10f64.powf(-elo / 400.0))
     }
 
-    /// The table is the curve, and between its entries the straight line is close.
     #[test]
     fn the_table_is_the_curve() {
         for milli in (-1_700_000..1_700_000).step_by(3_333) {
@@ -256,7 +254,6 @@ mod tests {
     }
 
     proptest! {
-        /// Score to difference is the inverse of difference to score.
         #[test]
         fn differences_invert_expectations(milli in -800_000i64..800_000) {
             let back = difference(expectation(milli));
@@ -276,7 +273,7 @@ mod tests {
         (model.0[0] > 1).then(|| BlobHash([model.0[0] - 1; 32]))
     }
 
-    /// Forty generations, each 35 Elo better, known only by games against the one before: the fit finds all of them.
+    /// Each of forty models is 35 Elo stronger than its parent and has played only against its neighbours.
     #[test]
     fn a_chain_of_champions_is_rated() {
         let start = Player::Untrained { simulations: 64 };
@@ -356,7 +353,7 @@ mod tests {
         ratings
     }
 
-    /// Nobody's rating runs away, and players without games against the rest are anchored by the prior.
+    /// The prior keeps ratings finite, even for undefeated or disconnected players.
     #[test]
     fn clean_sweeps_and_strangers_have_finite_ratings() {
         let games = [

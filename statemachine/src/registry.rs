@@ -1,8 +1,7 @@
-//! Models of a configuration: candidates, evidence, the champion pointer.
+//! The models of a configuration: candidates, evidence and the champion.
 //!
-//! The first candidate of a configuration has no champion to challenge. It is challenged against the untrained start
-//! instead, a freshly initialised network at the same budget, under the same rule: a first model that does not beat
-//! random weights must not become what everybody plays.
+//! While there is no champion, candidates take the same test against the untrained network at the same budget. So a
+//! model that does not beat random weights never becomes champion.
 
 use std::collections::BTreeMap;
 
@@ -26,18 +25,18 @@ const REIGNS_MAX: usize = 64;
 /// The models of a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Registry {
-    /// Models registered so far.
+    /// The number of models registered so far.
     registered: u32,
-    /// By number.
+    /// The models by sequence number.
     models: BTreeMap<u32, StoredModel>,
-    /// The champion last, before it the one it followed, and so on. Bounded by [`REIGNS_MAX`].
+    /// The last [`REIGNS_MAX`] champions, oldest first.
     champions: Vec<BlobHash>,
     #[serde(skip)]
     by_hash: BTreeMap<BlobHash, u32>,
 }
 
 impl Registry {
-    /// Models, oldest first.
+    /// Returns the models, oldest first.
     pub fn models(&self) -> impl DoubleEndedIterator<Item = &StoredModel> {
         self.models.values()
     }
@@ -58,13 +57,12 @@ impl Registry {
         &self.champions
     }
 
-    /// The champion before this one: what a rollback would put back.
+    /// Returns the champion that a rollback would restore.
     pub fn previous(&self) -> Option<BlobHash> {
         self.champions.iter().rev().nth(1).copied()
     }
 
-    /// A model, its parent, and so on until one that is not registered. Parents are what trainers said, so a circle is
-    /// possible and ends the line.
+    /// Returns a model followed by its registered ancestors. Parents are not validated, so the walk stops at a cycle.
     pub fn lineage(&self, model: BlobHash) -> Vec<&StoredModel> {
         let mut line: Vec<&StoredModel> = Vec::new();
         let mut next = self.get(model);
@@ -78,7 +76,7 @@ impl Registry {
         line
     }
 
-    /// The model registered last, whatever became of it.
+    /// Returns the most recently registered model, in any state.
     pub fn latest(&self) -> Option<BlobHash> {
         self.models.values().next_back().map(|m| m.record.hash)
     }
@@ -87,7 +85,7 @@ impl Registry {
         self.registered
     }
 
-    /// Enters a candidate and gives its number; none when it is registered already.
+    /// Registers a candidate and returns its number, or `None` if it is already registered.
     fn enter(&mut self, record: &ModelRecord, now: Millis) -> Option<u32> {
         if let Some(known) = self.get_mut(record.hash) {
             add_holder(&mut known.holders, record.holder);
@@ -126,9 +124,8 @@ impl Registry {
         Some(hash)
     }
 
-    /// Adds games to the evidence of the candidate, if they are of the kind the promotion rule asks for: a candidate
-    /// against the champion (the untrained start while there is none), both at the same budget. The budget is the one of
-    /// the first of these games.
+    /// Adds a match to a candidate's evidence if it was played against the champion (or the untrained network if there
+    /// is none) with equal budgets. The first such match fixes the budget.
     pub fn count_evidence(&mut self, result: &MatchRecord) {
         let Player::Model { model, simulations } = &result.candidate else {
             return;
@@ -166,7 +163,7 @@ impl Registry {
         entry.evidence.losses = entry.evidence.losses.saturating_add(result.losses);
     }
 
-    /// The evidence that counts: a candidate's games against the present champion, a judged model's as it was judged.
+    /// Returns a candidate's games against the current champion, or the games on which a model's verdict was based.
     pub fn evidence(&self, entry: &StoredModel) -> Evidence {
         let champion = self.champion();
         if entry.state != ModelState::Candidate || entry.evidence.opponent == champion {
@@ -178,7 +175,7 @@ impl Registry {
         }
     }
 
-    /// Whether a candidate's games against the present champion are enough to take its place.
+    /// Returns true if a candidate's games against the current champion pass the promotion test.
     pub fn is_favoured(&self, model: BlobHash) -> bool {
         let candidate = self.get(model);
         let candidate = candidate.filter(|entry| entry.state == ModelState::Candidate);
@@ -201,7 +198,7 @@ impl Registry {
         }
     }
 
-    /// Puts a candidate on top of the champions.
+    /// Makes a candidate the champion and supersedes the previous champion.
     fn crown(&mut self, model: BlobHash, now: Millis) {
         if let Some(before) = self.champion() {
             self.set_state(before, ModelState::Superseded, now);
@@ -214,7 +211,7 @@ impl Registry {
         }
     }
 
-    /// Candidates registered before `model`, which the promotion of `model` has overtaken.
+    /// Returns the candidates registered before `model`, which the promotion of `model` has overtaken.
     fn overtaken(&self, model: BlobHash) -> Vec<BlobHash> {
         let before = self.by_hash.get(&model).copied().unwrap_or(0);
         let older = self.models.range(..before).map(|(_, entry)| entry);
@@ -243,7 +240,7 @@ impl Registry {
         &self.by_hash
     }
 
-    /// Builds the index that is not part of the image.
+    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.by_hash = self.derived_index();
     }
@@ -262,7 +259,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Enters a model as a candidate, unless it is registered already.
+    /// Registers a model as a candidate, unless it is registered already.
     pub(crate) fn enter_model(
         &mut self,
         turn: &mut Turn,
@@ -355,8 +352,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Moves the champion pointer to a candidate. Older candidates lose their chance: their evidence was against a
-    /// champion that is gone, and testing them would hold up newer ones.
+    /// Makes a candidate the champion and rejects older candidates, because their evidence is obsolete and testing them
+    /// again would delay newer candidates.
     fn crown(
         &mut self,
         turn: &mut Turn,
@@ -416,7 +413,7 @@ impl State {
 }
 
 impl Registry {
-    /// Makes a former champion champion again and forgets the reigns after it.
+    /// Restores a former champion and drops its successors from the history.
     fn put_back(&mut self, model: BlobHash, reason: Note<ModelReason>, now: Millis) {
         if let Some(from) = self.champions.pop() {
             self.set_state(from, ModelState::RolledBack { reason }, now);
@@ -438,7 +435,7 @@ fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {
     })
 }
 
-/// Whether the proposer's view of the champion is current.
+/// Checks that the champion is the model that the proposer expected.
 fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Cause> {
     let champion = registry.champion();
     if champion == expected {

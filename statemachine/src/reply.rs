@@ -1,4 +1,4 @@
-//! What the state machine answers. Every command gets exactly one reply; a refusal is a reply.
+//! The replies of the state machine. Every command gets exactly one reply, which may be a refusal.
 
 use std::collections::BTreeMap;
 
@@ -14,43 +14,43 @@ use crate::trust::JoinFault;
 /// The answer to a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done, nothing to say.
+    /// The command succeeded and has no result.
     Done,
     /// A session was opened.
     Session {
-        /// Its id.
+        /// The id of the worker's session.
         session: SessionId,
-        /// How long it may stay silent.
+        /// The time after which the session expires without a keep-alive.
         ttl: Millis,
     },
     /// Jobs were entered, or found by their unique key, in the order submitted.
     Submitted {
-        /// Their ids.
+        /// The ids of the jobs.
         jobs: Vec<JobId>,
     },
-    /// Jobs were granted; none is an answer too.
+    /// The reply to a claim.
     Granted {
-        /// The grants.
+        /// The granted jobs. May be empty.
         grants: Vec<Grant>,
     },
     /// The promotion rule was evaluated.
     Judged {
-        /// What it says, with its reason.
+        /// The result of the test, with its explanation.
         verdict: Verdict,
         /// The champion now.
         champion: Option<BlobHash>,
     },
-    /// The job was cancelled. To `Progress`: stop and give it back. To `Complete`, `Fail` and `Release`: the grant
-    /// ended, and nothing it made is visible.
+    /// The job was cancelled. After `Progress`, the worker must stop and release the job. After `Complete`, `Fail` or
+    /// `Release`, the lease has ended and the outputs are discarded.
     Cancelled {
-        /// The job.
+        /// The job's id.
         job: JobId,
     },
-    /// Nothing was changed.
+    /// The command was refused and changed nothing.
     Refused(Refusal),
     /// The lock is held.
     Locked {
-        /// Its fencing token: what it protects must refuse lower ones.
+        /// The fencing token. The protected resource must refuse lower tokens.
         token: Token,
         /// Cluster time until which it is held.
         until: Millis,
@@ -60,45 +60,45 @@ pub enum Reply {
         /// The revision of the write.
         revision: u64,
     },
-    /// As `Granted`, with the checkpoints that some of the jobs can go on from.
+    /// Like `Granted`, with checkpoints from which jobs can resume.
     GrantedFrom {
-        /// The grants.
+        /// The granted jobs.
         grants: Vec<Grant>,
-        /// From where, for those that have a checkpoint.
+        /// The checkpoints of the jobs that have one.
         checkpoints: Vec<(JobId, JobCheckpoint)>,
     },
-    /// To `Progress` and to a checkpoint: it is noted, and the job is wanted back for a more urgent one. Write a
-    /// checkpoint, then `Release`; that burns neither an attempt nor a loss.
+    /// The progress or checkpoint was recorded, and the job is being preempted. The worker should write a checkpoint
+    /// and send `Release`, which counts as neither an attempt nor a loss.
     Yield {
-        /// The job.
+        /// The job's id.
         job: JobId,
-        /// Cluster time at which it is taken.
+        /// The cluster time at which the lease is revoked.
         until: Millis,
     },
-    /// As `GrantedFrom`, with the options of the jobs that have some.
+    /// Like `GrantedFrom`, with the options of the jobs.
     GrantedWith {
-        /// The grants.
+        /// The granted jobs.
         grants: Vec<Grant>,
-        /// From where, for those that have a checkpoint.
+        /// The checkpoints of the jobs that have one.
         checkpoints: Vec<(JobId, JobCheckpoint)>,
-        /// The options, for those that have some.
+        /// The options of the jobs that have any.
         options: Vec<(JobId, Vec<JobOption>)>,
     },
 }
 
-/// A job that was granted, with all that belongs to it.
+/// A granted job with its checkpoint and time limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantedJob {
     /// The job and its token.
     pub grant: Grant,
-    /// From where it can go on.
+    /// The checkpoint from which to resume.
     pub from: Option<JobCheckpoint>,
-    /// How long this attempt may take.
+    /// The maximum duration of this attempt.
     pub time_limit: Option<Millis>,
 }
 
 impl Reply {
-    /// The jobs that were granted.
+    /// Returns the jobs that were granted.
     ///
     /// # Errors
     /// The reply itself, if it is not the answer to a claim.
@@ -127,22 +127,22 @@ impl Reply {
     }
 }
 
-/// Why a command changed nothing.
+/// The reason why a command was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The token is not the job's current one: the grant is over, whatever the sender believes.
+    /// The token does not match the job's current lease.
     #[error("fenced: the grant of {job} is over")]
     Fenced {
-        /// The job.
+        /// The job's id.
         job: JobId,
     },
-    /// The session is over; open a new one.
+    /// The session has ended; open a new one.
     #[error("session {0} is over; open a new one")]
     SessionOver(SessionId),
-    /// There is no such thing.
+    /// The named object does not exist.
     #[error("there is no {0}")]
     Unknown(String),
-    /// The thing is not in a state that allows this.
+    /// The current state of the object does not allow the command.
     #[error("{0}")]
     Conflict(String),
     /// The command breaks a rule or a bound; repeating it will not help.
@@ -151,47 +151,47 @@ pub enum Refusal {
     /// A bound is reached; try again later.
     #[error("{what} is full ({max}); try again in {retry_after}")]
     Full {
-        /// What is full.
+        /// The name of the full table.
         what: String,
-        /// The bound.
+        /// The limit that was reached.
         max: u64,
-        /// When to try again.
+        /// The suggested delay before a retry.
         retry_after: Millis,
     },
     /// This origin has sent a later command already.
     #[error("stale sequence number {seq}; the last one seen is {last}")]
     StaleSequence {
-        /// Sent.
+        /// The sequence number of the refused command.
         seq: u64,
-        /// Seen.
+        /// The client's highest applied sequence number.
         last: u64,
     },
-    /// Somebody holds the lock; try again later.
+    /// The lock is already held; try again later.
     #[error("lock `{name}` is held by {owner}; try again in {retry_after}")]
     LockHeld {
-        /// Which lock.
+        /// The lock's name.
         name: String,
-        /// Its holder.
+        /// The name of the current holder.
         owner: String,
-        /// When it is free unless it is renewed.
+        /// The time until the lock expires, unless it is renewed.
         retry_after: Millis,
     },
-    /// The token is not that of the lock's present holder: the lock was lost, whatever the sender believes.
+    /// The token does not belong to the lock's current holder.
     #[error("fenced: lock `{name}` is not held under this token")]
     LockLost {
-        /// Which lock.
+        /// The lock's name.
         name: String,
     },
-    /// The node is not let in, not certified again, or trusted no more.
+    /// The node may not join or renew its certificate, or it was revoked.
     #[error(transparent)]
     NotWelcome(JoinFault),
-    /// The state knows no command of this client and may have forgotten some: this one was not carried out now, and
-    /// whether it was before is not known. A client that sent it for the first time may send it again as a new command.
+    /// The client may have been evicted from the client table. The command was not applied now, but may have been
+    /// applied earlier. If this was its first transmission, the client may send it again as a new command.
     #[error(
         "whether this was done before is forgotten: only what came after entry {since} is known"
     )]
     Forgotten {
-        /// The answers to all commands of later entries are kept.
+        /// The log index after which no client has been evicted.
         since: LogIndex,
     },
 }

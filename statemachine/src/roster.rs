@@ -7,47 +7,47 @@ use serde::{Deserialize, Serialize};
 /// A node in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name, for people; need not be unique.
+    /// The node's display name. It need not be unique.
     pub name: String,
-    /// What it is for.
+    /// The node's role: voter or worker.
     pub role: Role,
     /// `host:port` of its QUIC endpoint when it was admitted.
     pub address: String,
 }
 
-/// What the cluster knows of a node.
+/// A node's record and status in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEntry {
-    /// As admitted, or last updated.
+    /// The record from the node's latest admission.
     pub record: NodeRecord,
     /// Cluster time of the first admission.
     pub admitted: Millis,
     /// The mesh generation of its last session, zero before the first.
     pub generation: u64,
-    /// Whether it is left without new work.
+    /// True if the node gets no new jobs.
     pub draining: bool,
-    /// Its session, while it has one.
+    /// The node's open session, if any.
     pub session: Option<SessionId>,
 }
 
-/// One life of a worker.
+/// A worker's session and the resources that it offers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRecord {
-    /// Its id.
+    /// The id of the worker's session.
     pub id: SessionId,
     /// The worker's node.
     pub node: NodeId,
     /// The node's generation in the mesh.
     pub generation: u64,
-    /// Slots offered.
+    /// The number of slots offered.
     pub slots: u16,
-    /// Whether it has a CUDA device.
+    /// True if it has a CUDA device.
     pub cuda: bool,
     /// Cluster time of its opening.
     pub opened: Millis,
-    /// Memory of the CUDA device in MiB, zero if it did not say.
+    /// The memory of the CUDA device in MiB, or zero if unknown.
     #[serde(default)]
     pub gpu_memory_mib: u32,
     /// Labels offered, sorted.

@@ -1,27 +1,27 @@
-//! Replacing the cluster's authority while its nodes run.
+//! Replaces the cluster's certificate authority without downtime.
 //!
-//! The state holds certificates of authorities, never their keys. A rotation has two phases. In the first, every node
-//! comes to trust the next authority besides the one in force, and the voters get its key from each other. In the second,
-//! every node shows a certificate of the next one. Then the next is the one in force and the other is trusted no more. Each
-//! step waits for all nodes that can be expected to take it, or for an operator's word.
+//! The state holds the certificates of authorities, never their keys. In the first phase every node starts to trust the
+//! new authority as well, and the voters get its key from each other. In the second phase every node gets a certificate
+//! from the new authority. Then the old authority is retired. Each phase waits for all nodes unless an operator forces
+//! it to end.
 
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// An authority to be, and the one that it is to replace.
+/// A request to replace the current certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityChange {
-    /// The certificate of the authority in force, as DER.
+    /// The certificate of the current authority, as DER.
     pub present: Vec<u8>,
-    /// That of the next one, likewise. Each at most `AUTHORITY_BYTES_MAX`.
+    /// The certificate of the new authority, as DER. Each certificate has at most `AUTHORITY_BYTES_MAX` bytes.
     pub next: Vec<u8>,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the request, in milliseconds since the Unix epoch.
     pub at: Millis,
 }
 
-/// How far a rotation has come. A node reports the same steps of itself.
+/// A phase of a rotation. Nodes report their progress as the last phase that they completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RotationPhase {
@@ -44,27 +44,27 @@ impl Display for RotationPhase {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RotationVerb {
-    /// Begins one. A repeat with the same certificates changes nothing.
+    /// Starts a rotation. Repeating it with the same certificates changes nothing.
     Begin(AuthorityChange),
-    /// A node has done what the phase asks for.
+    /// Records that a node has completed a phase.
     Adopt {
-        /// Which.
+        /// The node's id.
         node: NodeId,
         /// The hash of the next authority's certificate.
         authority: BlobHash,
-        /// What it has done.
+        /// The completed phase.
         step: RotationPhase,
     },
-    /// Ends the phase: refused while nodes are waited for, unless forced.
+    /// Ends a phase. Refused until all nodes have completed it, unless forced.
     Advance {
         /// The phase to end; a repeat after that changes nothing.
         phase: RotationPhase,
-        /// Without those that have not reported. They need a new token, or the credential, to come back.
+        /// True to skip the nodes that have not reported. They need a new join token or the credential to rejoin.
         force: bool,
-        /// When, in milliseconds since the Unix epoch: certificates that have expired are not waited for.
+        /// The current time in milliseconds since the Unix epoch. Nodes with expired certificates are skipped.
         at: Millis,
     },
-    /// Gives it up, as long as no node may depend on the next authority.
+    /// Aborts the rotation. Allowed only in the first phase, before any node depends on the new authority.
     Abort,
 }
 
@@ -89,51 +89,51 @@ impl AuthorityRecord {
 /// A rotation that is under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotationView {
-    /// The authority in force.
+    /// The current authority.
     pub present: AuthorityRecord,
-    /// The one that is to replace it.
+    /// The new authority.
     pub next: AuthorityRecord,
-    /// How far it is.
+    /// The current phase.
     pub phase: RotationPhase,
-    /// When it began, in milliseconds since the Unix epoch.
+    /// The start of the rotation, in milliseconds since the Unix epoch.
     pub begun: Millis,
-    /// Nodes that have done what the phase asks for.
+    /// The nodes that have completed the current phase.
     pub done: Vec<NodeId>,
-    /// Nodes that have not.
+    /// The nodes for which the current phase still waits.
     pub awaited: Vec<NodeId>,
 }
 
-/// Something that changed about authorities.
+/// An event in a rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RotationEvent {
     /// A rotation began.
     Began {
-        /// To this authority.
+        /// The fingerprint of the new authority.
         next: BlobHash,
     },
-    /// A node has taken a step.
+    /// A node completed a phase.
     Adopted {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// The step.
+        /// The completed phase.
         step: RotationPhase,
     },
     /// Nodes get certificates of the next authority from now on.
     Renewing {
-        /// Which.
+        /// The fingerprint of the new authority.
         next: BlobHash,
     },
-    /// The next authority is in force, and the one before is trusted no more.
+    /// The new authority has replaced the old authority.
     Ended {
-        /// In force.
+        /// The fingerprint of the new authority.
         present: BlobHash,
-        /// Trusted no more.
+        /// The fingerprint of the old authority.
         retired: BlobHash,
     },
-    /// The rotation was given up.
+    /// The rotation was aborted.
     Aborted {
-        /// To this authority.
+        /// The fingerprint of the abandoned authority.
         next: BlobHash,
     },
 }

@@ -1,22 +1,25 @@
-//! A text form for commands, so that a story about the state can be told, replayed and reviewed.
+//! A text form for commands, for test scripts that are easy to write and review.
 //!
 //! One line is one log entry; ` ; ` separates the commands of an entry. Ids are `n1` (node), `s1` (session), `j1` (job)
 //! and two hexadecimal digits for a hash that repeats them; a token is `entry.ordinal`, such as `4.0`.
 //!
 //! ```text
 //! at 10s                                   time of the entries that follow
-//! calendar 500s                            their date, at this time of the cluster; later ones follow
+//! calendar 500s                            wall-clock time at the current cluster time
 //! bounds losses_max=3 segments_kept=2      before the first entry only
 //! @7.1 submit self-play hex8_2p x=2        a command with an origin: client 7, sequence number 1
-//! @7.5:0 cancel j1                         one that entry 5 or a later one holds: the first since its client heard of entry 4
+//! @7.5:0 cancel j1                         client 7's first command after it saw entry 4
 //! by n1 cancel j1                          an order about jobs that was given at node 1
-//! found | tick | admit n1 worker | drain n1 [within=60s] | undrain n1 | forget n1 | open n1 gen=1 slots=2 [mem=MIB] [labels=a+b] cuda
+//! found | tick | admit n1 worker | drain n1 [within=60s] | undrain n1 | forget n1
+//! open n1 gen=1 slots=2 [mem=MIB] [labels=a+b] cuda
 //! expire s1 silent | claim s1 2 [self-play,train] | progress j1 4.0 3/8
-//! submit KIND CONFIG [x=N] [key=K] [after=j1,j2] [prio=N] [from=10s] [slots=N] [cuda] [attempts=N] [backoff=1s] [payload=P]
+//! submit KIND CONFIG [x=N] [key=K] [after=j1,j2] [prio=N] [from=10s] [slots=N] [cuda] [attempts=N]
+//!     [backoff=1s] [payload=P]
 //!     [tenant=T] [labels=a+b] [mem=MIB] [await=any|over] [scope=configuration|tenant] [every=10s] [limit=45s]
-//! upgrade 2 [n1,n2] | share TENANT weight=N [jobs=N] [slots=N] | unshare TENANT
+//! upgrade LEVEL [n1,n2] | share TENANT weight=N [jobs=N] [slots=N] | unshare TENANT
 //! complete j1 4.0 [segment=aa:games:rows] [model=bb:parent] [match=bb@64:7-3:untrained@64]
-//! fail j1 4.0 retry|final WORDS | timeout j1 4.0 | release j1 4.0 process|cannot-start | cancel j1 | requeue j1 | takeback j1
+//! fail j1 4.0 retry|final WORDS | timeout j1 4.0 | release j1 4.0 process|cannot-start
+//! cancel j1 | requeue j1 | takeback j1
 //! register CONFIG bb[:parent[:shape]] | match CONFIG id bb@64:7-3:cc@64 | promote CONFIG bb over=none
 //! rollback CONFIG bb [over=cc] WORDS | reject CONFIG bb WORDS
 //! holder aa n1
@@ -52,36 +55,36 @@ use parse::{Words, parse_body, parse_time};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{line}`: {problem}")]
 pub struct ScriptError {
-    /// The line.
+    /// The invalid line.
     pub line: String,
-    /// What is wrong with it.
+    /// A description of the error.
     pub problem: String,
 }
 
-/// A state that is told a story.
+/// A state that is driven by script lines.
 #[derive(Debug, Clone, Default)]
 pub struct Script {
     state: State,
     now: Millis,
-    /// The date at cluster time zero, once there is a calendar.
+    /// The date at cluster time zero, once a `calendar` line has set it.
     calendar: Option<Millis>,
 }
 
 impl Script {
-    /// A story about the state before the first entry.
+    /// Creates a script with an empty state.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The state so far.
+    /// Returns the state so far.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Runs one line; gives what happened, a line each. Comments (`#`) and empty lines do nothing.
+    /// Runs one line and returns its output lines. Comments (`#`) and empty lines do nothing.
     ///
     /// # Errors
-    /// [`ScriptError`] for a line that cannot be read.
+    /// Fails if the line cannot be parsed.
     pub fn line(&mut self, line: &str) -> Result<Vec<String>, ScriptError> {
         self.run(line.trim()).map_err(|problem| ScriptError {
             line: line.to_owned(),
@@ -236,7 +239,7 @@ impl Script {
         attempts.collect()
     }
 
-    /// How the nodes fared, and which of them rest.
+    /// Lists the work records and cooldowns of the nodes.
     fn show_records(&self) -> Vec<String> {
         let nodes = self.state.nodes().map(|entry| entry.record.id);
         let records = nodes.filter_map(|node| {
@@ -307,7 +310,7 @@ impl Script {
         rows.collect()
     }
 
-    /// The settings, and behind them the history, newest first.
+    /// Lists the settings, followed by their history, newest first.
     fn show_settings(&self) -> Vec<String> {
         let settings = self.state.settings().map(|setting| {
             format!(

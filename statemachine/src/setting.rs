@@ -10,13 +10,13 @@ use crate::lock::LockGuard;
 /// Writes or deletes one setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingWrite {
-    /// Which; 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
+    /// The key: 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
     pub key: String,
-    /// The new value, at most `SETTING_BYTES_MAX` bytes; none deletes the setting.
+    /// The new value, at most `SETTING_BYTES_MAX` bytes; `None` deletes the setting.
     pub value: Option<String>,
-    /// What must be there now. Anything else refuses the write.
+    /// The precondition of the write.
     pub expected: Expected,
-    /// Who writes, for the history; the bound of the key.
+    /// The writer's name, for the history. It has the same limits as `key`.
     pub author: String,
     /// A lock the writer must still hold.
     pub guard: Option<LockGuard>,
@@ -26,7 +26,7 @@ pub struct SettingWrite {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Expected {
-    /// Whatever is there.
+    /// The write is unconditional.
     Any,
     /// The setting does not exist.
     Absent,
@@ -34,31 +34,31 @@ pub enum Expected {
     Revision(u64),
 }
 
-/// A setting as it is.
+/// The current value of a setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingRecord {
-    /// Its key.
+    /// The setting's key.
     pub key: String,
-    /// Its value.
+    /// The setting's value.
     pub value: String,
     /// The revision that wrote it.
     pub revision: u64,
-    /// Who wrote it.
+    /// The name of the last writer.
     pub author: String,
     /// Cluster time of the write.
     pub changed: Millis,
 }
 
-/// One write of the past.
+/// An entry in the history of settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingChange {
     /// Counts the changes of all settings from 1.
     pub revision: u64,
-    /// Which setting.
+    /// The setting's key.
     pub key: String,
-    /// What it became, none when it was deleted.
+    /// The new value, or `None` if the setting was deleted.
     pub value: Option<String>,
-    /// Who wrote it.
+    /// The writer's name.
     pub author: String,
     /// Cluster time of the write.
     pub at: Millis,

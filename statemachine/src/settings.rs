@@ -16,7 +16,7 @@ use crate::state::{State, Turn};
 /// which two settings changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Settings {
-    /// Changes so far.
+    /// The number of changes so far.
     revision: u64,
     records: BTreeMap<String, SettingRecord>,
     /// The last changes, oldest first.

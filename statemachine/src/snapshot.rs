@@ -1,7 +1,6 @@
-//! The state as bytes: a header that names version and sections, then the sections, each with its hash.
+//! The snapshot format: a header with the version and each section's length and hash, followed by the sections.
 //!
-//! Indexes are not part of the image; they are rebuilt from what they follow from, and the whole is validated before
-//! it replaces anything.
+//! Indexes are not stored. Restoring rebuilds them and validates the whole state.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -20,7 +19,7 @@ use crate::state::State;
 use crate::submission::JobOptions;
 
 const MAGIC: [u8; 4] = *b"RMst";
-/// Rises with the meaning or the bytes of a section. A build that knows several reads the older ones too.
+/// The newest format version. It increases when the encoding or meaning of a section changes.
 const VERSION: u16 = 6;
 /// The version that a cluster below level 8 writes, so that voters of older builds can read it.
 const BASE_VERSION: u16 = 5;
@@ -42,11 +41,10 @@ const SECTIONS: [&str; 15] = [
     "drains",
     "authorities",
 ];
-/// Behind them from version 6 on, in this order, each only if it holds something. So a section can be added without
-/// another version: a build that lacks it reads every image in which it is not used yet, and names it in the others.
+/// Optional sections of version 6, written in this order and only if they are not empty. Adding a section needs no new
+/// version: a build that lacks it reads snapshots without it, and names it in the error otherwise.
 const LATER_SECTIONS: [&str; 4] = ["attempts", "options", "dates", "purposes"];
 
-/// What the header says of a section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SectionHeader {
     name: String,
@@ -54,19 +52,19 @@ struct SectionHeader {
     hash: BlobHash,
 }
 
-/// Why an image cannot be restored. Nothing was changed; the image is damaged or of another build.
+/// An error for a snapshot that is damaged or was written by an incompatible build.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// Larger than an image may be.
+    /// The snapshot exceeds `SNAPSHOT_BYTES_MAX`.
     #[error("image of {found} bytes: at most {SNAPSHOT_BYTES_MAX} are allowed")]
     Large {
-        /// Its length.
+        /// The snapshot's length in bytes.
         found: usize,
     },
     /// The header is damaged or of another version.
     #[error("image header: {0}")]
     Header(DecodeError),
-    /// Other sections than this version has, or a wrong length.
+    /// A section is missing, unexpected or of the wrong length.
     #[error("image sections: {0}")]
     Sections(String),
     /// A section's bytes do not have the hash the header gives.
@@ -75,38 +73,37 @@ pub enum RestoreError {
     /// A section does not decode.
     #[error("image section `{section}`: {error}")]
     Section {
-        /// Which.
+        /// The name of the section.
         section: &'static str,
-        /// Why.
+        /// The decoder's error.
         error: DecodeError,
     },
-    /// The cluster behaves by a level that this build does not know.
+    /// The cluster is at a level that this build does not support.
     #[error(
         "image of a cluster at level {found}: this build knows levels up to {LEVEL}; upgrade it"
     )]
     Level {
-        /// The level.
+        /// The snapshot's level.
         found: u32,
     },
-    /// The image decodes to a state that breaks a rule.
+    /// The decoded state violates invariants.
     #[error("the image breaks {} rules, first: {}", .0.len(), .0[0])]
     Invalid(Vec<Violation>),
 }
 
-/// The state as it was at one moment, to be made an image of while the state itself goes on. It has none of the indexes.
+/// A point-in-time copy of the state, for encoding a snapshot while further entries are applied.
 #[derive(Debug)]
 pub struct FrozenState(State);
 
 impl FrozenState {
-    /// The image, as [`State::snapshot`] would have made it then.
+    /// Encodes the snapshot that [`State::snapshot`] would have returned when the state was frozen.
     pub fn snapshot(&self) -> Vec<u8> {
         self.0.snapshot()
     }
 }
 
 impl State {
-    /// Holds on to the state as it is now. Jobs and segments are shared and copied only once they change, so this takes
-    /// a fraction of the time that an image takes.
+    /// Takes a point-in-time copy. Jobs and segments are copied on write, so this is much faster than encoding.
     pub fn freeze(&self) -> FrozenState {
         let configurations = self.configurations.iter();
         FrozenState(Self {
@@ -134,7 +131,7 @@ impl State {
         })
     }
 
-    /// The state's image. Equal states give equal bytes.
+    /// Encodes a snapshot. Equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
         let sections = [
             encode(&self.head),
@@ -179,10 +176,10 @@ impl State {
         image
     }
 
-    /// Reads an image back: checks every hash, rebuilds the indexes and validates the result.
+    /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result.
     ///
     /// # Errors
-    /// [`RestoreError`]; the image must be fetched again or replaced by an older one.
+    /// Fails if the snapshot is damaged or incompatible. Fetch it again or use an older snapshot.
     pub fn restore(image: &[u8]) -> Result<Self, RestoreError> {
         if image.len() > SNAPSHOT_BYTES_MAX {
             return Err(RestoreError::Large { found: image.len() });
@@ -254,7 +251,7 @@ impl State {
         }
     }
 
-    /// A hash of everything in the state. Replicas at the same index must have the same; it costs an encoding.
+    /// Hashes the whole state, at the cost of encoding a snapshot. Replicas at the same index have the same hash.
     pub fn hash(&self) -> BlobHash {
         BlobHash::of(&self.snapshot())
     }
@@ -280,7 +277,7 @@ impl State {
     }
 }
 
-/// The bytes of a section that holds something.
+/// Encodes a section, or returns `None` if it is empty.
 fn used<T: Serialize + Default + PartialEq>(section: &T) -> Option<Vec<u8>> {
     (*section != T::default()).then(|| encode(section))
 }

@@ -1,17 +1,17 @@
 //! The promotion rule: a sequential probability ratio test in integers.
 //!
-//! Each game is a Bernoulli trial. H0 says the candidate wins with p0 = 1/2 (0 Elo), H1 with
-//! p1 = 1 / (1 + 10^(-35/400)) = 0.550199 (+35 Elo). The log-likelihood ratio grows by ln(p1 / p0) with a win and by
-//! ln((1 - p1) / (1 - p0)) with a loss. With alpha = beta = 0.05, Wald's bounds are +-ln((1 - beta) / alpha) = ln 19.
-//! The three constants are those numbers in millionths of a nat, rounded; a test compares them with floating point.
+//! Each game is a Bernoulli trial. H0 says the candidate wins with p0 = 1/2 (0 Elo), H1 with p1 = 1 / (1 +
+//! 10^(-35/400)) = 0.550199 (+35 Elo). The log-likelihood ratio grows by ln(p1 / p0) with a win and by ln((1 - p1) /
+//! (1 - p0)) with a loss. With alpha = beta = 0.05, Wald's bounds are +-ln((1 - beta) / alpha) = ln 19. The constants
+//! are these numbers in millionths of a nat, rounded; a test compares them with floating point.
 //!
-//! The test would go on for ever on a candidate that lies between the two, so it ends after [`GAMES_MAX`] games. What
-//! it then asks of one that it has not decided about is chosen so that alpha holds for the whole: of candidates as strong
-//! as the champion, 2.2 % reach the bound before and another 2.3 % the last word. Beta does not hold: 38 % of those at +35 Elo
-//! are rejected, and 1 % of those at +70. They come again with the next training; a champion that is none stays.
+//! A candidate between the hypotheses could need very many games, so the test ends after [`GAMES_MAX`].
+//! [`BOUND_AT_CAP`] is chosen so that alpha holds overall: of candidates as strong as the champion, 2.2 % are promoted
+//! before the cap and 2.3 % at it. Beta does not hold: 38 % of candidates at +35 Elo are rejected, and 1 % at +70. That
+//! is the cheaper error, because the next training yields another candidate, while a false champion stays.
 //!
-//! Games are played in pairs with exchanged seats, and the two games of a pair lean against each other. Counting them
-//! as independent overstates the variance of the sum, so the errors are not larger than these.
+//! Games are played in pairs with exchanged seats, and the two results are negatively correlated. Treating them as
+//! independent overstates the variance, so the error rates are at most those above.
 
 use crate::models::Verdict;
 
@@ -27,12 +27,12 @@ pub(crate) const GAMES_MAX: u32 = 400;
 /// The lowest ratio that promotes a candidate after [`GAMES_MAX`] games, in millionths of a nat.
 pub(crate) const BOUND_AT_CAP: i64 = 1_600_000;
 
-/// The log-likelihood ratio of H1 over H0, in millionths of a nat.
+/// Returns the log-likelihood ratio of H1 over H0, in millionths of a nat.
 pub(crate) fn log_likelihood_ratio(wins: u32, losses: u32) -> i64 {
     WIN * i64::from(wins) + LOSS * i64::from(losses)
 }
 
-/// Whether the candidate is promoted after so many games; none if it takes more to say.
+/// Returns `Some(true)` to promote, `Some(false)` to reject, or `None` if more games are needed.
 pub(crate) fn decide(wins: u32, losses: u32) -> Option<bool> {
     let ratio = log_likelihood_ratio(wins, losses);
     let games = u64::from(wins) + u64::from(losses);
@@ -56,7 +56,7 @@ pub(crate) fn verdict(wins: u32, losses: u32, reason: String) -> Verdict {
     }
 }
 
-/// A number of millionths with two decimals, cut towards zero.
+/// Formats millionths of a nat with two decimals, rounding towards zero.
 pub(crate) fn nats(micro: i64) -> String {
     let hundredths = micro / 10_000;
     let sign = if hundredths < 0 { "-" } else { "" };
@@ -79,7 +79,6 @@ mod tests {
         1.0 / (1.0 + 10f64.powf(-elo / 400.0))
     }
 
-    /// The integers are the numbers the module's text derives.
     #[test]
     fn constants_are_the_derived_ones() {
         let p1 = win_probability(35.0);
@@ -96,11 +95,11 @@ mod tests {
         }
     }
 
-    /// How often a candidate of this strength is promoted, and after how many games the test ends: not tried, but summed over
-    /// everything that can happen. The last look comes after `last_look` games, and before the cap there is one after each.
+    /// Computes the exact probability of promotion and the expected number of games for a candidate of this strength.
+    /// The test is evaluated after every game below the cap, and finally after `last_look` games.
     fn chances(elo: f64, last_look: u32) -> (f64, f64) {
         let win = win_probability(elo);
-        // By the number of wins, how likely it is to have come so far without a decision.
+        // The probability of being undecided so far, indexed by the number of wins.
         let mut open = vec![1.0];
         let (mut promoted, mut games) = (0.0, 0.0);
         for played in 1..=last_look {
@@ -125,8 +124,8 @@ mod tests {
         (promoted, games)
     }
 
-    /// A candidate that is no better than the champion takes its place in fewer than 5 of 100 cases, also when the last match
-    /// goes beyond the cap. Stronger ones are mostly found, the sooner the stronger.
+    /// False promotions stay below 5 %, even if the last match overshoots the cap. Stronger candidates are promoted
+    /// more often and sooner.
     #[test]
     fn errors_are_those_that_were_promised() {
         for last_look in (GAMES_MAX..=GAMES_MAX + 80).chain([600, 800]) {
@@ -149,7 +148,7 @@ mod tests {
     }
 
     proptest! {
-        /// A win never makes a promoted candidate undecided, and no score is both promoted and refused.
+        /// An additional win never worsens the verdict.
         #[test]
         fn more_wins_never_hurt(wins in 0u32..500, losses in 0u32..500) {
             let rank = |verdict: &Verdict| match verdict {
@@ -158,13 +157,12 @@ mod tests {
                 Verdict::Promoted { .. } => 2,
             };
             let (now, then) = (judge(wins, losses), judge(wins + 1, losses));
-            // Reaching the cap may turn "more games are needed" into a refusal.
+            // Reaching the cap may turn an undecided test into a rejection.
             let capped = wins + losses + 1 == GAMES_MAX;
             prop_assert!(capped || rank(&then) >= rank(&now));
         }
     }
 
-    /// Reasons are for people.
     #[test]
     fn reasons_read_well() {
         let reason = match judge(63, 29) {

@@ -1,6 +1,7 @@
-//! Configurations with their ratings, in two steps: what they follow from is copied out of the state, and the ratings are
-//! fitted to the copy. With hundreds of networks that takes a tenth of a second, and nothing is applied while somebody looks
-//! at the state.
+//! Computes the ratings of a configuration from a copy of its scores.
+//!
+//! Fitting hundreds of models takes a tenth of a second. It works on a copy because a reader of the state blocks the
+//! applying of entries.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +14,30 @@ use crate::query::{ConfigurationView, ModelView, PlayerRating};
 use crate::rating::{Rating, fit};
 use crate::state::State;
 
-/// Everybody who played in a configuration, with a rating.
+/// The rating of each player in a configuration.
 pub type Ratings = BTreeMap<Player, Rating>;
 
-/// Stands for the games that the ratings of a configuration follow from: within one cluster equal versions mean equal
-/// ratings. Both numbers only rise, and games are forgotten only when a model is registered.
+/// A cache key for a configuration's ratings: within one cluster, equal versions mean equal ratings. Both counters only
+/// increase, and scores change only with a match or a registration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RatingVersion {
-    /// Matches counted so far.
+    /// The number of matches counted so far.
     matches: u64,
-    /// Models registered so far.
+    /// The number of models registered so far.
     models: u32,
 }
 
-/// A copy of what the ratings of a configuration follow from.
+/// A copy of the data from which a configuration's ratings are fitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RatingInput {
     /// Pairs of players, with the wins of the first and of the second.
     games: Vec<(Player, Player, u64, u64)>,
-    /// From a model to the one it was trained from.
+    /// Maps each model to its parent.
     parents: BTreeMap<BlobHash, BlobHash>,
 }
 
 impl RatingInput {
-    /// The ratings. Takes long where many have played.
+    /// Fits the ratings. This is slow with many players.
     pub fn fit(&self) -> Ratings {
         fit(&self.games, |model| self.parents.get(&model).copied())
     }
@@ -45,28 +46,28 @@ impl RatingInput {
 /// A copy of a configuration, without ratings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigurationCopy {
-    /// Its name.
+    /// The configuration's name, such as `hex8_2p`.
     pub name: ConfigurationName,
-    /// The champion.
+    /// The current champion, if any.
     pub champion: Option<BlobHash>,
     /// All training data ever accepted.
     pub ledger: LedgerTotals,
     previous: Option<BlobHash>,
     latest: Option<BlobHash>,
-    /// Models, oldest first, with the evidence that counts.
+    /// The models with their evidence, oldest first.
     models: Vec<(StoredModel, Evidence)>,
     rows_listed: u64,
 }
 
 impl ConfigurationCopy {
-    /// The configuration with these ratings.
+    /// Returns the configuration with these ratings.
     pub fn rated(self, ratings: &Ratings) -> ConfigurationView {
         let mut best: BTreeMap<BlobHash, (&Player, &Rating)> = BTreeMap::new();
         for (player, rating) in ratings {
             let Some(model) = player.model() else {
                 continue;
             };
-            // Among equal numbers of games the later in the order of players counts: the larger budget.
+            // On a tie the later player wins, which is the player with the larger budget.
             let known = best.get(&model);
             if known.is_none_or(|(_, known)| known.games <= rating.games) {
                 best.insert(model, (player, rating));
@@ -110,7 +111,7 @@ fn player_rating(player: &Player, rating: &Rating) -> PlayerRating {
 }
 
 impl State {
-    /// Which games the ratings of a configuration follow from now.
+    /// Returns the current cache key for a configuration's ratings.
     pub fn rating_version(&self, name: &ConfigurationName) -> RatingVersion {
         let known = self.configurations.get(name);
         known.map_or_else(RatingVersion::default, |known| RatingVersion {
@@ -119,7 +120,7 @@ impl State {
         })
     }
 
-    /// What the ratings of a configuration follow from.
+    /// Copies the data from which a configuration's ratings are fitted.
     pub fn rating_input(&self, name: &ConfigurationName) -> RatingInput {
         let known = || self.configurations.get(name).into_iter();
         let scores = known().flat_map(|known| known.pairs.scores());
@@ -132,7 +133,7 @@ impl State {
         }
     }
 
-    /// A configuration without its ratings.
+    /// Returns a configuration without its ratings.
     pub fn configuration_copy(&self, name: &ConfigurationName) -> Option<ConfigurationCopy> {
         let known = self.configurations.get(name)?;
         let models = known.registry.models();
@@ -149,8 +150,8 @@ impl State {
         })
     }
 
-    /// A configuration at a glance, ratings fitted now. Takes too long for where others wait for the state: a node copies
-    /// the two parts, and fits outside.
+    /// Returns an overview with freshly fitted ratings. This is too slow to call while the state is locked; use
+    /// [`State::configuration_copy`] and [`State::rating_input`] there.
     pub fn configuration(&self, name: &ConfigurationName) -> Option<ConfigurationView> {
         let copy = self.configuration_copy(name)?;
         Some(copy.rated(&self.rating_input(name).fit()))
@@ -162,8 +163,7 @@ mod tests {
     use super::*;
     use crate::script::Script;
 
-    /// The version changes with every game and every model, and with nothing else: a busy queue must not have ratings fitted
-    /// anew.
+    /// Activity in the queue must not invalidate cached ratings.
     #[test]
     fn only_games_and_models_make_ratings_old() {
         let name: ConfigurationName = "hex8_2p".parse().unwrap();
@@ -188,7 +188,7 @@ mod tests {
         assert!(version("register hex8_2p a2:a1") > played);
     }
 
-    /// The networks that the registry forgets take their games with them.
+    /// Retiring a model also drops its games.
     #[test]
     fn forgotten_games_make_ratings_old() {
         let name: ConfigurationName = "hex8_2p".parse().unwrap();

@@ -54,7 +54,7 @@ pub struct State {
     pub(crate) purposes: BTreeMap<JobId, JobPurpose>,
 }
 
-/// The few values the rest hangs on.
+/// The state's limits, cluster id, time and log position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub bounds: Bounds,
@@ -65,7 +65,7 @@ pub(crate) struct Head {
     pub applied: LogIndex,
 }
 
-/// What the cluster knows about one board and player count.
+/// The training data, models and scores of one board and player count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Configuration {
     pub ledger: Ledger,
@@ -74,7 +74,7 @@ pub(crate) struct Configuration {
 }
 
 impl Configuration {
-    /// As it is now, without what follows from it where that is much.
+    /// Returns a copy without the ledger's index.
     pub fn frozen(&self) -> Self {
         Self {
             ledger: self.ledger.frozen(),
@@ -84,16 +84,15 @@ impl Configuration {
     }
 }
 
-/// What a handler needs to know of the entry it works for, and where it says what happened.
+/// The context of the entry that is being applied. It collects the entry's effects.
 #[derive(Debug)]
 pub(crate) struct Turn {
-    /// Cluster time.
+    /// The current cluster time.
     pub now: Millis,
-    /// The entry.
+    /// The entry's log index.
     pub index: LogIndex,
-    /// Grants made by this entry so far.
+    /// The number of fencing tokens that this entry has issued so far.
     pub grants: u32,
-    /// What happened so far.
     pub effects: Vec<Effect>,
 }
 
@@ -104,12 +103,12 @@ impl Turn {
 }
 
 impl State {
-    /// The state before the first entry.
+    /// Creates an empty state with the default bounds.
     pub fn new() -> Self {
         Self::with_bounds(Bounds::default())
     }
 
-    /// The state before the first entry, with other bounds. Every replica must be given the same ones.
+    /// Creates an empty state with custom bounds. Every replica must use the same bounds.
     pub fn with_bounds(bounds: Bounds) -> Self {
         Self {
             head: Head {
@@ -137,22 +136,22 @@ impl State {
         }
     }
 
-    /// The cluster's id, once it is founded.
+    /// Returns the cluster's id, once it is founded.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.head.cluster
     }
 
-    /// Cluster time: the highest stamped on an entry so far.
+    /// Returns the cluster time: the highest stamped on an entry so far.
     pub fn now(&self) -> Millis {
         self.head.now
     }
 
-    /// Index of the last entry applied, zero before the first.
+    /// Returns the index of the last entry applied, zero before the first.
     pub fn applied(&self) -> LogIndex {
         self.head.applied
     }
 
-    /// The caps this state keeps to.
+    /// Returns the limits of this state.
     pub fn bounds(&self) -> &Bounds {
         &self.head.bounds
     }

@@ -1,4 +1,4 @@
-//! Jobs with options: what a job may ask for since its specification and its terms are in logs and cannot grow.
+//! Submissions and job options. Options extend a job, because the encodings of its specification and terms are fixed.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter, Result as Written};
@@ -14,23 +14,23 @@ use crate::reply::Reply;
 use crate::state::{State, Turn};
 use crate::terms::{JobRequest, Terms};
 
-/// Jobs that are entered together.
+/// Jobs that are submitted atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission {
-    /// At most `SUBMIT_JOBS_MAX`.
+    /// The jobs to submit, at most `SUBMIT_JOBS_MAX`.
     pub jobs: Vec<NewJob>,
-    /// Whether they give way to more urgent ones.
+    /// True if more urgent jobs may preempt these jobs.
     pub yielding: bool,
-    /// The node where somebody ordered it. The leader knows who calls it and fills it in.
+    /// The node at which an operator gave the order. The leader fills it in.
     pub ordered_at: Option<NodeId>,
 }
 
 /// A job as a client submits it, with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewJob {
-    /// What is to be done, and on which terms.
+    /// The job's specification and terms.
     pub request: JobRequest,
-    /// Each kind at most once.
+    /// The job's options, at most one of each kind.
     pub options: Vec<JobOption>,
     /// The job's part in the learning loop. Only the scheduler sets it.
     #[serde(default)]
@@ -55,11 +55,12 @@ impl Submission {
     }
 }
 
-/// One thing that a job may ask for. New ones go to the end, and need a level of their own.
+/// An optional property of a job. New variants go to the end and need a new level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobOption {
-    /// An attempt may take this long, `TIME_LIMIT_MIN` to `TIME_LIMIT_MAX`; its holder ends it with `TimedOut` then.
+    /// The maximum duration of an attempt, from `TIME_LIMIT_MIN` to `TIME_LIMIT_MAX`. The worker enforces it and
+    /// reports `TimedOut`.
     TimeLimit(Millis),
 }
 
@@ -73,7 +74,7 @@ impl JobOption {
     }
 }
 
-/// The time limit among some options.
+/// Returns the time limit among some options.
 pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
     let limits = options.iter().map(|option| match option {
         JobOption::TimeLimit(limit) => *limit,
@@ -137,20 +138,20 @@ impl JobOptions {
         }
     }
 
-    /// A job comes again as `next`.
+    /// Copies the options of a recurring job to its successor.
     pub fn copy(&mut self, job: JobId, next: JobId) {
         let options = self.of(job).to_vec();
         self.set(next, &options);
     }
 
-    /// A job has left the queue.
+    /// Drops the options of a job that has left the queue.
     pub fn forget(&mut self, job: JobId) {
         self.0.remove(&job);
     }
 }
 
 impl State {
-    /// Enters jobs with their options, all or none. A job that its unique key finds stays as it was.
+    /// Submits all jobs or none. An existing job with the same unique key keeps its options.
     pub(crate) fn submit_jobs(
         &mut self,
         turn: &mut Turn,
@@ -186,7 +187,7 @@ impl State {
         Ok(reply)
     }
 
-    /// How long an attempt at a job may take.
+    /// Returns the maximum duration of an attempt at the job, if it has one.
     pub fn time_limit(&self, job: JobId) -> Option<Millis> {
         time_limit(self.options.of(job))
     }

@@ -1,9 +1,8 @@
-//! Shares of the cluster: who is granted work next when several have work waiting, and who may have how much.
+//! Fair sharing between tenants, by stride scheduling.
 //!
-//! Stride scheduling: each tenant has a pass that rises with every slot it is granted, the slower the more it weighs,
-//! and the tenant with the lowest pass is next. A tenant that comes back after a pause starts at the floor, where the
-//! others are by now, or behind it if it had more than its share before: it has saved nothing up and is forgiven
-//! nothing.
+//! Each tenant has a pass that increases with every granted slot, in inverse proportion to its weight. The tenant with
+//! the lowest pass is served next. An idle tenant resumes at the current minimum pass or at its own, whichever is
+//! higher: it gains no credit for the pause and keeps any debt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +18,16 @@ use crate::reply::Reply;
 use crate::state::{State, Turn};
 use crate::terms::{TenantShare, Terms};
 
-/// What a pass rises by for one slot at weight 1. Divides without rest by most weights people write.
+/// The increase of a pass for one slot at weight 1. It is divisible by most common weights.
 const STRIDE: u64 = 720_720;
 
-/// Shares, and how far each tenant is.
+/// The shares and passes of the tenants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenants {
     shares: BTreeMap<String, TenantShare>,
-    /// Of tenants that were granted something, and have unfinished jobs or stand behind the floor.
+    /// The passes of tenants that have had a grant and still have unfinished jobs or a pass above `floor`.
     passes: BTreeMap<String, u64>,
-    /// The pass of the tenant that was granted something last. Nobody's pass counts as less.
+    /// The minimum effective pass: the pass of the tenant that was last served in turn.
     floor: u64,
 }
 
@@ -45,16 +44,16 @@ impl Tenants {
         self.shares.get(tenant)
     }
 
-    /// Where `tenant` stands; the lowest is next.
+    /// Returns the effective pass of `tenant`. The lowest pass is served next.
     pub fn pass(&self, tenant: &str) -> u64 {
         let own = self.passes.get(tenant).copied().unwrap_or(0);
         own.max(self.floor)
     }
 
-    /// Notes that `tenant` was granted `slots`. Unless it was its turn, the others keep their places before it.
+    /// Charges `tenant` for a grant of `slots`. A grant out of turn does not raise the minimum pass, so other tenants
+    /// keep their lead.
     ///
-    /// While nobody has a name or a share there is nobody to share with, and nothing is noted: the state after a log
-    /// from before there were tenants must stay what it was.
+    /// No passes are stored while only the default tenant is active.
     pub fn charge(&mut self, tenant: &str, slots: u16, in_turn: bool, queue: &Queue) {
         let owes = |(tenant, pass): (&String, &u64)| !tenant.is_empty() && *pass > self.floor;
         let is_settled = !self.passes.iter().any(owes);
@@ -115,8 +114,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether there is room for what new jobs bring with them beyond themselves: their tenants' shares, new tenants,
-    /// new kinds of needs.
+    /// Checks that new jobs fit their tenants' shares and the limits on tenants and classes.
     pub(crate) fn check_shares(&self, fresh: &[(&JobSpec, &Terms)]) -> Result<(), Cause> {
         let mut jobs: BTreeMap<&str, u64> = BTreeMap::new();
         let mut classes = BTreeSet::new();
@@ -138,7 +136,7 @@ impl State {
         let new = jobs.keys().filter(|tenant| !tenant.is_empty());
         let new = new.filter(|tenant| self.queue.tenant_use(tenant).jobs == 0);
         let after = known + new.count();
-        // Only those who bring something new are refused for it: everybody else's jobs are no reason.
+        // A full table refuses only submissions that would add to it.
         if after > known {
             check_full(Capacity::Tenants, after as u64, TENANTS_MAX as u64)?;
         }
@@ -154,7 +152,7 @@ impl State {
     }
 }
 
-/// Whether terms keep to their bounds and make sense for the job.
+/// Checks that the terms are within their limits and consistent with the job.
 pub(crate) fn check_terms(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     if !terms.tenant.is_empty() {
         check_label(NameKind::Tenant, &terms.tenant)?;
@@ -169,7 +167,7 @@ pub(crate) fn check_terms(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     Ok(())
 }
 
-/// Whether labels keep to their bounds, sorted and each once: then equal needs are equal values.
+/// Checks that labels are valid, sorted and unique, so that equal requirements compare equal.
 pub(crate) fn check_labels(labels: &[String]) -> Result<(), Cause> {
     Quantity::Labels.check(labels.len())?;
     if !labels.is_sorted_by(|a, b| a < b) {
@@ -180,10 +178,10 @@ pub(crate) fn check_labels(labels: &[String]) -> Result<(), Cause> {
         .try_for_each(|label| check_label(NameKind::Label, label))
 }
 
-/// Whether a label, or the name of a tenant, is what [`check_name`] wants and no longer than `LABEL_BYTES_MAX`.
+/// Checks a label or a tenant's name.
 ///
 /// # Errors
-/// [`Cause`], which says `what` it is.
+/// Fails if [`check_name`] fails or the text is longer than `LABEL_BYTES_MAX`.
 pub fn check_label(kind: NameKind, label: &str) -> Result<(), Cause> {
     check_name(kind, label)?;
     Quantity::LabelBytes(kind).check(label.len())

@@ -1,6 +1,6 @@
-//! What a job may ask for beyond its specification: whose it is, where it can run, when it may run, and again and again.
+//! The terms of a job: its tenant, placement, dependency policy and recurrence.
 //!
-//! Kept apart from [`JobSpec`] because its bytes are in logs: a plain `Submit` means [`Terms::default`].
+//! They are separate from [`JobSpec`] because the encoding of that type is fixed by existing logs.
 
 use std::fmt::{Display, Formatter, Result};
 
@@ -12,83 +12,82 @@ use crate::job::JobSpec;
 /// A job as a client submits it, with its terms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRequest {
-    /// What is to be done.
+    /// The work to do.
     pub spec: JobSpec,
-    /// On which terms.
+    /// The conditions under which the job is scheduled.
     pub terms: Terms,
 }
 
-/// The terms of a job. The default is what `Submit` has always meant.
+/// The conditions under which a job is scheduled.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// Whose job it is, for the shares of the cluster; empty for nobody in particular. At most `TENANT_BYTES_MAX`.
+    /// The tenant that owns the job, at most `LABEL_BYTES_MAX` bytes. Empty for the default tenant.
     pub tenant: String,
-    /// Labels the worker must offer, at most `LABELS_MAX`, sorted and each once.
+    /// Labels the worker must offer, at most `LABELS_MAX`, sorted and unique.
     pub labels: Vec<String>,
-    /// GPU memory in MiB that is reserved for it, for a job that needs CUDA. Jobs that say how much they need share a
-    /// device; one that does not say has it for itself.
+    /// The GPU memory to reserve for a CUDA job, in MiB. Jobs that declare it share a device; zero reserves the whole
+    /// device.
     pub gpu_memory_mib: u32,
-    /// What the jobs in `after` must have come to.
+    /// The condition that the job's dependencies must meet.
     pub after: AfterPolicy,
-    /// Among which jobs the unique key is unique.
+    /// The scope of the job's unique key.
     pub scope: KeyScope,
-    /// Enter it again each time it is done or dead, this much later than the time before, as often as it takes to lie
-    /// ahead. At least `EVERY_MIN`.
+    /// The period of a recurring job, at least `EVERY_MIN`. When the job is done or dead, a successor is scheduled for
+    /// the next period. Missed periods are skipped.
     pub every: Option<Millis>,
 }
 
-/// What the jobs that a job waits for must have come to.
+/// The condition that a job's dependencies must meet.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum AfterPolicy {
-    /// All done. If one of them dies or is cancelled, so is this job.
+    /// All dependencies must be done. If one dies or is cancelled, this job ends the same way.
     #[default]
     AllDone,
-    /// One of them done. If none is, this job shares the fate of the last.
+    /// One dependency must be done. If none succeeds, this job ends the same way as the last.
     AnyDone,
-    /// All over, however they ended.
+    /// All dependencies must be finished, in any state.
     AllOver,
 }
 
-/// Among which jobs a unique key is unique.
+/// The set of jobs within which a unique key is unique.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum KeyScope {
-    /// All jobs of that scope, which is the scope of a plain `Submit`.
+    /// All jobs with this scope.
     #[default]
     Cluster,
-    /// Those of the same configuration and this scope.
+    /// Jobs with this scope and the same configuration.
     Configuration,
-    /// Those of the same tenant and this scope.
+    /// Jobs with this scope and the same tenant.
     Tenant,
 }
 
-/// What a worker offers, where slots and a device are not all.
+/// The resources and labels that a worker offers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// Slots.
+    /// The number of slots.
     pub slots: u16,
-    /// Whether it has a CUDA device.
+    /// True if it has a CUDA device.
     pub cuda: bool,
-    /// Memory of that device in MiB; zero if it does not say, which fits no job that asks for memory.
+    /// The memory of the CUDA device in MiB. Zero means unknown, and fits no job that declares its memory.
     pub gpu_memory_mib: u32,
-    /// Labels, at most `LABELS_MAX`, sorted and each once.
+    /// Labels, at most `LABELS_MAX`, sorted and unique.
     pub labels: Vec<String>,
 }
 
-/// What a tenant is entitled to.
+/// A tenant's weight and limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantShare {
-    /// Slots it is granted in proportion to the weights of the others that have work waiting, 1 to `WEIGHT_MAX`. A
-    /// tenant without a share weighs 1.
+    /// The tenant's relative share of granted slots, from 1 to `WEIGHT_MAX`. The default is 1.
     pub weight: u16,
-    /// Jobs it may have that are not finished; none for no limit of its own.
+    /// The maximum number of unfinished jobs, if limited.
     pub jobs_live_max: Option<u32>,
-    /// Slots its jobs may hold at a time; none for no limit.
+    /// The maximum number of slots held at once, if limited.
     pub slots_max: Option<u32>,
 }
 
@@ -98,7 +97,7 @@ impl Display for JobRequest {
     }
 }
 
-/// Nothing for the default; otherwise what differs from it, in brackets.
+/// Shows the terms that differ from the default, in parentheses.
 impl Display for Terms {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let mut parts = Vec::new();

@@ -1,4 +1,4 @@
-//! The tables behind [`trust`](crate::trust).
+//! Stores join tokens, certificates and revocations, and applies the commands that change them.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,7 @@ use crate::trust::{
     CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
 };
 
-/// What is known of trust. Nothing is forgotten by the clock alone, which may be wrong on one voter: a full table makes
-/// room by forgetting what expired first, if it has expired.
+/// The tables of trust. An expired entry is evicted only when its table is full, because a voter's clock may be wrong.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trust {
     tokens: BTreeMap<JoinTokenId, TokenRecord>,
@@ -30,7 +29,7 @@ pub(crate) struct Trust {
 pub(crate) struct TokenRecord {
     pub new: NewToken,
     pub revoked: bool,
-    /// Nodes let in, with the hashes of their keys.
+    /// The admitted nodes, with the hashes of their keys.
     pub spent: BTreeMap<NodeId, BlobHash>,
 }
 
@@ -61,12 +60,12 @@ impl Trust {
         self.revoked.values()
     }
 
-    /// Whether the node came with a token and its certificate is on the books.
+    /// Returns true if the node joined with a token and its certificate is recorded.
     pub fn is_certified(&self, node: NodeId) -> bool {
         self.certificates.contains_key(&node)
     }
 
-    /// Refuses a node that is trusted no more.
+    /// Fails if the node was revoked.
     pub fn check_welcome(&self, node: NodeId) -> Result<(), JoinFault> {
         if self.revoked.contains_key(&node) {
             return Err(JoinFault::NodeRevoked);
@@ -144,10 +143,10 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether a token would be taken: a voter asks before it puts the command into the log.
+    /// Checks that a join token would be accepted. A voter calls this before it proposes the command.
     ///
     /// # Errors
-    /// [`JoinFault`]; nothing is changed either way.
+    /// Returns the reason why the node may not join.
     pub fn judge_spend(&self, spend: &Spend) -> Result<(), JoinFault> {
         let token = self.trust.tokens.get(&spend.token);
         let token = token.ok_or(JoinFault::UnknownToken)?;
@@ -163,7 +162,7 @@ impl State {
         self.trust.check_welcome(spend.node)?;
         match self.trust.certificates.get(&spend.node) {
             Some(known) if known.key != spend.key => return Err(JoinFault::NodeTaken),
-            // A node that holds the authority itself.
+            // The id belongs to a node that joined with the cluster's credential.
             None if self.nodes.roster.contains_key(&spend.node) => {
                 return Err(JoinFault::NodeTaken);
             }
@@ -206,10 +205,10 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether a node's certificate would be renewed.
+    /// Checks that a node's certificate would be renewed.
     ///
     /// # Errors
-    /// [`JoinFault`]; nothing is changed either way.
+    /// Fails if the node was revoked, has no recorded certificate, or has a different key.
     pub fn judge_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
         self.trust.check_welcome(node)?;
         let record = self.trust.certificates.get(&node);
@@ -276,23 +275,23 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Join tokens, by id, those that are over among them for a while.
+    /// Returns the join tokens sorted by id, including expired tokens that have not been evicted.
     pub fn join_tokens(&self) -> Vec<JoinTokenView> {
         self.trust.tokens().map(TokenRecord::view).collect()
     }
 
-    /// Certificates issued to nodes that came with a token, by node.
+    /// Returns the certificates issued to nodes that joined with a token, by node.
     pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
         self.trust.certificates()
     }
 
-    /// Nodes that are trusted no more, by node.
+    /// Returns the revocations, sorted by node.
     pub fn revocations(&self) -> impl ExactSizeIterator<Item = &Revocation> {
         self.trust.revocations()
     }
 }
 
-/// Compares in constant time, as the library promises of its hashes.
+/// Compares in constant time, which `blake3::Hash` guarantees.
 fn same_secret(one: BlobHash, other: BlobHash) -> bool {
     blake3::Hash::from_bytes(one.0) == blake3::Hash::from_bytes(other.0)
 }

@@ -1,9 +1,9 @@
-//! Who may join and who is trusted: join tokens, certificates that were issued against them, and revocations.
+//! Join tokens, the certificates issued for them, and revocations.
 //!
-//! The authority's key is no part of the state: it stays in a file of the voters. What is agreed on here is the
-//! bookkeeping, so that a token for N machines lets in exactly N however many voters issue certificates.
+//! The certificate authority's key stays in a file on the voters. Only the bookkeeping is replicated, so that a token
+//! with N uses admits at most N nodes however many voters issue certificates.
 //!
-//! Cluster time stands still while there is no leader, and certificates do not. So times here are wall-clock times, in
+//! Certificates expire in real time, while cluster time stops without a leader. So all times here are wall-clock
 //! milliseconds since the Unix epoch, stamped by the voter that proposes the command.
 
 use std::fmt::{Display, Formatter, Result};
@@ -13,140 +13,140 @@ use serde::{Deserialize, Serialize};
 
 use crate::rotation::{RotationEvent, RotationVerb};
 
-/// What can be asked about trust. Voters alone may ask it.
+/// An operation on join tokens or certificates. Only voters may propose it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustVerb {
     /// Makes a join token. A repeat with the same values changes nothing.
     CreateToken(NewToken),
-    /// Lets nobody in with this token from now on. Those who came in by it stay.
+    /// Revokes a join token. Nodes that have already joined with it stay.
     RevokeToken {
-        /// Which.
+        /// The join token's id.
         id: JoinTokenId,
     },
-    /// Lets a node in. The same node with the same key may repeat it while the token lives, and that counts once.
+    /// Admits a node. Until the token expires, the same node may retry with the same key without spending another use.
     SpendToken(Spend),
-    /// Notes that a node's certificate was issued anew for the key it had.
+    /// Records that a node's certificate was renewed for the same key.
     RenewCertificate {
-        /// The node.
+        /// The node's id.
         node: NodeId,
         /// The hash of its public key.
         key: BlobHash,
-        /// When.
+        /// The proposing voter's wall-clock time.
         at: Millis,
     },
-    /// Trusts a node no more, for ever: it is turned away by everybody, its session ends, and its id joins no more.
-    /// Refused for voters, since that is a change of the quorum.
+    /// Revokes a node permanently: its session ends, other nodes reject it, and its id cannot join again. Refused for
+    /// voters, because that would change the quorum.
     RevokeCertificate {
-        /// The node.
+        /// The node's id.
         node: NodeId,
-        /// Why, at most `NOTE_BYTES_MAX` bytes.
+        /// The operator's reason, at most `NOTE_BYTES_MAX` bytes.
         reason: String,
-        /// When.
+        /// The proposing voter's wall-clock time.
         at: Millis,
     },
     /// Replaces the authority, step by step.
     Rotate(RotationVerb),
 }
 
-/// A join token to be.
+/// The parameters of a new join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
-    /// A random number.
+    /// The token's random id.
     pub id: JoinTokenId,
-    /// The hash of its secret. The secret itself stays with whoever made it.
+    /// The hash of the token's secret. The secret itself is never replicated.
     pub secret: BlobHash,
-    /// What it lets nodes become; workers only, since voters hold the authority itself.
+    /// The role of admitted nodes. It must be worker, because voters need the certificate authority's key.
     pub role: Role,
-    /// How many nodes it lets in, 1 to `TOKEN_USES_MAX`.
+    /// The number of nodes that the token admits, from 1 to `TOKEN_USES_MAX`.
     pub uses: u32,
-    /// When it expires, at most `TOKEN_LIFE_MAX` after `at`.
+    /// The expiry time, at most `TOKEN_LIFE_MAX` after `at`.
     pub expires: Millis,
-    /// When it was made.
+    /// The creation time.
     pub at: Millis,
 }
 
 /// A token being redeemed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spend {
-    /// Which.
+    /// The join token's id.
     pub token: JoinTokenId,
     /// The hash of the secret that was shown.
     pub secret: BlobHash,
-    /// The node that asks.
+    /// The node that wants to join.
     pub node: NodeId,
     /// The hash of its public key.
     pub key: BlobHash,
-    /// When.
+    /// The proposing voter's wall-clock time.
     pub at: Millis,
 }
 
-/// A join token as people see it: without its secret's hash.
+/// A join token for display, without the hash of its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTokenView {
-    /// Its id.
+    /// The join token's id.
     pub id: JoinTokenId,
-    /// What it lets nodes become.
+    /// The role of admitted nodes.
     pub role: Role,
-    /// How many nodes it lets in, in all.
+    /// The total number of nodes that the token admits.
     pub uses: u32,
-    /// How many it has let in, by their ids.
+    /// The nodes that have joined with the token.
     pub nodes: Vec<NodeId>,
-    /// When it was made.
+    /// The creation time.
     pub created: Millis,
-    /// When it expires.
+    /// The expiry time.
     pub expires: Millis,
-    /// Whether it was revoked.
+    /// True if it was revoked.
     pub revoked: bool,
 }
 
-/// A certificate the cluster has issued to a node that came with a token.
+/// A certificate the cluster has issued to a node that joined with a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRecord {
-    /// Whose.
+    /// The node's id.
     pub node: NodeId,
-    /// What it may be.
+    /// The role that the certificate permits.
     pub role: Role,
     /// The hash of its public key.
     pub key: BlobHash,
-    /// The token it last came in with.
+    /// The token with which the node last joined.
     pub token: JoinTokenId,
-    /// When the present certificate was issued.
+    /// The time at which the current certificate was issued.
     pub issued: Millis,
-    /// When it expires.
+    /// The expiry time of the current certificate.
     pub expires: Millis,
 }
 
-/// A node that is trusted no more.
+/// The record of a revoked node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Which.
+    /// The node's id.
     pub node: NodeId,
-    /// Since when.
+    /// The time of the revocation.
     pub at: Millis,
-    /// When the last certificate it can have expires.
+    /// The time at which the node's last certificate expires.
     pub until: Millis,
-    /// Why.
+    /// The operator's reason.
     pub reason: String,
 }
 
-/// Why a node is not let in, or not certified again.
+/// The reason why a node may not join or renew its certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum JoinFault {
-    /// No such token, or one that was forgotten long after its end.
+    /// The token does not exist, or was evicted after it expired.
     #[error("the cluster has no such join token; `riftmesh token create` on a voter makes one")]
     UnknownToken,
     /// The token's id is right and its secret is not.
     #[error("the secret of the join token is wrong")]
     WrongSecret,
-    /// Past its time.
+    /// The token has expired.
     #[error("the join token has expired; `riftmesh token create` on a voter makes a new one")]
     TokenExpired,
-    /// An operator revoked it.
+    /// An operator revoked the token.
     #[error("the join token was revoked")]
     TokenRevoked,
-    /// As many nodes as it was made for have come.
+    /// The token has no uses left.
     #[error(
         "the join token is used up: it let in as many nodes as it was made for; `riftmesh token create` on a voter makes a new one"
     )]
@@ -161,13 +161,13 @@ pub enum JoinFault {
         "this node was revoked; start with an empty data directory and a new token to be a new node"
     )]
     NodeRevoked,
-    /// The cluster issued no certificate to this node, so it renews none.
+    /// The node has no recorded certificate to renew.
     #[error("the cluster has no record of a certificate of this node; join again with a token")]
     NotCertified,
 }
 
 impl JoinFault {
-    /// In a word, for counts.
+    /// Returns a short label for metrics.
     pub fn word(self) -> &'static str {
         match self {
             Self::UnknownToken => "unknown-token",
@@ -182,35 +182,35 @@ impl JoinFault {
     }
 }
 
-/// Something that changed.
+/// A change to join tokens, certificates or the certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustEvent {
     /// A join token was made.
     TokenCreated {
-        /// Which.
+        /// The join token's id.
         id: JoinTokenId,
     },
     /// A join token was revoked.
     TokenRevoked {
-        /// Which.
+        /// The join token's id.
         id: JoinTokenId,
     },
-    /// A node was let in.
+    /// A node joined.
     NodeJoined {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// With which token.
+        /// The token with which the node joined.
         token: JoinTokenId,
     },
-    /// A node's certificate is issued anew.
+    /// A node's certificate was renewed.
     CertificateRenewed {
-        /// Whose.
+        /// The node's id.
         node: NodeId,
     },
-    /// A node is trusted no more.
+    /// A node was revoked.
     NodeRevoked {
-        /// Which.
+        /// The node's id.
         node: NodeId,
     },
     /// The authority is being replaced.

@@ -1,7 +1,7 @@
-//! Which of the workers that wait for work are to claim now.
+//! Chooses the idle workers to wake when jobs become ready.
 //!
-//! A claim is an entry of the log. If every idle worker claimed for each job that becomes ready, a thousand of them would
-//! write a thousand entries for one grant.
+//! Each claim is a log entry. If all idle workers claimed every ready job, a thousand workers would write a thousand
+//! entries for one grant.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,18 @@ use crate::state::State;
 /// A worker that would claim if there were work for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdleWorker {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
     /// Kinds that it can run now.
     pub kinds: Vec<JobKind>,
-    /// Slots that it has free.
+    /// The number of slots that it has free.
     pub slots: u16,
-    /// Whether it has a CUDA device.
+    /// True if it has a CUDA device.
     pub cuda: bool,
 }
 
 impl IdleWorker {
-    /// How many jobs like this one it takes with one claim.
+    /// Returns the number of jobs like `job` that the worker takes with one claim.
     fn takes(&self, job: &StoredJob) -> usize {
         let needs = &job.spec.needs;
         let has_whole_device = needs.device == DeviceNeed::Cuda && job.terms.gpu_memory_mib == 0;
@@ -36,18 +36,17 @@ impl IdleWorker {
     }
 }
 
-/// Ready jobs that no worker could run, even one with nothing else to do.
+/// Ready jobs that no worker could run, even when idle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stranded {
-    /// How many.
+    /// The number of such jobs.
     pub jobs: usize,
-    /// The one that would be granted first.
+    /// The job that ranks first among them.
     pub first: JobId,
 }
 
 impl State {
-    /// The ready jobs that fit no open session, if there are any: nobody has the device, the memory, the labels or the slots that
-    /// they need.
+    /// Returns the ready jobs for which no open session offers the device, memory, labels or slots, if there are any.
     pub fn stranded(&self) -> Option<Stranded> {
         let fits = |class: &Class| {
             let mut sessions = self.nodes.sessions.values();
@@ -66,7 +65,7 @@ impl State {
         Some(Stranded { jobs, first })
     }
 
-    /// Whether a claim of this worker would bring it a job, and which one first.
+    /// Returns the first job that a claim by this worker would be granted.
     pub fn work_for_idle(&self, worker: &IdleWorker) -> Option<&StoredJob> {
         let job = self.work_for(worker.node, &worker.kinds)?;
         let needs = &job.spec.needs;
@@ -74,8 +73,8 @@ impl State {
         fits.then_some(job)
     }
 
-    /// Who of `waiting` is to claim now, by their places in it: from the first on as many as it takes for the jobs that are
-    /// ready. Those in `called` were told to and have not done it yet; some of the jobs are for them.
+    /// Returns the positions in `waiting` of the first workers that are needed for the ready jobs. Workers in `called`
+    /// have been woken but have not claimed yet, so their jobs are subtracted first.
     pub fn workers_to_call<'a>(
         &self,
         called: impl Iterator<Item = &'a IdleWorker>,
@@ -147,7 +146,7 @@ mod tests {
         assert_eq!(called("submit self-play hex8_2p x=90").len(), 8);
     }
 
-    /// Nobody is called for what others can do alone, and who was called takes its part until it has claimed.
+    /// Only suitable workers are woken, and a woken worker's jobs stay set aside until it claims.
     #[test]
     fn jobs_wait_for_those_who_were_called() {
         let (mut story, workers) = cluster();
@@ -167,7 +166,6 @@ mod tests {
         );
     }
 
-    /// People learn that nobody can run a job, instead of waiting for it.
     #[test]
     fn jobs_that_fit_nobody_are_found() {
         let mut story = Script::new();
@@ -184,7 +182,7 @@ mod tests {
         assert_eq!(stranded("admit n2 worker ; open n2 slots=3 cuda"), None);
     }
 
-    /// Whether there is work for node 1, with four slots and a device, after each of these lines.
+    /// Runs each line and asserts whether node 1, with four slots and a device, then has work.
     fn work_after(lines: &[(&str, bool)]) {
         let mut story = Script::new();
         let worker = IdleWorker {
@@ -198,7 +196,6 @@ mod tests {
         }
     }
 
-    /// A job that needs a GPU is work for a node whose GPU is free.
     #[test]
     fn a_gpu_that_is_taken_gets_no_more_work() {
         work_after(&[
@@ -209,7 +206,6 @@ mod tests {
         ]);
     }
 
-    /// However many jobs that it cannot run were entered after one that it can.
     #[test]
     fn what_fits_is_found_behind_what_does_not() {
         work_after(&[
@@ -221,7 +217,6 @@ mod tests {
         ]);
     }
 
-    /// Who would be granted nothing has no work: a node that is being drained, or whose labels are not those wanted.
     #[test]
     fn what_is_not_granted_is_no_work() {
         work_after(&[

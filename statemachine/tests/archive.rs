@@ -1,5 +1,4 @@
-//! Jobs that leave the ring go to the archive: none is lost, the chain proves it, and the state keeps a batch until
-//! enough nodes have it.
+//! Tests that the archive loses no job, detects damage, and keeps each batch until enough nodes have stored it.
 
 #![expect(
     clippy::unwrap_used,
@@ -33,7 +32,7 @@ fn apply_at(state: &mut State, now: u64, bodies: Vec<Body>) -> Vec<Reply> {
     replies
 }
 
-/// Two voters, at the level that has an archive or before it.
+/// Returns a cluster of two voters at `level`.
 fn cluster(level: u32) -> State {
     let mut state = State::with_bounds(Bounds {
         jobs_finished_kept: RING,
@@ -71,7 +70,7 @@ fn live_and_die(state: &mut State) -> bool {
     }
 }
 
-/// Every voter copies what is in the outbox into `store` and says so.
+/// Copies the outbox into `store` and reports both voters as holders.
 fn copy(state: &mut State, store: &mut BTreeMap<BlobHash, Vec<u8>>) {
     let out: Vec<_> = state
         .archive_outbox()
@@ -96,7 +95,6 @@ fn look(from: Option<ArchiveLink>, max: usize, store: &BTreeMap<BlobHash, Vec<u8
     })
 }
 
-/// All archived jobs, the newest first, and what is in no batch yet before them: every job that ended, each once.
 #[test]
 fn every_job_that_ended_is_somewhere_once() {
     let mut state = cluster(3);
@@ -123,7 +121,7 @@ fn every_job_that_ended_is_somewhere_once() {
     assert_eq!(State::restore(&state.snapshot()), Ok(state));
 }
 
-/// A walk may be cut into pieces; what was changed, swapped or is missing is named with its number.
+/// A walk can be resumed. It reports a changed, swapped or missing batch with its number.
 #[test]
 fn a_broken_link_is_named() {
     let mut state = cluster(3);
@@ -153,7 +151,7 @@ fn a_broken_link_is_named() {
         assert_eq!(link, second);
         assert!(problem.contains(word), "{problem}");
     }
-    // Sound bytes at another place of a chain.
+    // A valid batch at the wrong position in the chain.
     let elsewhere = ArchiveLink {
         number: 7,
         ..second
@@ -163,7 +161,7 @@ fn a_broken_link_is_named() {
     assert!(problem.contains("number 2"), "{problem}");
 }
 
-/// While nobody copies, the state keeps the batches, then the ring grows, and new jobs are refused; nothing is dropped.
+/// While no voter copies batches, the outbox fills, the ring grows and new jobs are refused. No job is dropped.
 #[test]
 fn a_full_outbox_holds_new_jobs_up() {
     let mut state = cluster(3);
@@ -196,7 +194,7 @@ fn a_full_outbox_holds_new_jobs_up() {
     assert_eq!(archived + state.ended().count(), (rounds + 1) * CHUNK);
 }
 
-/// Where nobody comes for a second copy for ten minutes one has to do, and jobs are taken again.
+/// After ten minutes without a second copy, one copy is enough and jobs are accepted again.
 #[test]
 fn an_archive_does_not_wait_for_ever() {
     let mut state = cluster(6);

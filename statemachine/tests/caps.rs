@@ -1,4 +1,4 @@
-//! Tables whose caps are constants say when they are full, change nothing then, and still do what needs no room.
+//! Tests that full tables refuse new entries and still accept commands that need no room.
 
 #![expect(
     clippy::unwrap_used,
@@ -29,7 +29,7 @@ fn is_full(reply: &Reply) -> bool {
     matches!(reply, Reply::Refused(Refusal::Full { .. }))
 }
 
-/// Fills a table with `max` entries; the next one is refused, and nothing is broken.
+/// Fills a table with `max` entries, and asserts that the next entry is refused and the invariants hold.
 fn fill(max: usize, entry: impl Fn(usize) -> Body) -> State {
     let mut state = State::new();
     for number in 0..max {
@@ -98,7 +98,7 @@ fn settings_and_their_history_have_caps() {
     }
     assert!(!is_full(&apply(&mut state, setting(1, None))));
     assert_eq!(state.setting_changes(None).count(), SETTING_CHANGES_KEPT);
-    // Its first write has left the history, and the setting has not.
+    // The setting outlives its entry in the history.
     assert_eq!(state.setting_changes(Some("key-2")).count(), 0);
     assert_eq!(state.setting("key-2").unwrap().revision, 3);
     assert_eq!(state.validate(), Ok(()));
@@ -108,7 +108,7 @@ fn settings_and_their_history_have_caps() {
 #[test]
 fn tenants_have_a_cap() {
     let mut state = fill(TENANTS_MAX, |number| job(of(number)));
-    // Nobody is shut out who was there before, named or not.
+    // Existing tenants and the default tenant can still submit.
     assert!(!is_full(&apply(&mut state, job(of(0)))));
     assert!(!is_full(&apply(&mut state, job(labelled(0)))));
     fill(TENANTS_MAX, |number| Body::SetTenant {
@@ -125,12 +125,12 @@ fn tenants_have_a_cap() {
 fn different_needs_have_a_cap() {
     let mut state = fill(CLASSES_MAX, |number| job(labelled(number)));
     assert!(!is_full(&apply(&mut state, job(labelled(0)))));
-    // What needs nothing but what jobs have always needed is not refused for the sake of those.
+    // Jobs with default terms are exempt from the limit.
     assert!(!is_full(&apply(&mut state, job(Terms::default()))));
 }
 
-/// One command has room for five million kinds. Compared with the needs of every job that is ready, for every grant, they would hold all
-/// voters up for minutes; what is granted is the same as if each was named once.
+/// One command can list five million kinds. Searching them for every class and grant would block all voters for
+/// minutes, so the list must be deduplicated.
 #[test]
 fn a_claim_may_name_a_kind_again_and_again() {
     let mut often = vec![JobKind::Train; 5 << 20];

@@ -1,6 +1,6 @@
-//! Every constant of the replicated state, pinned. Two builds with different ones would answer the same entry differently,
-//! and nobody would notice before their states are compared. So another value needs a level: the old one stays for
-//! entries from before it.
+//! Pins every constant of the state machine, because builds with different values would silently diverge.
+//!
+//! Changing a value needs a new level, and the old value must stay for earlier entries.
 
 #![expect(
     clippy::unwrap_used,
@@ -10,7 +10,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// All sources below a folder, in the order of their paths.
+/// Returns all sources below a folder, in the order of their paths.
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -22,7 +22,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     below.collect()
 }
 
-/// `NAME: TYPE = VALUE;` of the constants in a source.
+/// Extracts the constants of a source file as `NAME: TYPE = VALUE;`.
 fn constants(source: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut lines = source.lines();
@@ -43,7 +43,7 @@ fn constants(source: &str) -> Vec<String> {
     found
 }
 
-/// Run with `RIFTMESH_BLESS=1` after adding one.
+/// Run with `RIFTMESH_BLESS=1` after adding a constant.
 #[test]
 fn constants_keep_their_values() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -1,5 +1,7 @@
-//! The bytes of the log and of an image, pinned. A log entry is read again for ever: if one of these lines changes,
-//! every cluster that upgrades loses its log, unless the command version rises and the old one stays readable.
+//! Pins the bytes of log entries and snapshots.
+//!
+//! If a recorded line changes, upgraded clusters cannot read their logs. A new encoding needs a new command version,
+//! and the old version must stay readable.
 
 #![expect(
     clippy::unwrap_used,
@@ -105,7 +107,7 @@ fn outputs() -> Vec<Output> {
     ]
 }
 
-/// One of each; the compiler asks for a line here when a command is added.
+/// Returns the exhaustive match is a reminder to add every new command to this test.
 fn name(body: &Body) -> &'static str {
     match body {
         Body::FoundCluster { .. } => "FoundCluster",
@@ -247,8 +249,7 @@ fn bodies() -> Vec<Body> {
     bodies
 }
 
-/// Later commands. They stand behind the commands that were there before them: the image below has lived through
-/// all of these in this order.
+/// Returns commands about locks, settings and operators' decisions. The pinned state hash depends on their order.
 fn services() -> Vec<Body> {
     let name = || "exporter".to_owned();
     let write = |value: Option<&str>, expected, guard| {
@@ -296,7 +297,7 @@ fn services() -> Vec<Body> {
     ]
 }
 
-/// Jobs on terms of their own, and those who can run them.
+/// Returns commands about terms, offers and shares.
 fn work() -> Vec<Body> {
     let terms = Terms {
         tenant: "red".to_owned(),
@@ -347,14 +348,14 @@ fn work() -> Vec<Body> {
     ]
 }
 
-/// Who may join and who is trusted.
+/// Returns commands about join tokens and certificates.
 fn trust() -> Vec<Body> {
     let (id, at) = (
         JoinTokenId(0xa1a2_a3a4_a5a6_a7a8),
         Millis(1_800_000_000_000),
     );
     let (secret, key) = (BlobHash([0xe1; 32]), BlobHash([0xe2; 32]));
-    // Not the node of the other commands, which goes on living.
+    // Use a separate node, so that `NODE` is not revoked.
     let node = NodeId(0x99);
     let verbs = [
         TrustVerb::CreateToken(NewToken {
@@ -383,7 +384,7 @@ fn trust() -> Vec<Body> {
     verbs.map(Body::Trust).into_iter().collect()
 }
 
-/// A node is drained in time, and the authority is replaced.
+/// Returns commands about drain deadlines and rotations.
 fn rotation() -> Vec<Body> {
     let at = Millis(1_800_000_000_000);
     let change = AuthorityChange {
@@ -419,7 +420,7 @@ fn rotation() -> Vec<Body> {
     [drain, release].into_iter().chain(verbs).collect()
 }
 
-/// Matches of players with other engines.
+/// Returns the matches of players with other engines.
 fn engines() -> Vec<Body> {
     let engines = ["mcts", "gumbel=9,random=1"];
     let reports = engines.map(|engines| Body::ReportMatch {
@@ -454,7 +455,7 @@ fn orders() -> Vec<Body> {
     std::iter::once(upgrade).chain(orders).collect()
 }
 
-/// What came with level 8. Not among the others: the image below has not lived through these.
+/// Returns the commands that the pinned state hash does not cover, most of which need level 8.
 fn attempts() -> Vec<Body> {
     let (job, token) = (JOB, token());
     let returns = [
@@ -493,7 +494,7 @@ fn attempts() -> Vec<Body> {
         .collect()
 }
 
-/// Jobs that can stop and go on.
+/// Returns commands about checkpoints and preemption.
 fn holds() -> Vec<Body> {
     vec![
         Body::UpgradeTo {
@@ -543,7 +544,7 @@ fn recorded(name: &str, text: &str) {
     );
 }
 
-/// Every command has the bytes it always had, and its bytes read back as itself.
+/// Every command encodes to its recorded bytes and decodes to itself.
 #[test]
 fn commands_keep_their_bytes() {
     let mut text = String::new();
@@ -584,7 +585,7 @@ fn commands_keep_their_bytes() {
     recorded("encoding.golden", &text);
 }
 
-/// An entry of a later build is refused by its version, whatever follows it; damaged ones are refused, never a panic.
+/// An entry of a newer build is refused by its version. Truncated entries are refused without a panic.
 #[test]
 fn foreign_entries_are_refused() {
     let batch = Batch::new(
@@ -611,7 +612,7 @@ fn foreign_entries_are_refused() {
     }
 }
 
-/// A build stops before the entry that raises the level beyond its own, and not before one that every build refuses.
+/// A build stops at an upgrade to the level after its own, but not at an upgrade that every build refuses.
 #[test]
 fn unknown_levels_stop_this_build() {
     let upgrade = |level| {
@@ -648,8 +649,7 @@ fn unknown_levels_stop_this_build() {
     assert!(matches!(replies[0], Reply::Refused(Refusal::Conflict(_))));
 }
 
-/// A state that has been through one of each has the image it always had: its hash is pinned, so that a change of
-/// what is replicated cannot slip in unnoticed.
+/// Pins the state's hash after every kind of command, to detect accidental changes to replicated data.
 #[test]
 fn the_image_keeps_its_bytes() {
     let mut state = State::new();

@@ -1,4 +1,4 @@
-//! Images of the state: damage is noticed, and every view can be sent.
+//! Tests snapshots and the encoding of views.
 
 #![expect(
     clippy::unwrap_used,
@@ -16,7 +16,7 @@ use riftmesh_statemachine::query::{ConfigurationView, JobFilter, RosterRow, Stat
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, RestoreError, State};
 
-/// A story with something of everything in it.
+/// A script that exercises all parts of the state.
 const STORY: &str = "found
 admit n1 voter ; admit n2 worker
 @5.1 open n1 gen=3 slots=4 ; open n2 slots=2 cuda
@@ -76,7 +76,6 @@ fn an_image_is_the_state() {
 }
 
 proptest! {
-    /// One flipped bit anywhere is noticed.
     #[test]
     fn a_flipped_bit_is_noticed(bit: prop::sample::Index) {
         let mut image = lived().snapshot();
@@ -85,7 +84,7 @@ proptest! {
         prop_assert!(State::restore(&image).is_err());
     }
 
-    /// A cut or longer image is refused, never a panic.
+    /// A truncated or extended snapshot is refused without a panic.
     #[test]
     fn other_lengths_are_refused(cut: prop::sample::Index, more in 1usize..9) {
         let mut image = lived().snapshot();
@@ -95,23 +94,22 @@ proptest! {
         prop_assert!(matches!(State::restore(&image), Err(RestoreError::Sections(_))));
     }
 
-    /// Whatever the bytes are, restoring them is an error or a state that keeps every rule.
     #[test]
     fn noise_is_refused(noise: Vec<u8>) {
         prop_assert!(State::restore(&noise).is_err());
     }
 }
 
-/// Every version of the image with the line of the story that it could not have known yet, empty for the present one.
+/// Each snapshot version with the line of `STORY` before which its fixture was taken. Empty means the whole script.
 const VERSIONS: [(u8, &str); 2] = [(5, "upgrade 4"), (6, "")];
 
-/// The image of a version as the build wrote it that had this version, in hexadecimal digits.
+/// Returns the path of the hex-encoded snapshot that a build of this version wrote.
 fn fixture(version: u8) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     folder.join(format!("image-v{version}.hex"))
 }
 
-/// The state that the story gives before the line that begins with `end`.
+/// Returns the state that `STORY` gives before the line that begins with `end`.
 fn told_until(end: &str) -> State {
     let mut script = Script::new();
     let lines = STORY.lines();
@@ -121,8 +119,8 @@ fn told_until(end: &str) -> State {
     script.state().clone()
 }
 
-/// An image of any version, made by the build that wrote that version, is the state that the same commands give now.
-/// The present version's is recorded with `RIFTMESH_BLESS=1`, and never again once a later one exists.
+/// Each fixture restores to the state that the same commands give now. `RIFTMESH_BLESS=1` rewrites only the fixture of
+/// the current version.
 #[test]
 fn images_of_every_version_are_read() {
     let bless = std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1");
@@ -146,8 +144,7 @@ fn images_of_every_version_are_read() {
     }
 }
 
-/// The state of three voters, as revision 4042944 saved it: it is read whole, its bytes do not change until the cluster
-/// is upgraded, and then it goes on.
+/// A snapshot of three voters from revision 4042944 is restored, encodes to the same bytes, and can be upgraded.
 #[test]
 fn the_first_release_is_read_and_upgraded() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/image-4042944.gz");
@@ -187,7 +184,6 @@ fn the_first_release_is_read_and_upgraded() {
     assert_eq!(State::restore(&state.snapshot()), Ok(state));
 }
 
-/// A version that this build has not heard of is refused, whatever it holds.
 #[test]
 fn foreign_versions_are_refused() {
     let image = lived().snapshot();
@@ -199,7 +195,7 @@ fn foreign_versions_are_refused() {
     }
 }
 
-/// Every view goes through postcard to other nodes and through JSON to people.
+/// Views round-trip through postcard, in which nodes exchange them.
 #[test]
 fn views_encode_both_ways() {
     let state = lived();
@@ -232,10 +228,9 @@ fn views_encode_both_ways() {
     );
 }
 
-/// Filters restrict, and paging goes on where the last page ended.
 #[test]
 fn jobs_are_filtered_and_paged() {
-    // What came later in the story is not what these filters are about.
+    // The rest of the script would add unrelated jobs.
     let state = told_until("lock exporter");
     let list = |filter: JobFilter| {
         state

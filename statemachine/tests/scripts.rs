@@ -1,5 +1,7 @@
-//! Stories told to the state, with what it answered. `RIFTMESH_BLESS=1` rewrites the answers; the reviewer reads
-//! the difference.
+//! Runs the scripts in `tests/data` and compares their output with the recorded output.
+//!
+//! `RIFTMESH_BLESS=1` rewrites the output; review the diff. Scripts without `upgrade 8` also pin the stored sentences
+//! of level 7, which must never change.
 
 use std::fs;
 use std::path::Path;
@@ -7,10 +9,10 @@ use std::path::Path;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::script::Script;
 
-/// What the state answers stands behind four spaces; everything else is the story.
+/// The indentation that marks output lines. All other lines are input.
 const ANSWER: &str = "    ";
 
-/// Tells the story in `text`, checking every rule and the image after each line.
+/// Runs a script, checking the invariants and a snapshot round trip after each line.
 fn tell(name: &str, text: &str) -> String {
     let mut script = Script::new();
     let mut told = String::new();
@@ -32,7 +34,6 @@ fn tell(name: &str, text: &str) -> String {
     told
 }
 
-/// Every story in `tests/data` gets exactly the answers written down there.
 #[test]
 fn stories_are_answered_as_recorded() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");

@@ -1,4 +1,4 @@
-//! The rules of what the state remembers of attempts, of options and of dates.
+//! The invariants of attempts, options, purposes and dates.
 
 use super::Violation;
 use crate::attempts::Attempts;

@@ -1,4 +1,4 @@
-//! The rules of locks, settings and held jobs.
+//! The invariants of locks, settings, trust, preemption and the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ impl State {
         if !revisions.eq(first..=last) {
             found.push(Violation::SettingHistory);
         }
-        // What the history says of each setting last.
+        // The last recorded change of each setting.
         let mut told = BTreeMap::new();
         for change in settings.history() {
             told.insert(&change.key, change);
@@ -122,7 +122,7 @@ impl State {
             let (number, hash) = (*number, outgoing.hash);
             let link = ArchiveLink { number, hash };
             let batch = ArchiveBatch::from_bytes(&link, &outgoing.bytes);
-            // The one before may be with the nodes already; if it is here it must be the one that is named.
+            // The previous batch may have left the outbox. If it has not, its hash must match.
             let before = batch.as_ref().ok().and_then(ArchiveBatch::before);
             let fits = |before: &ArchiveLink| {
                 let kept = archive.outbox().get(&before.number);
@@ -142,7 +142,7 @@ impl State {
         }
     }
 
-    /// Sizes of the tables whose caps are constants.
+    /// Returns the sizes of the tables whose caps are constants.
     pub(super) fn service_sizes(&self) -> [(&'static str, usize, usize); 11] {
         let (settings, trust) = (&self.settings, &self.trust);
         [
@@ -157,7 +157,7 @@ impl State {
             ("certificates", trust.certificates().len(), CERTIFICATES_MAX),
             ("revocations", trust.revocations().len(), REVOCATIONS_MAX),
             ("shares", self.tenants.shares().len(), TENANTS_MAX),
-            // The nameless tenant has one too.
+            // The default tenant has a pass too.
             ("passes", self.tenants.passes().len(), TENANTS_MAX + 1),
             ("locks", self.locks.records().len(), LOCKS_MAX),
             ("settings", settings.records().len(), SETTINGS_MAX),

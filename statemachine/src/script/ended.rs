@@ -1,4 +1,4 @@
-//! States in which jobs have ended, and the archive that they went to.
+//! Test fixtures with finished and archived jobs.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::state::State;
 /// The archive's batches as a voter has them on its disk.
 pub type ArchiveFiles = BTreeMap<BlobHash, Vec<u8>>;
 
-/// A state in which `jobs` jobs have ended, more than its ring keeps, and the batches of the archive that closed.
+/// Returns a state with a short ring in which `jobs` jobs have finished, and its closed archive batches.
 pub fn ended_jobs(jobs: usize) -> (State, ArchiveFiles) {
     let mut state = State::with_bounds(Bounds {
         jobs_finished_kept: 10,
@@ -40,7 +40,7 @@ pub fn ended_jobs(jobs: usize) -> (State, ArchiveFiles) {
     (state, files)
 }
 
-/// Copies the batches that the state hands out, as a voter does, and says so.
+/// Copies the batches in the outbox to `files` and reports the copies, as a voter does.
 pub fn copy_archive(state: &mut State, files: &mut ArchiveFiles) {
     let out: Vec<_> = state
         .archive_outbox()
@@ -64,7 +64,7 @@ pub fn apply_one(state: &mut State, body: Body) -> Reply {
 /// Submits a job and cancels it.
 ///
 /// # Panics
-/// If the state takes no job.
+/// If the submission is refused.
 pub fn end_one_job(state: &mut State) -> JobId {
     let configuration = "hex8_2p".parse();
     #[expect(clippy::expect_used, reason = "a name that is written here")]

@@ -1,4 +1,4 @@
-//! The words of a script line, and the commands they stand for.
+//! Parses script lines into commands.
 
 use std::str::FromStr;
 
@@ -48,21 +48,21 @@ impl<'a> Words<'a> {
         self.take().ok_or_else(|| format!("{what} is missing"))
     }
 
-    /// The next word if it is a setting, `name=value`.
+    /// Returns the next word if it is a setting, `name=value`.
     pub fn setting(&mut self) -> Option<(&'a str, &'a str)> {
         let setting = self.peek()?.split_once('=')?;
         self.skip();
         Some(setting)
     }
 
-    /// Whether the next word is `word`, which is then taken.
+    /// Consumes the next word if it is `word`, and returns true if so.
     pub fn flag(&mut self, word: &str) -> bool {
         let found = self.peek() == Some(word);
         self.at += usize::from(found);
         found
     }
 
-    /// The rest of the line as one text.
+    /// Returns the rest of the line as one text.
     pub fn rest(&mut self) -> String {
         let rest = self.words[self.at.min(self.words.len())..].join(" ");
         self.at = self.words.len();
@@ -101,7 +101,7 @@ impl<'a> Words<'a> {
         parse_hash(self.next("a hash")?)
     }
 
-    /// Objects to words that nobody asked for.
+    /// Fails if any words are left.
     pub fn end(&mut self) -> Result<(), String> {
         match self.take() {
             None => Ok(()),
@@ -114,7 +114,7 @@ pub(super) fn parse<T: FromStr>(text: &str, what: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("`{text}` is not {what}"))
 }
 
-/// `10s` or `250ms`.
+/// Parses a time such as `10s` or `250ms`.
 pub(super) fn parse_time(text: &str) -> Result<Millis, String> {
     match text.strip_suffix("ms") {
         Some(millis) => parse(millis, "a time").map(Millis),
@@ -125,7 +125,7 @@ pub(super) fn parse_time(text: &str) -> Result<Millis, String> {
     }
 }
 
-/// `entry.ordinal`.
+/// Parses a token written as `entry.ordinal`.
 pub(super) fn parse_token(text: &str) -> Result<Token, String> {
     let (index, ordinal) = text
         .split_once('.')
@@ -134,7 +134,7 @@ pub(super) fn parse_token(text: &str) -> Result<Token, String> {
     Ok(Token::new(index, parse(ordinal, "an ordinal")?))
 }
 
-/// Two hexadecimal digits, repeated.
+/// Parses two hexadecimal digits into a hash that repeats that byte.
 pub(super) fn parse_hash(text: &str) -> Result<BlobHash, String> {
     match u8::from_str_radix(text, 16) {
         Ok(byte) if text.len() == 2 => Ok(BlobHash([byte; 32])),
@@ -178,7 +178,7 @@ fn parse_player(text: &str) -> Result<Player, String> {
     }
 }
 
-/// `candidate:wins-losses:opponent`.
+/// Parses a match written as `candidate:wins-losses:opponent`.
 fn parse_match(text: &str) -> Result<MatchRecord, String> {
     let wrong = || format!("`{text}` is no match such as `bb@64:7-3:random`");
     let (candidate, rest) = text.split_once(':').ok_or_else(wrong)?;
@@ -210,7 +210,7 @@ fn parse_model(text: &str) -> Result<ModelRecord, String> {
     })
 }
 
-/// `hash:games:rows`.
+/// Parses a segment written as `hash:games:rows`.
 fn parse_segment(text: &str) -> Result<SegmentRecord, String> {
     let mut parts = text.split(':');
     let mut part = || {
@@ -275,7 +275,7 @@ fn parse_admit(words: &mut Words<'_>) -> Result<Body, String> {
     }))
 }
 
-/// The verbs of a worker about a job it holds.
+/// Parses a worker's report on a leased job. Returns `None` for other verbs.
 fn parse_held(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String> {
     if verb == "checkpoint" {
         return parse_checkpoint(words).map(Some);
@@ -319,7 +319,7 @@ fn parse_held(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String>
     }))
 }
 
-/// The verbs about models.
+/// Parses a command about models. Returns `None` for other verbs.
 fn parse_registry(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String> {
     if !["register", "match", "promote", "rollback", "reject"].contains(&verb) {
         return Ok(None);
@@ -381,7 +381,6 @@ fn parse_drain(drain: bool, words: &mut Words<'_>) -> Result<Body, String> {
     })
 }
 
-/// One command.
 pub(super) fn parse_body(words: &mut Words<'_>) -> Result<Body, String> {
     let verb = words.next("a verb")?;
     if let Some(body) = parse_held(verb, words)? {

@@ -1,4 +1,4 @@
-//! The verbs about locks and settings.
+//! Parses commands about locks and settings.
 
 use crate::command::Body;
 use crate::lock::{LockGuard, LockVerb};
@@ -6,7 +6,7 @@ use crate::setting::{Expected, SettingWrite};
 
 use super::parse::{Words, parse, parse_time, parse_token};
 
-/// A verb about a lock or a setting; none for any other.
+/// Returns `None` if `verb` is not about a lock or a setting.
 pub(super) fn parse_service(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String> {
     if ["set", "unset"].contains(&verb) {
         let write = parse_write(verb == "set", words)?;
@@ -67,7 +67,7 @@ fn parse_expected(text: &str) -> Result<Expected, String> {
     }
 }
 
-/// `name:entry.ordinal`.
+/// Parses a guard written as `name:entry.ordinal`.
 fn parse_guard(text: &str) -> Result<LockGuard, String> {
     let (name, token) = text
         .split_once(':')

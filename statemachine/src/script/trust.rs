@@ -1,4 +1,4 @@
-//! The verbs about join tokens and certificates.
+//! Parses commands about join tokens and certificates.
 
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, Role};
 
@@ -9,7 +9,7 @@ use crate::trust::{NewToken, Spend, TrustVerb};
 
 use super::parse::{Words, parse, parse_hash, parse_time};
 
-/// A verb about trust; none for any other.
+/// Returns `None` if `verb` is not about trust.
 pub(super) fn parse_trust(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String> {
     Ok(Some(Body::Trust(match verb {
         "token" => {
@@ -71,7 +71,7 @@ pub(super) fn parse_trust(verb: &str, words: &mut Words<'_>) -> Result<Option<Bo
     })))
 }
 
-/// Stands for the certificate of an authority, which the state does not look into.
+/// Parses a placeholder for an authority's certificate, which the state treats as opaque bytes.
 fn certificate(words: &mut Words<'_>) -> Result<Vec<u8>, String> {
     let number: u8 = words.parse("the number of an authority")?;
     Ok(vec![number; 3])
@@ -89,7 +89,7 @@ fn token(words: &mut Words<'_>) -> Result<JoinTokenId, String> {
     words.parse("the number of a token").map(JoinTokenId)
 }
 
-/// What may be said as `name=value`.
+/// The `name=value` arguments of a command.
 struct Values {
     secret: BlobHash,
     key: BlobHash,

@@ -1,4 +1,4 @@
-//! The verbs about work to be done and those who offer to do it.
+//! Parses commands about jobs, sessions, shares and levels.
 
 use crate::command::Body;
 use crate::hold::JobCheckpoint;
@@ -8,7 +8,6 @@ use crate::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms}
 
 use super::parse::{Words, parse, parse_time};
 
-/// A plain `Submit` unless the job has terms of its own.
 pub(super) fn parse_submit(words: &mut Words<'_>) -> Result<Body, String> {
     let kind = words.parse("a kind of job")?;
     let mut spec = JobSpec::plain(kind, words.configuration()?, "{}");
@@ -65,7 +64,7 @@ fn set_spec(spec: &mut JobSpec, name: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether `name` is a term, which is then set.
+/// Sets the term called `name`. Returns false if there is no such term.
 fn set_term(terms: &mut Terms, name: &str, value: &str) -> Result<bool, String> {
     match (name, value) {
         ("tenant", _) => terms.tenant = value.to_owned(),
@@ -82,12 +81,10 @@ fn set_term(terms: &mut Terms, name: &str, value: &str) -> Result<bool, String> 
     Ok(true)
 }
 
-/// Words with `+` between them.
 fn labels(text: &str) -> Vec<String> {
     text.split('+').map(str::to_owned).collect()
 }
 
-/// A plain `OpenSession` unless the worker offers more.
 pub(super) fn parse_open(words: &mut Words<'_>) -> Result<Body, String> {
     let node = words.node()?;
     let mut generation = 1;
@@ -112,7 +109,7 @@ pub(super) fn parse_open(words: &mut Words<'_>) -> Result<Body, String> {
     })
 }
 
-/// `j1 4.0 cc BYTES DONE n1`.
+/// Parses arguments such as `j1 4.0 cc BYTES DONE n1`.
 pub(super) fn parse_checkpoint(words: &mut Words<'_>) -> Result<Body, String> {
     let (job, token) = words.grant()?;
     let checkpoint = JobCheckpoint {
@@ -128,7 +125,7 @@ pub(super) fn parse_checkpoint(words: &mut Words<'_>) -> Result<Body, String> {
     })
 }
 
-/// `2 n1,n2`; nobody has advertised if nobody is named.
+/// Parses a level and an optional list of voters that support it, such as `8 n1,n2`.
 pub(super) fn parse_upgrade(words: &mut Words<'_>) -> Result<Body, String> {
     let level = words.parse("a level")?;
     let named = words.rest();

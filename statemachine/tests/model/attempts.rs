@@ -1,4 +1,4 @@
-//! What follows from attempts that went wrong, as plainly as it can be written.
+//! The reference model of attempts and cooldowns.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,14 +22,14 @@ impl Reference {
         let entered = self.entered;
         let jobs = submission.jobs.iter().map(|job| job.request.clone());
         let answer = self.submit_requests(&jobs.collect::<Vec<_>>(), submission.yielding)?;
-        // All of a submission have the same.
+        // All jobs of a generated submission have the same options.
         let limit = time_limit(&submission.jobs[0].options).map(|limit| limit.0);
         let new = self.jobs.iter_mut().filter(|job| job.id.0 > entered);
         new.for_each(|job| job.limit = limit);
         Ok(answer)
     }
 
-    /// Notes how the attempt of a holder ended, in one word.
+    /// Records the outcome of an attempt.
     pub fn note(&mut self, id: JobId, word: &'static str) {
         self.note_with(id, word, true);
     }
@@ -84,7 +84,7 @@ impl Reference {
         }
     }
 
-    /// Who gets work as ever.
+    /// Returns the sessions of nodes that are neither draining nor in a cooldown.
     fn trusted(&self) -> impl Iterator<Item = &PlainSession> {
         self.sessions.iter().filter(|session| {
             let node = &self.nodes[&session.node];
@@ -92,7 +92,7 @@ impl Reference {
         })
     }
 
-    /// How many jobs a session may be granted at once.
+    /// Returns the number of jobs that a session may claim at once.
     pub fn trusted_with(&self, session: &PlainSession) -> usize {
         let node = &self.nodes[&session.node];
         match node.rests {
@@ -114,7 +114,7 @@ impl Reference {
         trusted.any(|session| self.suits(session, job) && !Self::went_wrong(job, session.node))
     }
 
-    /// Whether a job waits for another node than this one.
+    /// Returns true if the job prefers a node other than `node`.
     pub fn is_better_elsewhere(&self, job: &PlainJob, node: NodeId) -> bool {
         job.elsewhere.is_some() && Self::went_wrong(job, node) && self.has_fresh_node(job)
     }
@@ -128,7 +128,7 @@ impl Reference {
         }
     }
 
-    /// A node gives a job back that it cannot run.
+    /// Requeues a job that its worker cannot run.
     pub fn take_return(&mut self, id: JobId, reason: Loss) {
         self.note_with(id, "returned", reason != Loss::MissingInput);
         let job = self.job(id).unwrap();
@@ -151,7 +151,7 @@ impl Reference {
         self.prefer_others(id, until);
     }
 
-    /// Times at which a node has rested, or a job has waited long enough for another one.
+    /// Returns the times at which cooldowns and node preferences end.
     pub fn attempt_deadlines(&self) -> impl Iterator<Item = u64> {
         let rests = self.nodes.values().filter_map(|node| node.rests);
         let waits = self.jobs.iter().filter_map(|job| job.elsewhere);

@@ -1,4 +1,4 @@
-//! Who is granted what, as plainly as it can be written: everything ready in one line, looked through from its head.
+//! The reference model of claims: it sorts all ready jobs and scans them from the front.
 
 #![expect(
     clippy::unwrap_used,
@@ -47,7 +47,7 @@ impl Reference {
         })
     }
 
-    /// The first in line that fits now, unless one before it has to be waited for.
+    /// Returns the first job that fits now, unless an earlier job blocks it.
     fn next_for(&self, session: &PlainSession, kinds: &[JobKind]) -> Option<JobId> {
         if let Some(job) = self.awaited()
             && kinds.contains(&job.spec.kind)
@@ -79,14 +79,14 @@ impl Reference {
         None
     }
 
-    /// Whether an idle session could run the job.
+    /// Returns true if an idle session could run the job.
     pub fn suits(&self, session: &PlainSession, job: &PlainJob) -> bool {
         job.spec.needs.slots <= session.slots
             && (!is_cuda(job) || session.cuda && job.terms.gpu_memory_mib <= session.memory)
             && job.terms.labels.iter().all(|l| session.labels.contains(l))
     }
 
-    /// Whether the job would leave its tenant within its share of slots.
+    /// Returns true if the job would leave its tenant within its share of slots.
     pub fn is_entitled(&self, job: &PlainJob) -> bool {
         let tenant = &job.terms.tenant;
         let holds = self.live_of(tenant).filter(|job| job.holder.is_some());
@@ -95,7 +95,7 @@ impl Reference {
         max.is_none_or(|max| holds + u32::from(job.spec.needs.slots) <= max)
     }
 
-    /// Whether the job's tenant has a more urgent one that waits for room in its share, and that somebody could run.
+    /// Returns true if a more urgent, runnable job of the same tenant waits for room in the share.
     pub fn is_behind_another(&self, job: &PlainJob) -> bool {
         let place = |job: &PlainJob| (-self.urgency(job), job.id);
         let somebody = |other: &PlainJob| {
@@ -128,7 +128,7 @@ impl Reference {
             .max(self.passes.get(tenant).copied().unwrap_or(0))
     }
 
-    /// A tenant that is granted a job moves back in line. With nobody to share with there is no line.
+    /// Advances the pass of the job's tenant, unless only the default tenant is active.
     fn take_turn(&mut self, id: JobId, in_turn: bool) {
         let named = |job: &PlainJob| !job.terms.tenant.is_empty() && !job.phase.is_final();
         let mut passes = self.passes.iter();

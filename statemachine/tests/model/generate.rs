@@ -1,4 +1,4 @@
-//! Random commands that mostly make sense: ids and tokens are picked among those the reference knows, with strays.
+//! Generates random commands. Most ids and tokens come from the reference model; some are deliberately invalid.
 
 #![expect(
     clippy::unwrap_used,
@@ -30,12 +30,12 @@ mod prologue;
 
 use prologue::prologue;
 
-/// A command to be, and the client that sends it.
+/// A command template and the client that sends it.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// Client, and which of its commands this is: mostly its next one.
+    /// The client's id and its choice of sequence number.
     client: Option<(u64, Which)>,
-    /// Whether it is passed on with the node where it was given, if it is an order about jobs.
+    /// True if an order about jobs records the node at which it was given.
     signed: bool,
     pub action: Action,
 }
@@ -43,13 +43,13 @@ pub struct Step {
 #[derive(Debug, Clone, Copy)]
 enum Which {
     Next,
-    /// The next one of a client that has heard nothing for a while.
+    /// The next command of a client whose last seen log index is old.
     Late,
     Repeat,
     Stale,
 }
 
-/// What to ask. Numbers without a unit are resolved against the reference when the time has come.
+/// A command template. Its plain numbers are resolved to ids against the reference model when it is applied.
 #[derive(Debug, Clone)]
 pub enum Action {
     Admit {
@@ -71,7 +71,7 @@ pub enum Action {
         generation: u64,
         slots: u16,
         cuda: bool,
-        /// Memory of the device and a label, which a plain session does not offer.
+        /// The GPU memory to offer. If set, the session also offers labels.
         more: Option<u32>,
     },
     Share {
@@ -126,7 +126,7 @@ pub enum Action {
         model: u8,
         stray: bool,
     },
-    /// With `seen` the champion is named, and wrongly if that is true.
+    /// `seen` makes the rollback conditional. `Some(true)` expects the wrong champion.
     Rollback {
         model: u8,
         seen: Option<bool>,
@@ -140,7 +140,7 @@ pub enum Action {
     Trust(TrustVerb),
 }
 
-/// What a holder says.
+/// A worker's report on a leased job.
 #[derive(Debug, Clone)]
 pub enum Verb {
     Progress,
@@ -193,7 +193,7 @@ fn spec() -> impl Strategy<Value = JobSpec> {
 
 const TENANTS: [&str; 3] = ["", "blue", "red"];
 
-/// The default terms for half of the jobs.
+/// Returns the default terms for half of the jobs.
 fn terms() -> impl Strategy<Value = Terms> {
     let after = prop_oneof![
         2 => Just(AfterPolicy::AllDone),
@@ -291,8 +291,8 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Entries: the time since the one before, and what is asked. Most have one command, so that the invariants are looked
-/// at after each; some have many.
+/// Generates entries as a delay and a list of commands. Most have a single command, so that the invariants are checked
+/// after it.
 pub fn steps() -> impl Strategy<Value = Vec<(u64, Vec<Step>)>> {
     let which = prop_oneof![6 => Just(Which::Next), 1 => Just(Which::Late), 2 => Just(Which::Repeat), 1 => Just(Which::Stale)];
     let client = prop::option::weighted(0.3, (0u64..6, which));
@@ -307,7 +307,7 @@ pub fn steps() -> impl Strategy<Value = Vec<(u64, Vec<Step>)>> {
         prop_oneof![30 => Just(0u64), 30 => 0u64..2_000, 10 => 0u64..50_000, 1 => Just(700_000u64)];
     let commands = prop_oneof![5 => prop::collection::vec(step.clone(), 1), 1 => prop::collection::vec(step, 2..6)];
     let entries = prop::collection::vec((wait, commands), 1..200);
-    // Mostly at the last level: the earlier ones have less to tell.
+    // Prefer the newest level, which has the most features.
     let upgrades = prop_oneof![1 => 0usize..2, 2 => Just(LEVEL as usize - 1)];
     let crowded = prop::bool::weighted(0.2);
     let (unlucky, broken) = (prop::bool::weighted(0.2), prop::bool::weighted(0.2));
@@ -322,7 +322,7 @@ pub fn steps() -> impl Strategy<Value = Vec<(u64, Vec<Step>)>> {
     })
 }
 
-/// Most of what would be done fails instead.
+/// Turns most completions into failures.
 fn fail_more(action: &mut Action) {
     if let Action::Held { job, verb, .. } = action
         && *job % 8 > 0
@@ -332,7 +332,7 @@ fn fail_more(action: &mut Action) {
     }
 }
 
-/// The lowest that the client could have used.
+/// Returns the client's lowest possible sequence number.
 fn first_number(client: u64) -> u64 {
     if client < 2 {
         return 1;
@@ -346,7 +346,7 @@ pub fn origin(step: &Step, reference: &Reference) -> Option<Origin> {
     let seq = match (last, which) {
         (Some(last), Which::Repeat) => last,
         (Some(last), Which::Stale) => (last - 1).max(first_number(client)),
-        // Two of them only count.
+        // Clients 0 and 1 just count from 1.
         (last, _) if client < 2 => last.unwrap_or(0) + 1,
         (last, which) => {
             let late = matches!(which, Which::Late);
@@ -358,12 +358,12 @@ pub fn origin(step: &Step, reference: &Reference) -> Option<Origin> {
     Some(Origin { client, seq })
 }
 
-/// A job that exists, or the next one, which does not.
+/// Returns a job that exists, or the next one, which does not.
 fn job(pick: u64, reference: &Reference) -> JobId {
     JobId(1 + pick % (reference.entered + 1))
 }
 
-/// A held job for most picks, so that random stories get somewhere.
+/// Picks a leased or completed job if there is one, so that random runs make progress.
 fn held_job(pick: u64, reference: &Reference) -> JobId {
     let held = reference
         .jobs
@@ -414,7 +414,7 @@ fn result(number: u8, opponent: u8, wins: u32, losses: u32, reference: &Referenc
         7 => Player::Random,
         other => player(BlobHash([other; 32])),
     };
-    // Nobody plays against itself, and a match has games.
+    // A valid match has two different players and at least one game.
     let opponent = if opponent == candidate {
         Player::Heuristic
     } else {
@@ -429,7 +429,7 @@ fn result(number: u8, opponent: u8, wins: u32, losses: u32, reference: &Referenc
 }
 
 fn held(pick: u64, stray: bool, verb: &Verb, reference: &Reference) -> Body {
-    // Who is asked to give way mostly does, and soon.
+    // Workers usually respond to a preemption request soon.
     let asked = reference.asked.filter(|_| !pick.is_multiple_of(2));
     let (job, verb) = match asked {
         Some(asked) => (asked.job, &Verb::Release(Loss::Left)),
@@ -581,7 +581,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             let after = after.into_iter().filter(|pick| pick % 3 == 0);
             spec.after = after.map(|pick| job(pick, reference)).collect();
             spec.not_before = Millis(delay.map_or(0, |delay| reference.now + delay));
-            // A device need for those that ask for memory, mostly: without one they are refused.
+            // Most jobs that declare GPU memory also ask for CUDA, because they are refused otherwise.
             if terms.gpu_memory_mib % 5 > 0 {
                 spec.needs.device = DeviceNeed::Cuda;
             }

@@ -1,4 +1,4 @@
-//! Checkpoints and giving way, as plainly as they can be written.
+//! The reference model of checkpoints and preemption.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ impl Reference {
         Ok(self.tell_holder(job))
     }
 
-    /// What a holder hears that tells how far it is.
+    /// Returns the reply to a progress report.
     pub fn tell_holder(&self, id: JobId) -> Answer {
         match self.asked.filter(|asked| asked.job == id) {
             _ if self.job(id).unwrap().phase == JobPhase::Cancelling => Answer::Cancelled,
@@ -31,7 +31,7 @@ impl Reference {
         }
     }
 
-    /// Whether the job that somebody was asked for still waits.
+    /// Returns true if the urgent job of a preemption request still waits.
     pub fn needs_place(&self, asked: &Asked) -> bool {
         let job = self.job(asked.urgent);
         job.is_some_and(|job| job.phase == JobPhase::Ready)
@@ -50,7 +50,7 @@ impl Reference {
         self.kept = Some((asked.urgent, self.now + 60_000));
     }
 
-    /// The job that a place was made for, as long as it waits and could have it.
+    /// Returns the job with the reservation, if it is ready and within its tenant's share.
     pub fn awaited(&self) -> Option<&PlainJob> {
         let job = self.job(self.kept?.0)?;
         (job.phase == JobPhase::Ready && self.is_entitled(job)).then_some(job)
@@ -61,7 +61,7 @@ impl Reference {
         sessions.any(|session| self.trusted_with(session) > 0 && self.has_room(session, job, None))
     }
 
-    /// Nobody is asked for a job that is not simply held any more.
+    /// Withdraws the preemption request if its job is no longer leased.
     pub fn forget_asked(&mut self) {
         let held = |asked: &Asked| {
             let job = self.job(asked.job);
@@ -70,7 +70,7 @@ impl Reference {
         self.asked = self.asked.filter(held);
     }
 
-    /// Ends an entry: somebody may be asked to give way.
+    /// Ends an entry, which may request a preemption.
     pub fn finish_entry(&mut self) {
         if let Some(asked) = self.asked {
             if !self.needs_place(&asked) {
@@ -93,7 +93,7 @@ impl Reference {
         });
     }
 
-    /// Jobs that would have others give way to them, the most urgent first, with those others.
+    /// Returns the jobs that need a preemption with their victims, most urgent first.
     fn would_displace(&self) -> impl Iterator<Item = (JobId, JobId)> {
         let ready = self.jobs.iter().filter(|job| job.phase == JobPhase::Ready);
         let ready = ready.filter(|job| self.is_entitled(job) && !self.is_behind_another(job));
@@ -104,7 +104,7 @@ impl Reference {
             .filter_map(|job| Some((job.id, self.victim(job)?)))
     }
 
-    /// The least urgent holder that has to go for a job that fits nowhere.
+    /// Returns the least urgent job whose preemption makes room for `urgent`.
     fn victim(&self, urgent: &PlainJob) -> Option<JobId> {
         if self.fits_somewhere(urgent) {
             return None;
@@ -124,7 +124,7 @@ impl Reference {
         held.iter().find(gives_room).map(|job| job.id)
     }
 
-    /// Whether a session could run the job beside what it runs, but for one that it gives back.
+    /// Returns true if the session has room for the job after releasing `without`.
     pub fn has_room(&self, session: &PlainSession, job: &PlainJob, without: Option<JobId>) -> bool {
         let others = || {
             self.held_by(session.id)

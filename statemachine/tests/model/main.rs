@@ -1,5 +1,6 @@
-//! The state against a reference that knows no index and no shortcut, over random commands: the same answers, the
-//! same jobs, and every invariant after every entry. Then the same log again, from an image in its middle.
+//! Compares the state machine with a naive reference model on random commands.
+//!
+//! Replies, jobs and invariants are checked after every entry. The log is then replayed from a snapshot.
 
 #![expect(
     clippy::unwrap_used,
@@ -104,11 +105,11 @@ fn plain_grants(grants: Vec<Grant>) -> Vec<(JobId, Token, u32, u32)> {
     plain.collect()
 }
 
-/// A record reduced to what the reference knows.
+/// Returns a record reduced to what the reference knows.
 fn plain(record: &StoredJob, reference: &PlainJob) -> PlainJob {
     let until = match record.state {
         JobState::Delayed { until } => until.0,
-        // The reference does not forget.
+        // The reference keeps a stale `until` in other states.
         _ => reference.until,
     };
     PlainJob {
@@ -210,7 +211,7 @@ fn compare_services(state: &State, services: &Services) {
     let mut known = services.locks.clone();
     known.sort_by(|a, b| a.name.cmp(&b.name));
     assert_eq!(locks.collect::<Vec<_>>(), known);
-    // What the settings are follows from what was ever written.
+    // The reference derives the settings from the list of all writes.
     let writes = state.setting_changes(None);
     let writes = writes.map(|change| (change.key.clone(), change.value.clone()));
     let mut writes: Vec<_> = writes.collect();
@@ -240,10 +241,10 @@ fn compare_models(state: &State, reference: &Reference, name: &ConfigurationName
     }
 }
 
-/// How often each kind of effect and answer came about.
+/// The number of occurrences of each kind of effect and reply.
 type Tally = BTreeMap<String, usize>;
 
-/// The first word of a value's debug form: the name of its variant.
+/// Returns the first word of a value's debug form: the name of its variant.
 fn variant(value: &impl Debug) -> String {
     let text = format!("{value:?}");
     let end = text
@@ -252,7 +253,7 @@ fn variant(value: &impl Debug) -> String {
     text[..end].to_owned()
 }
 
-/// Runs the steps on both and gives the log they made.
+/// Runs the steps on the state and the reference, and returns the resulting log.
 fn run(entries: &[(u64, Vec<Step>)], tally: &mut Tally) -> Vec<Batch> {
     let mut state = State::with_bounds(bounds());
     let mut reference = Reference::new(bounds());
@@ -307,8 +308,7 @@ fn replay(state: &mut State, log: &[Batch]) -> Vec<(Vec<Reply>, usize)> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Every answer and every job is what the reference says, whatever is asked in whatever order; and an image taken
-    /// anywhere, restored, answers the rest of the log with the same words and ends with the same bytes.
+    /// The state matches the reference. A snapshot taken at any point replays the rest of the log identically.
     #[test]
     fn the_state_does_what_the_reference_does(entries in steps(), cut: prop::sample::Index) {
         let log = run(&entries, &mut Tally::new());
@@ -320,7 +320,7 @@ proptest! {
         let rest = replay(&mut whole, &log[cut..]);
         prop_assert_eq!(replay(&mut restored, &log[cut..]), rest);
         prop_assert_eq!(restored.hash(), whole.hash());
-        // The bytes of the log say the same as the values did.
+        // Every batch round-trips through its encoding.
         for batch in &log {
             let read = Batch::from_bytes(&batch.to_bytes());
             prop_assert_eq!(read.as_ref(), Ok(batch));

@@ -1,4 +1,4 @@
-//! The registry as plainly as it can be written.
+//! The reference model of the registry.
 
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_statemachine::command::Body;
@@ -50,7 +50,7 @@ impl Reference {
         if champion != expected || self.models[at].state != "candidate" {
             return Err("conflict");
         }
-        // The matches since the opponent last changed, if they were against the present champion.
+        // The matches since the opponent last changed, if they were against the current champion.
         let matches = self.models[at].matches.iter().rev();
         let counted = matches.take_while(|(opponent, ..)| *opponent == champion);
         let (wins, losses) =
@@ -85,7 +85,7 @@ impl Reference {
         Ok(Answer::Done)
     }
 
-    /// A former champion if there is one, for most picks.
+    /// Returns a former champion if there is one, for most picks.
     fn former(&self, pick: u8) -> BlobHash {
         let was_champion = |state| ["superseded", "rolled back"].contains(&state);
         let models = self.models.iter();
@@ -98,7 +98,8 @@ impl Reference {
         }
     }
 
-    /// The command that rolls back to some former champion. With `seen` it names the present one, and wrongly if that is true.
+    /// Builds a rollback to a former champion. `seen` makes it conditional, and `Some(true)` expects the wrong
+    /// champion.
     pub fn rollback(&self, configuration: ConfigurationName, pick: u8, seen: Option<bool>) -> Body {
         let (model, reason) = (self.former(pick), "regression".to_owned());
         let Some(wrongly) = seen else {
@@ -145,7 +146,7 @@ impl Reference {
     }
 }
 
-/// The promotion rule in floating point.
+/// Returns the promotion rule in floating point.
 fn verdict(wins: u32, losses: u32) -> &'static str {
     let p1 = 1.0 / (1.0 + 10f64.powf(-35.0 / 400.0));
     let ratio = f64::from(wins) * (p1 / 0.5).ln() + f64::from(losses) * ((1.0 - p1) / 0.5).ln();

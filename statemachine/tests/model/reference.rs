@@ -1,5 +1,4 @@
-//! The same rules, as plainly as they can be written: lists, searched from end to end, nothing remembered that can
-//! be counted. Slow, and easy to compare with the text of the rules.
+//! A naive model of the state machine with linear scans and no indexes. It is slow, but easy to check by reading.
 
 #![expect(
     clippy::unwrap_used,
@@ -36,17 +35,17 @@ pub struct Reference {
     sessions_opened: u64,
     pub jobs: Vec<PlainJob>,
     pub entered: u64,
-    /// Finished jobs, the longest finished first.
+    /// Finished jobs, in the order in which they finished.
     finished: Vec<JobId>,
-    /// Those that are remembered, the longest silent first.
+    /// The client table, least recently active first.
     pub clients: Vec<PlainClient>,
     /// The last number that each client ever used.
     pub sent: BTreeMap<u64, u64>,
-    /// Every command that was carried out for a client from level 5 on, if it says since when it is there.
+    /// The origins of all applied commands whose sequence number includes a log index.
     done: BTreeSet<Origin>,
     /// Hash, games, rows of listed segments, oldest first.
     pub segments: Vec<(BlobHash, u32, u32)>,
-    /// Segments, games, rows ever.
+    /// The total numbers of segments, games and rows.
     pub totals: (u64, u64, u64),
     pub models: Vec<PlainModel>,
     pub champions: Vec<BlobHash>,
@@ -55,11 +54,11 @@ pub struct Reference {
     pub trust: PlainTrust,
     pub shares: BTreeMap<String, TenantShare>,
     pub level: u32,
-    /// How far each tenant is in its turns.
+    /// Each tenant's pass in stride scheduling.
     pub passes: BTreeMap<String, u64>,
     pub floor: u64,
     pub asked: Option<Asked>,
-    /// The job that somebody gave way to, and until when its place is kept.
+    /// The job with the reservation after a preemption, and the reservation's expiry.
     pub kept: Option<(JobId, u64)>,
 }
 
@@ -99,7 +98,7 @@ impl Reference {
         self.forget_asked();
     }
 
-    /// From level 2 on: jobs that were cancelled a minute ago and are held still.
+    /// Ends the jobs that are still leased a minute after their cancellation.
     fn end_cancellations(&mut self) {
         let held = self
             .jobs
@@ -409,7 +408,7 @@ impl Reference {
         id
     }
 
-    /// Whether a job has to wait for those it runs after.
+    /// Returns true if a job must wait for its dependencies.
     fn waits(&self, id: JobId) -> bool {
         let job = self.job(id).unwrap();
         let phase = |id: &JobId| self.job(*id).map(|job| job.phase);
@@ -419,7 +418,7 @@ impl Reference {
         live && !(job.terms.after == AfterPolicy::AnyDone && done)
     }
 
-    /// Moves a waiting job on if nothing it waits for is left.
+    /// Makes a waiting job ready or delayed if its dependencies are satisfied.
     fn settle(&mut self, id: JobId) {
         let waits = self.waits(id);
         self.settle_as(id, waits);
@@ -438,7 +437,7 @@ impl Reference {
         };
     }
 
-    /// Priority with age, exactly as the rule says it: one step per ten seconds of waiting.
+    /// Returns the priority with age, exactly as the rule says it: one step per ten seconds of waiting.
     pub fn urgency(&self, job: &PlainJob) -> i128 {
         let since = job.submitted.max(job.spec.not_before.0);
         i128::from(job.spec.priority) * 10_000 + i128::from(self.now) - i128::from(since)
@@ -570,7 +569,7 @@ impl Reference {
         self.prefer_others(id, now);
     }
 
-    /// Ends a job, then whatever waited for it, in the order of the ids of those ended before.
+    /// Ends a job and then its dependants, breadth first and by id.
     fn end(&mut self, id: JobId, phase: JobPhase) {
         let mut ending = vec![id];
         while !ending.is_empty() {
@@ -612,7 +611,7 @@ impl Reference {
         }
     }
 
-    /// A recurring job comes again at the first of its times that lies ahead.
+    /// Submits the successor of a recurring job for the next period.
     fn recur(&mut self, id: JobId) {
         let now = self.now;
         let job = self.job_mut(id);

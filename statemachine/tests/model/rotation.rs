@@ -1,4 +1,4 @@
-//! A rotation of the authority as plainly as it can be written, and random commands about it.
+//! The reference model and command generator for rotations of the certificate authority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +11,17 @@ use crate::reference::Answer;
 
 #[derive(Debug, Default)]
 pub struct PlainRotation {
-    /// In force since the last rotation.
+    /// The authority that the last rotation installed.
     present: Option<Vec<u8>>,
-    /// In force, to be in force, and whether certificates are issued by it.
+    /// The old authority, the new authority, and true in the renewing phase.
     under_way: Option<(Vec<u8>, Vec<u8>, bool)>,
-    /// Nodes that trust the next one, and those of them that have a certificate of it.
+    /// The last phase that each node has completed.
     steps: BTreeMap<NodeId, RotationPhase>,
 }
 
 impl PlainRotation {
-    /// `known` are the nodes that may report, `expected` those of them that are waited for, `voter` is the only one that
-    /// votes, if it is there.
+    /// Applies a command. `known` nodes may report, `expected` nodes must report, and `voter` is the only voter, if
+    /// any.
     pub fn run(
         &mut self,
         verb: &RotationVerb,
@@ -135,7 +135,7 @@ impl PlainRotation {
     }
 }
 
-/// A step of a rotation: few authorities, so that they follow each other.
+/// Generates a rotation command. Few authorities are used, so that commands often refer to the same rotation.
 pub fn rotation_verb() -> impl Strategy<Value = RotationVerb> {
     let authority = || (0u8..3).prop_map(|number| vec![number; 3]);
     let phase = || prop_oneof![Just(RotationPhase::Trusting), Just(RotationPhase::Renewing)];

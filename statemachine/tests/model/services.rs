@@ -1,4 +1,4 @@
-//! Locks and settings as plainly as they can be written, and random commands about them.
+//! The reference model and command generator for locks and settings.
 
 use proptest::prelude::*;
 use riftmesh_base::{LogIndex, Millis, Token};
@@ -16,7 +16,7 @@ pub struct PlainLock {
     pub until: u64,
 }
 
-/// Locks that are held, and every write there ever was: its place is its revision.
+/// The held locks and all writes to settings. A write's position, from 1, is its revision.
 #[derive(Debug, Default)]
 pub struct Services {
     pub locks: Vec<PlainLock>,
@@ -65,7 +65,7 @@ impl Services {
         }
     }
 
-    /// Revision and value, as the last write left them.
+    /// Returns the revision and value, as the last write left them.
     pub fn setting(&self, key: &str) -> Option<(u64, String)> {
         let numbered = (1..).zip(&self.writes);
         let (revision, (_, value)) = numbered.filter(|(_, (written, _))| written == key).last()?;
@@ -95,7 +95,7 @@ impl Services {
     }
 }
 
-/// What to ask of a lock or a setting.
+/// A template for a command about a lock or a setting.
 #[derive(Debug, Clone)]
 pub enum ServiceAction {
     Acquire {

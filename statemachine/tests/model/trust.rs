@@ -1,4 +1,4 @@
-//! Join tokens, certificates and revocations as plainly as they can be written, and random commands about them.
+//! The reference model and command generator for join tokens, certificates and revocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::rotation::{PlainRotation, rotation_verb};
 pub struct PlainToken {
     new: NewToken,
     revoked: bool,
-    /// Everybody who was let in, in the order they came.
+    /// The admitted nodes with their keys, in order of admission.
     came: Vec<(NodeId, BlobHash)>,
 }
 
@@ -28,7 +28,7 @@ pub struct PlainTrust {
 }
 
 impl PlainTrust {
-    /// None for a revocation, which the caller knows more about.
+    /// Applies a command. Returns `None` for a node's revocation, which the caller handles.
     pub fn run(
         &mut self,
         verb: &TrustVerb,
@@ -127,7 +127,7 @@ impl PlainTrust {
     }
 }
 
-/// A verb about trust: few tokens, nodes and keys, so that they meet.
+/// Generates a trust command. Few tokens, nodes and keys are used, so that they often collide.
 pub fn trust_verb() -> impl Strategy<Value = TrustVerb> {
     let id = || (0u64..4).prop_map(JoinTokenId);
     let hash = || prop::bool::weighted(0.1).prop_map(|odd| BlobHash([u8::from(odd); 32]));

@@ -1,11 +1,11 @@
-//! How random stories begin.
+//! The first entry of a random run.
 
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 
 use super::{Action, Step, Verb, configuration};
 
-/// Both workers are busy with jobs that give way to any other.
+/// Fills both workers with preemptible jobs of the lowest priority.
 fn crowd() -> Vec<Action> {
     let mut spec = JobSpec::plain(JobKind::Train, configuration(), "{}");
     (spec.priority, spec.needs.slots) = (0, 3);
@@ -26,7 +26,7 @@ fn crowd() -> Vec<Action> {
     vec![submit, claim(4), claim(5)]
 }
 
-/// The first worker gives five jobs back, one after the other, because it cannot start them.
+/// Returns the first worker gives five jobs back, one after the other, because it cannot start them.
 fn breakdown() -> Vec<Action> {
     let submit = Action::Submit {
         spec: Box::new(JobSpec::plain(JobKind::Train, configuration(), "{}")),
@@ -52,8 +52,7 @@ fn breakdown() -> Vec<Action> {
     first.chain([claim(1), give_back]).collect()
 }
 
-/// Two nodes with a session each: a story without workers has little to tell. As many upgrades, and sometimes a crowd or
-/// a worker that is broken.
+/// Opens sessions on two nodes and applies `upgrades` upgrades. Optionally fills the workers or breaks one of them.
 pub fn prologue(upgrades: usize, crowded: bool, broken: bool) -> Vec<Step> {
     let of_node = |node| {
         let open = Action::Open {

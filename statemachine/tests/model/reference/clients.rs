@@ -1,4 +1,4 @@
-//! What was answered to whom, and the promise that nothing is carried out twice.
+//! The reference model of deduplication.
 
 use riftmesh_base::LogIndex;
 use riftmesh_statemachine::command::{Body, Origin};
@@ -24,7 +24,7 @@ impl Reference {
         } else if self.may_be_forgotten(origin) {
             return Answer::Refused("forgotten");
         }
-        // The one promise that all this is about, for those who say since when their commands are there.
+        // A command whose sequence number includes a log index must be applied at most once.
         if origin.earliest().is_some() {
             assert!(self.done.insert(origin), "{origin} is carried out again");
         }
@@ -42,7 +42,7 @@ impl Reference {
         answer
     }
 
-    /// From level 5 on: whether as many others as are remembered have written since the command may have been carried out.
+    /// Returns true if other clients have filled the table since the command could first have been applied.
     fn may_be_forgotten(&self, origin: Origin) -> bool {
         let since = |index: LogIndex| self.clients.iter().all(|known| known.index >= index.0);
         let full = self.clients.len() == self.bounds.clients_max;

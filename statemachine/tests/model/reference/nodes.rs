@@ -1,4 +1,4 @@
-//! Who is let in, who is trusted no more, and who is forgotten.
+//! The reference model of revoking, draining and removing nodes.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ impl Reference {
         if !in_roster && !self.trust.knows(node) {
             return Err("unknown");
         }
-        // The first is the one voter.
+        // Node 1 is the only voter.
         if in_roster && node == NodeId(1) {
             return Err("conflict");
         }
@@ -39,7 +39,7 @@ impl Reference {
         Ok(Answer::Done)
     }
 
-    /// Takes back what nodes hold that were to be drained by now, the nodes in the order of their ids.
+    /// Takes back the jobs of nodes whose drain deadline has passed, by node id.
     pub(super) fn end_drains(&mut self) {
         let now = self.now;
         let due = self.nodes.iter_mut().filter_map(|(id, node)| {

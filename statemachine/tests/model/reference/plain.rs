@@ -1,4 +1,4 @@
-//! What the reference keeps of jobs, models and workers, and what it answers.
+//! The records and replies of the reference model.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use riftmesh_base::{BlobHash, JobId, NodeId, SessionId, Token};
 use riftmesh_statemachine::job::{JobPhase, JobSpec, Output};
 use riftmesh_statemachine::terms::Terms;
 
-/// A reply without its words.
+/// A reply without its message text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Done,
@@ -18,20 +18,20 @@ pub enum Answer {
     Cancelled,
     Locked(Token, u64),
     Revision(u64),
-    /// As `Granted`; job and blob of those that go on from a checkpoint.
+    /// Like `Granted`, with the checkpoint blob of each job that has one.
     GrantedFrom(Vec<(JobId, Token, u32, u32)>, Vec<(JobId, BlobHash)>),
-    /// As `GrantedFrom`; job and time limit of those that have one.
+    /// Like `GrantedFrom`, with the time limit of each job that has one.
     GrantedWith(
         Vec<(JobId, Token, u32, u32)>,
         Vec<(JobId, BlobHash)>,
         Vec<(JobId, u64)>,
     ),
-    /// Job, until when.
+    /// The preempted job and its deadline.
     Yield(JobId, u64),
     Refused(&'static str),
 }
 
-/// A client and its last command: its number, what it was answered, and by which entry.
+/// A client with the sequence number, reply and log index of its last command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlainClient {
     pub client: u64,
@@ -57,14 +57,14 @@ pub struct PlainJob {
     pub checkpoint: Option<BlobHash>,
     /// The node that holds it, or held it last.
     pub node: Option<NodeId>,
-    /// Where its last attempts were made, and how they ended.
+    /// The node and outcome of each recent attempt.
     pub attempts: Vec<(NodeId, &'static str)>,
-    /// Until when it waits for a node where it has not gone wrong.
+    /// The time until which the job prefers a node on which it has had no fault.
     pub elsewhere: Option<u64>,
     pub limit: Option<u64>,
 }
 
-/// Who is to give way, for whom, and until when.
+/// A pending preemption request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Asked {
     pub job: JobId,
@@ -94,12 +94,12 @@ pub struct PlainModel {
 pub struct PlainNode {
     pub generation: u64,
     pub draining: bool,
-    /// When what it holds is taken back.
+    /// The deadline of the node's drain.
     pub drained_by: Option<u64>,
-    /// How its attempts ended.
+    /// The number of attempts per outcome.
     pub tally: BTreeMap<&'static str, u64>,
-    /// The last jobs that went wrong there since one was done.
+    /// The jobs with a fault since the node last completed a job.
     pub wrong: Vec<JobId>,
-    /// Until when it gets no work; one job at a time after that.
+    /// The end of the cooldown, after which the node gets one job at a time.
     pub rests: Option<u64>,
 }
