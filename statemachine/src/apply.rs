@@ -9,7 +9,7 @@ use crate::command::{Batch, Body, Command};
 use crate::effect::Effect;
 use crate::outcome::Outcome;
 use crate::reply::{Refusal, Reply};
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 impl State {
     /// Applies the entry at `index`. Returns one reply per command, in order, and the effects.
@@ -28,40 +28,40 @@ impl State {
         );
         self.head.applied = index;
         self.head.now = self.head.now.max(batch.now);
-        self.note_date(batch.date);
-        let mut turn = Turn {
+        self.record_date(batch.date);
+        let mut context = ApplyContext {
             now: self.head.now,
             index,
             grants: 0,
             effects: Vec::new(),
         };
-        self.wake_delayed(&mut turn);
-        self.attempts.end_preferences(turn.now);
-        self.expire_locks(&mut turn);
-        self.end_cancellations(&mut turn);
-        self.end_yielding(&mut turn);
-        self.end_drains(&mut turn);
-        self.end_archive_wait(&mut turn);
+        self.wake_delayed(&mut context);
+        self.attempts.end_preferences(context.now);
+        self.expire_locks(&mut context);
+        self.end_cancellations(&mut context);
+        self.expire_preemption(&mut context);
+        self.end_drains(&mut context);
+        self.end_archive_wait(&mut context);
         let mut replies = Vec::with_capacity(batch.commands.len());
         for (ordinal, command) in (0..).zip(&batch.commands) {
-            replies.push(self.apply_one(&mut turn, ordinal, command));
+            replies.push(self.apply_one(&mut context, ordinal, command));
         }
-        self.ask_to_yield(&mut turn);
-        (replies, turn.effects)
+        self.request_preemption(&mut context);
+        (replies, context.effects)
     }
 
-    fn apply_one(&mut self, turn: &mut Turn, ordinal: u32, command: &Command) -> Reply {
+    fn apply_one(&mut self, context: &mut ApplyContext, ordinal: u32, command: &Command) -> Reply {
         let Some(origin) = command.origin else {
-            return self.run(turn, &command.body).into_reply(self.level());
+            return self.run(context, &command.body).into_reply(self.level());
         };
         if let Some(since) = self.clients.forgotten(origin, self.head.bounds.clients_max) {
             return Reply::Refused(Refusal::Forgotten { since });
         }
         match self.clients.seen(origin) {
             Seen::New => {
-                let outcome = self.run(turn, &command.body);
+                let outcome = self.run(context, &command.body);
                 let stored = StoredReply::of(&outcome, self.level());
-                let at = (turn.index, ordinal);
+                let at = (context.index, ordinal);
                 self.clients
                     .store(origin, stored, at, self.head.bounds.clients_max);
                 outcome.into_reply(self.level())
@@ -74,22 +74,23 @@ impl State {
         }
     }
 
-    fn run(&mut self, turn: &mut Turn, body: &Body) -> Outcome {
-        self.dispatch(turn, body).unwrap_or_else(Outcome::Refused)
+    fn run(&mut self, context: &mut ApplyContext, body: &Body) -> Outcome {
+        self.dispatch(context, body)
+            .unwrap_or_else(Outcome::Refused)
     }
 
-    fn dispatch(&mut self, turn: &mut Turn, body: &Body) -> Result<Outcome, Cause> {
+    fn dispatch(&mut self, context: &mut ApplyContext, body: &Body) -> Result<Outcome, Cause> {
         self.check_level(body)?;
         let reply = match body {
-            Body::FoundCluster { cluster } => self.found(turn, *cluster),
-            Body::AdmitNode(record) => self.admit(turn, record),
-            Body::ForgetNode { node } => self.forget(turn, *node),
-            Body::ExpireSession { session, reason } => self.expire(turn, *session, *reason),
+            Body::FoundCluster { cluster } => self.found(context, *cluster),
+            Body::AdmitNode(record) => self.admit(context, record),
+            Body::ForgetNode { node } => self.forget(context, *node),
+            Body::ExpireSession { session, reason } => self.expire(context, *session, *reason),
             Body::Claim {
                 session,
                 kinds,
                 jobs_max,
-            } => self.claim(turn, *session, kinds, *jobs_max),
+            } => self.claim(context, *session, kinds, *jobs_max),
             Body::Progress {
                 job,
                 token,
@@ -100,7 +101,7 @@ impl State {
                 job,
                 token,
                 outputs,
-            } => self.complete(turn, *job, *token, outputs),
+            } => self.complete(context, *job, *token, outputs),
             Body::Fail {
                 job,
                 token,
@@ -108,64 +109,64 @@ impl State {
                 retry,
             } => {
                 let end = AttemptEnd::Failed(error.clone());
-                self.fail(turn, *job, *token, end, *retry)
+                self.fail(context, *job, *token, end, *retry)
             }
             Body::TimedOut { job, token } => {
-                self.fail(turn, *job, *token, AttemptEnd::TimedOut, true)
+                self.fail(context, *job, *token, AttemptEnd::TimedOut, true)
             }
-            Body::Release { job, token, reason } => self.release(turn, *job, *token, *reason),
-            Body::Cancel { job, ordered_at } => self.cancel(turn, *job, *ordered_at),
-            Body::Requeue { job, ordered_at } => self.requeue(turn, *job, *ordered_at),
+            Body::Release { job, token, reason } => self.release(context, *job, *token, *reason),
+            Body::Cancel { job, ordered_at } => self.cancel(context, *job, *ordered_at),
+            Body::Requeue { job, ordered_at } => self.requeue(context, *job, *ordered_at),
             Body::RegisterModel {
                 configuration,
                 model,
-            } => self.register_model(turn, configuration, model),
+            } => self.register_model(context, configuration, model),
             Body::ReportMatch {
                 id,
                 configuration,
                 result,
-            } => self.report_match(turn, *id, configuration, result),
+            } => self.report_match(context, *id, configuration, result),
             Body::Promote {
                 configuration,
                 model,
                 expected,
-            } => return self.promote(turn, configuration, *model, *expected),
+            } => return self.promote(context, configuration, *model, *expected),
             Body::Rollback {
                 configuration,
                 model,
                 expected,
                 reason,
-            } => self.roll_back(turn, configuration, *model, *expected, reason),
-            Body::AddHolder { blob, node } => self.add_holder(turn, *blob, *node),
+            } => self.roll_back(context, configuration, *model, *expected, reason),
+            Body::AddHolder { blob, node } => self.add_holder(context, *blob, *node),
             Body::Tick => Ok(Reply::Done),
-            Body::DrainNode { node, grace: None } => self.drain(turn, *node, true),
+            Body::DrainNode { node, grace: None } => self.drain(context, *node, true),
             Body::DrainNode {
                 node,
                 grace: Some(grace),
-            } => self.drain_within(turn, *node, *grace),
-            Body::UndrainNode { node } => self.drain(turn, *node, false),
-            Body::Lock(verb) => self.lock(turn, verb),
-            Body::WriteSetting(write) => self.write_setting(turn, write),
-            Body::TakeBack { job, ordered_at } => self.take_back(turn, *job, *ordered_at),
+            } => self.drain_within(context, *node, *grace),
+            Body::UndrainNode { node } => self.drain(context, *node, false),
+            Body::Lock(verb) => self.lock(context, verb),
+            Body::WriteSetting(write) => self.write_setting(context, write),
+            Body::TakeBack { job, ordered_at } => self.take_back(context, *job, *ordered_at),
             Body::RejectModel {
                 configuration,
                 model,
                 reason,
-            } => self.reject_candidate(turn, configuration, *model, reason),
-            Body::Submit(submission) => self.submit_jobs(turn, submission),
+            } => self.reject_candidate(context, configuration, *model, reason),
+            Body::Submit(submission) => self.submit_jobs(context, submission),
             Body::OpenSession {
                 node,
                 generation,
                 offer,
-            } => self.open_session(turn, *node, *generation, offer),
-            Body::SetTenant { tenant, share } => self.set_tenant(turn, tenant, *share),
-            Body::UpgradeTo { level, advertised } => self.upgrade(turn, *level, advertised),
-            Body::Trust(verb) => self.change_trust(turn, verb),
+            } => self.open_session(context, *node, *generation, offer),
+            Body::SetTenant { tenant, share } => self.set_tenant(context, tenant, *share),
+            Body::UpgradeTo { level, advertised } => self.upgrade(context, *level, advertised),
+            Body::Trust(verb) => self.change_trust(context, verb),
             Body::Checkpoint {
                 job,
                 token,
                 checkpoint,
-            } => self.note_checkpoint(turn, *job, *token, checkpoint),
+            } => self.record_checkpoint(context, *job, *token, checkpoint),
         };
         reply.map(Outcome::Reply)
     }

@@ -10,7 +10,8 @@ use riftmesh_base::{BlobHash, ClusterId, DecodeError, Millis, NodeId, codec, dec
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{
-    ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_COPIES, ARCHIVE_OUTBOX_MAX, ARCHIVE_PATIENCE,
+    ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_COPIES, ARCHIVE_COPY_TIMEOUT,
+    ARCHIVE_OUTBOX_MAX,
 };
 use crate::effect::Effect;
 use crate::job::StoredJob;
@@ -18,7 +19,7 @@ use crate::ledger::add_holder;
 use crate::queue::weight;
 use crate::roster::Role;
 use crate::snapshot::open_any;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 const MAGIC: [u8; 4] = *b"RMja";
 /// The newest format of a batch, in which the notes of jobs may be values.
@@ -198,11 +199,11 @@ impl Archive {
         self.outbox.len() < ARCHIVE_OUTBOX_MAX
     }
 
-    /// Returns true if the outbox is full and its oldest batch has waited for `ARCHIVE_PATIENCE`.
+    /// Returns true if the outbox is full and its oldest batch has waited for `ARCHIVE_COPY_TIMEOUT`.
     fn is_stuck(&self, now: Millis) -> bool {
         let closed = |outgoing: &Outgoing| ArchiveBatch::closed_in(&outgoing.bytes);
         let oldest = self.outbox.values().next().and_then(closed);
-        !self.has_room() && oldest.is_some_and(|closed| now.since(closed) >= ARCHIVE_PATIENCE)
+        !self.has_room() && oldest.is_some_and(|closed| now.since(closed) >= ARCHIVE_COPY_TIMEOUT)
     }
 
     fn is_due(&self) -> bool {
@@ -238,21 +239,21 @@ impl Archive {
 
 impl State {
     /// Moves finished jobs to the archive until the ring is within its bounds or the outbox is full.
-    pub(crate) fn trim_ring(&mut self, turn: &mut Turn) {
-        while self.queue.is_ring_over(&self.head.bounds) {
+    pub(crate) fn trim_ring(&mut self, context: &mut ApplyContext) {
+        while self.queue.is_ring_overfull(&self.head.bounds) {
             if !self.archive.has_room() {
                 return;
             }
             let Some(record) = self.queue.forget_oldest() else {
                 return;
             };
-            self.holds.forget(record.id);
+            self.preemptions.forget(record.id);
             self.attempts.forget_job(record.id);
             self.options.forget(record.id);
             self.archive.open.push(record);
             if self.archive.is_due() {
-                let link = self.archive.close(self.head.cluster, turn.now);
-                turn.tell(Effect::ArchiveClosed { link });
+                let link = self.archive.close(self.head.cluster, context.now);
+                context.emit(Effect::ArchiveClosed { link });
             }
         }
     }
@@ -260,7 +261,7 @@ impl State {
     /// Records that a node has a batch of the outbox; false if there is no such batch.
     pub(crate) fn add_archive_holder(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         blob: BlobHash,
         node: NodeId,
     ) -> bool {
@@ -269,36 +270,36 @@ impl State {
             return false;
         };
         add_holder(&mut outgoing.holders, node);
-        self.settle_outbox(turn);
+        self.settle_outbox(context);
         true
     }
 
     /// Removes a node from the holders of all batches in the outbox.
-    pub(crate) fn drop_archive_holder(&mut self, turn: &mut Turn, node: NodeId) {
+    pub(crate) fn drop_archive_holder(&mut self, context: &mut ApplyContext, node: NodeId) {
         for outgoing in self.archive.outbox.values_mut() {
             outgoing.holders.retain(|holder| *holder != node);
         }
-        self.settle_outbox(turn);
+        self.settle_outbox(context);
     }
 
     /// Accepts a single copy of each batch if the outbox is stuck.
-    pub(crate) fn end_archive_wait(&mut self, turn: &mut Turn) {
-        if self.archive.is_stuck(turn.now) {
-            self.settle_outbox(turn);
+    pub(crate) fn end_archive_wait(&mut self, context: &mut ApplyContext) {
+        if self.archive.is_stuck(context.now) {
+            self.settle_outbox(context);
         }
     }
 
     /// Drops the batches that enough nodes have stored, then archives the jobs that waited for room.
-    fn settle_outbox(&mut self, turn: &mut Turn) {
+    fn settle_outbox(&mut self, context: &mut ApplyContext) {
         let voters = self.nodes.roster.values();
         let voters = voters.filter(|entry| entry.record.role == Role::Voter);
-        let is_stuck = self.archive.is_stuck(turn.now);
+        let is_stuck = self.archive.is_stuck(context.now);
         let wanted = if is_stuck { 1 } else { ARCHIVE_COPIES };
         let enough = voters.count().clamp(1, wanted);
         self.archive.outbox.retain(|number, outgoing| {
             let stored = outgoing.holders.len() >= enough;
             if stored {
-                turn.tell(Effect::ArchiveStored {
+                context.emit(Effect::ArchiveStored {
                     link: ArchiveLink {
                         number: *number,
                         hash: outgoing.hash,
@@ -307,7 +308,7 @@ impl State {
             }
             !stored
         });
-        self.trim_ring(turn);
+        self.trim_ring(context);
     }
 }
 

@@ -36,17 +36,17 @@ pub enum AttemptEnd {
     /// The node gave the job back because it could not run it there.
     Returned(Loss),
     /// The job was preempted by a more urgent job.
-    GaveWay,
+    Preempted,
     /// The job was cancelled.
     Cancelled,
 }
 
 impl AttemptEnd {
     /// Returns true for a fault: a failure, a timeout or a return. The next attempt then prefers another node.
-    pub fn is_wrong(&self) -> bool {
+    pub fn is_fault(&self) -> bool {
         match self {
             Self::Failed(_) | Self::TimedOut | Self::Returned(_) => true,
-            Self::Done | Self::Lost(_) | Self::GaveWay | Self::Cancelled => false,
+            Self::Done | Self::Lost(_) | Self::Preempted | Self::Cancelled => false,
         }
     }
 
@@ -62,7 +62,7 @@ impl AttemptEnd {
             Self::Failed(_) | Self::TimedOut => "failed",
             Self::Lost(_) => "lost",
             Self::Returned(_) => "returned",
-            Self::GaveWay => "gave way",
+            Self::Preempted => "preempted",
             Self::Cancelled => "cancelled",
         }
     }
@@ -70,7 +70,7 @@ impl AttemptEnd {
     /// Returns the cause of a failure, loss or return. The text may be empty.
     pub fn reason(&self) -> Option<String> {
         match self {
-            Self::Done | Self::GaveWay | Self::Cancelled => None,
+            Self::Done | Self::Preempted | Self::Cancelled => None,
             Self::Failed(_) | Self::TimedOut | Self::Lost(_) | Self::Returned(_) => {
                 Some(self.to_string())
             }
@@ -85,7 +85,7 @@ impl Display for AttemptEnd {
             Self::Failed(error) => f.write_str(error),
             Self::TimedOut => f.write_str("it took longer than its time limit"),
             Self::Lost(reason) | Self::Returned(reason) => reason.fmt(f),
-            Self::Done | Self::GaveWay | Self::Cancelled => f.write_str(self.word()),
+            Self::Done | Self::Preempted | Self::Cancelled => f.write_str(self.word()),
         }
     }
 }
@@ -101,13 +101,13 @@ pub struct WorkRecord {
     pub lost: u64,
     /// The number of jobs that it gave back because it could not run them.
     pub returned: u64,
-    /// The last `FAILURES_BEFORE_REST` distinct jobs that failed or were returned since the node completed a job.
-    pub wrong_in_a_row: Vec<JobId>,
+    /// The last `FAULTS_BEFORE_COOLDOWN` distinct jobs that failed or were returned since the node completed a job.
+    pub consecutive_faults: Vec<JobId>,
     /// The outcome of the most recent fault.
-    pub last_wrong: Option<AttemptEnd>,
+    pub last_fault: Option<AttemptEnd>,
     /// The cluster time at which the node's cooldown ends. It then gets one job at a time until it completes a job,
     /// which resets this to `None`.
-    pub rests_until: Option<Millis>,
+    pub cooldown_until: Option<Millis>,
 }
 
 /// The cooldown of a node: it gets no jobs for a while because of repeated faults.

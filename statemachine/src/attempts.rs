@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::attempt::{AttemptEnd, JobAttempt, RestingNode, WorkRecord};
 use crate::bounds::{
-    ATTEMPT_ERROR_BYTES_MAX, ATTEMPT_ERRORS_BYTES_MAX, ATTEMPTS_KEPT, FAILURES_BEFORE_REST,
-    NODE_REST, PREFER_OTHERS_MAX, RETURN_BACKOFF, RETURN_BACKOFF_MAX,
+    ATTEMPT_ERROR_BYTES_MAX, ATTEMPT_ERRORS_BYTES_MAX, ATTEMPTS_KEPT, FAULTS_BEFORE_COOLDOWN,
+    NODE_COOLDOWN, PREFER_OTHERS_MAX, RETURN_BACKOFF, RETURN_BACKOFF_MAX,
 };
 use crate::command::Loss;
 use crate::effect::Effect;
@@ -21,7 +21,7 @@ use crate::job::{JobKind, JobState};
 use crate::nodes::Session;
 use crate::note::JobEvent;
 use crate::queue::{Class, class};
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// The recent attempts of each job, and the record of each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,8 +129,8 @@ impl Attempts {
     }
 
     /// Returns the nodes on which a stored attempt of the job had a fault.
-    fn wrong_on(&self, job: JobId) -> BTreeSet<NodeId> {
-        let wrong = self.of(job).iter().filter(|known| known.end.is_wrong());
+    fn faulted_on(&self, job: JobId) -> BTreeSet<NodeId> {
+        let wrong = self.of(job).iter().filter(|known| known.end.is_fault());
         wrong.map(|known| known.node).collect()
     }
 
@@ -164,23 +164,31 @@ impl Attempts {
 
     /// Returns the next time at which a preference or a cooldown ends.
     pub fn next_deadline(&self, now: Millis) -> Option<Millis> {
-        let rests = self.nodes.values().filter_map(|record| record.rests_until);
-        let rests = rests.filter(|until| *until > now);
+        let cooldowns = self
+            .nodes
+            .values()
+            .filter_map(|record| record.cooldown_until);
+        let cooldowns = cooldowns.filter(|until| *until > now);
         let preference = self.index.preferences.first().map(|(until, _)| *until);
-        rests.chain(preference).min()
+        cooldowns.chain(preference).min()
     }
 }
 
 impl State {
     /// Records the outcome of a leased job's attempt. Does nothing below level 8.
-    pub(crate) fn note_attempt(&mut self, turn: &mut Turn, job: JobId, end: AttemptEnd) {
+    pub(crate) fn record_attempt(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        end: AttemptEnd,
+    ) {
         let record = self.queue.get(job).filter(|_| self.has_level_8());
         let Some(lease) = record.and_then(|record| record.state.lease()) else {
             return;
         };
         let (node, began) = (lease.node, lease.since);
-        self.rate_node(turn, node, job, &end);
-        let ended = turn.now;
+        self.rate_node(context, node, job, &end);
+        let ended = context.now;
         let attempt = JobAttempt {
             node,
             began,
@@ -191,7 +199,13 @@ impl State {
     }
 
     /// Counts an attempt for or against the node that made it.
-    fn rate_node(&mut self, turn: &mut Turn, node: NodeId, job: JobId, end: &AttemptEnd) {
+    fn rate_node(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        job: JobId,
+        end: &AttemptEnd,
+    ) {
         if !self.nodes.roster.contains_key(&node) {
             return;
         }
@@ -199,33 +213,38 @@ impl State {
         match end {
             AttemptEnd::Done => {
                 record.done += 1;
-                record.wrong_in_a_row.clear();
-                record.last_wrong = None;
-                if record.rests_until.take().is_some() {
-                    turn.tell(Effect::NodeTrusted { node });
+                record.consecutive_faults.clear();
+                record.last_fault = None;
+                if record.cooldown_until.take().is_some() {
+                    context.emit(Effect::CooldownEnded { node });
                 }
             }
             AttemptEnd::Failed(_) | AttemptEnd::TimedOut => {
                 record.failed += 1;
-                if !self.pardon_others(turn, node, job) {
-                    self.blame(turn, node, job, end);
+                if !self.clear_faults_elsewhere(context, node, job) {
+                    self.record_fault(context, node, job, end);
                 }
             }
             AttemptEnd::Returned(reason) => {
                 record.returned += 1;
                 // A missing input is not the node's fault.
                 if *reason != Loss::MissingInput {
-                    self.blame(turn, node, job, end);
+                    self.record_fault(context, node, job, end);
                 }
             }
             AttemptEnd::Lost(_) => record.lost += 1,
-            AttemptEnd::GaveWay | AttemptEnd::Cancelled => {}
+            AttemptEnd::Preempted | AttemptEnd::Cancelled => {}
         }
     }
 
     /// Clears the job from the records of other nodes on which it failed, because the job itself is the likely cause.
     /// Returns false if there are no such nodes.
-    fn pardon_others(&mut self, turn: &mut Turn, node: NodeId, job: JobId) -> bool {
+    fn clear_faults_elsewhere(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        job: JobId,
+    ) -> bool {
         let failed = self.attempts.of(job).iter();
         let failed = failed.filter(|known| known.end.is_failure() && known.node != node);
         let others: BTreeSet<NodeId> = failed.map(|known| known.node).collect();
@@ -233,60 +252,67 @@ impl State {
             let Some(record) = self.attempts.nodes.get_mut(other) else {
                 continue;
             };
-            record.wrong_in_a_row.retain(|known| *known != job);
-            let is_enough = record.wrong_in_a_row.len() >= FAILURES_BEFORE_REST;
-            if !is_enough && record.rests_until.take().is_some() {
-                turn.tell(Effect::NodeTrusted { node: *other });
+            record.consecutive_faults.retain(|known| *known != job);
+            let is_enough = record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN;
+            if !is_enough && record.cooldown_until.take().is_some() {
+                context.emit(Effect::CooldownEnded { node: *other });
             }
         }
         !others.is_empty()
     }
 
     /// Counts a fault against a node. Starts a cooldown at the threshold, provided that another node is healthy.
-    fn blame(&mut self, turn: &mut Turn, node: NodeId, job: JobId, end: &AttemptEnd) {
+    fn record_fault(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        job: JobId,
+        end: &AttemptEnd,
+    ) {
         let is_other = |other: &Session| other.record.node != node && other.record.slots > 0;
-        let has_others = self.trusted_sessions().any(is_other);
+        let has_others = self.healthy_sessions().any(is_other);
         let record = self.attempts.nodes.entry(node).or_default();
-        record.wrong_in_a_row.retain(|known| *known != job);
-        record.wrong_in_a_row.push(job);
-        if record.wrong_in_a_row.len() > FAILURES_BEFORE_REST {
-            record.wrong_in_a_row.remove(0);
+        record.consecutive_faults.retain(|known| *known != job);
+        record.consecutive_faults.push(job);
+        if record.consecutive_faults.len() > FAULTS_BEFORE_COOLDOWN {
+            record.consecutive_faults.remove(0);
         }
         let mut end = end.clone();
         if let AttemptEnd::Failed(error) = &mut end {
             error.truncate(error.floor_char_boundary(ATTEMPT_ERROR_BYTES_MAX));
         }
-        record.last_wrong = Some(end);
-        let begins = match record.rests_until {
+        record.last_fault = Some(end);
+        let begins = match record.cooldown_until {
             // A fault of the trial job starts another cooldown.
-            Some(until) => until <= turn.now,
-            None => record.wrong_in_a_row.len() >= FAILURES_BEFORE_REST,
+            Some(until) => until <= context.now,
+            None => record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN,
         };
         if begins && has_others {
-            let until = turn.now + NODE_REST;
-            record.rests_until = Some(until);
-            turn.tell(Effect::NodeResting { node, until });
+            let until = context.now + NODE_COOLDOWN;
+            record.cooldown_until = Some(until);
+            context.emit(Effect::CooldownStarted { node, until });
         }
     }
 
     /// Returns the sessions of nodes that are neither draining, in a cooldown nor on trial.
-    fn trusted_sessions(&self) -> impl Iterator<Item = &Session> {
+    fn healthy_sessions(&self) -> impl Iterator<Item = &Session> {
         let sessions = self.nodes.sessions.values();
         sessions.filter(|session| {
             let record = self.attempts.nodes.get(&session.record.node);
-            record.is_none_or(|record| record.rests_until.is_none()) && !self.is_draining(session)
+            record.is_none_or(|record| record.cooldown_until.is_none())
+                && !self.is_draining(session)
         })
     }
 
     /// Returns the number of jobs that the node's cooldown lets a session claim now.
     ///
     /// A cooldown applies only while another node is healthy: if jobs fail everywhere, the nodes are not the cause.
-    pub(crate) fn trusted_with(&self, session: &Session) -> usize {
+    pub(crate) fn claim_limit(&self, session: &Session) -> usize {
         let record = self.attempts.nodes.get(&session.record.node);
-        let Some(until) = record.and_then(|record| record.rests_until) else {
+        let Some(until) = record.and_then(|record| record.cooldown_until) else {
             return usize::MAX;
         };
-        let mut others = self.trusted_sessions();
+        let mut others = self.healthy_sessions();
         if !others.any(|other| other.record.slots > 0) {
             usize::MAX
         } else if until > self.head.now {
@@ -296,55 +322,61 @@ impl State {
         }
     }
 
-    /// Returns true if a healthy node outside `wrong_on` could run a job of `class` when idle.
-    fn has_fresh_node(&self, class: &Class, wrong_on: &BTreeSet<NodeId>) -> bool {
-        let mut fresh = self.trusted_sessions();
+    /// Returns true if a healthy node outside `faulted_on` could run a job of `class` when idle.
+    fn has_alternative_node(&self, class: &Class, faulted_on: &BTreeSet<NodeId>) -> bool {
+        let mut fresh = self.healthy_sessions();
         fresh.any(|session| {
-            !wrong_on.contains(&session.record.node) && class.suits(session, &JobKind::ALL)
+            !faulted_on.contains(&session.record.node) && class.suits(session, &JobKind::ALL)
         })
     }
 
     /// Returns true if a ready job had a fault on `node` and still waits for another suitable node.
-    pub(crate) fn is_better_elsewhere(&self, job: JobId, class: &Class, node: NodeId) -> bool {
+    pub(crate) fn prefers_other_node(&self, job: JobId, class: &Class, node: NodeId) -> bool {
         if !self.attempts.preferences.contains_key(&job) {
             return false;
         }
-        let wrong_on = self.attempts.wrong_on(job);
-        wrong_on.contains(&node) && self.has_fresh_node(class, &wrong_on)
+        let faulted_on = self.attempts.faulted_on(job);
+        faulted_on.contains(&node) && self.has_alternative_node(class, &faulted_on)
     }
 
     /// Makes a job avoid the nodes of its faults until `PREFER_OTHERS_MAX` after `ready`.
     pub(crate) fn prefer_others(&mut self, job: JobId, ready: Millis) {
-        if !self.attempts.wrong_on(job).is_empty() {
+        if !self.attempts.faulted_on(job).is_empty() {
             self.attempts.set_preference(job, ready + PREFER_OTHERS_MAX);
         }
     }
 
     /// Requeues a job that its worker cannot run, without counting a failure or a loss. If no other node can run the
     /// job, it is delayed with exponential backoff so that the broken worker does not claim it in a loop.
-    pub(crate) fn take_return(&mut self, turn: &mut Turn, job: JobId, token: Token, reason: Loss) {
-        turn.tell(Effect::JobReturned { job, token, reason });
-        self.give_back(turn, job, AttemptEnd::Returned(reason));
+    pub(crate) fn take_return(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: Token,
+        reason: Loss,
+    ) {
+        context.emit(Effect::JobReturned { job, token, reason });
+        self.give_back(context, job, AttemptEnd::Returned(reason));
         let Some(record) = self.queue.get(job) else {
             return;
         };
         let returns = self.attempts.returns(job);
-        let is_fresh = self.has_fresh_node(&class(record), &self.attempts.wrong_on(job));
+        let is_fresh = self.has_alternative_node(&class(record), &self.attempts.faulted_on(job));
         let wait = if is_fresh && returns < ATTEMPTS_KEPT {
             Millis(0)
         } else {
             let doublings = returns.saturating_sub(1).min(ATTEMPTS_KEPT);
             Millis(RETURN_BACKOFF.0 << doublings).min(RETURN_BACKOFF_MAX)
         };
-        let until = turn.now + wait;
+        let until = context.now + wait;
         let note = self.job_note(JobEvent::Returned(reason));
-        self.queue.change(job, turn.now, |record| {
+        self.queue.change(job, context.now, |record| {
             record.note = note;
             record.state = JobState::Delayed { until };
         });
         self.prefer_others(job, until);
-        if until <= turn.now {
-            self.make_ready(turn, job);
+        if until <= context.now {
+            self.make_ready(context, job);
         }
     }
 
@@ -362,12 +394,12 @@ impl State {
     /// Returns the cooldown of a node, if it currently gets no jobs or only a trial job.
     pub fn resting_node(&self, node: NodeId) -> Option<RestingNode> {
         let record = self.attempts.nodes.get(&node)?;
-        let left = record.rests_until?.since(self.head.now);
+        let left = record.cooldown_until?.since(self.head.now);
         let session = self.nodes.roster.get(&node)?.session?;
         let session = self.nodes.sessions.get(&session)?;
         let reason = record.trouble()?;
-        let is_resting = self.trusted_with(session) < usize::MAX;
-        is_resting.then_some(RestingNode { node, left, reason })
+        let is_in_cooldown = self.claim_limit(session) < usize::MAX;
+        is_in_cooldown.then_some(RestingNode { node, left, reason })
     }
 
     /// Returns the cooldowns of all nodes.
@@ -380,11 +412,13 @@ impl State {
 impl WorkRecord {
     /// Describes the faults since the node last completed a job, if there were any.
     pub fn trouble(&self) -> Option<String> {
-        let last = self.last_wrong.as_ref()?;
-        let job = self.wrong_in_a_row.last()?;
-        Some(match self.wrong_in_a_row.len() {
-            1 => format!("{job} went wrong there: {last}"),
-            jobs => format!("{jobs} jobs in a row went wrong there, the last one {job}: {last}"),
+        let last = self.last_fault.as_ref()?;
+        let job = self.consecutive_faults.last()?;
+        Some(match self.consecutive_faults.len() {
+            1 => format!("{job} failed or was returned: {last}"),
+            jobs => {
+                format!("{jobs} jobs in a row failed or were returned, most recently {job}: {last}")
+            }
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::reply::Reply;
 use crate::rotation::{
     AuthorityChange, AuthorityRecord, RotationEvent, RotationPhase, RotationVerb, RotationView,
 };
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::trust::TrustEvent;
 
 /// The current certificate authority and the rotation in progress.
@@ -41,29 +41,33 @@ impl Authorities {
     }
 }
 
-fn tell(turn: &mut Turn, event: RotationEvent) {
-    turn.tell(Effect::Trust(TrustEvent::Rotation(event)));
+fn emit(context: &mut ApplyContext, event: RotationEvent) {
+    context.emit(Effect::Trust(TrustEvent::Rotation(event)));
 }
 
 impl State {
-    pub(crate) fn rotate(&mut self, turn: &mut Turn, verb: &RotationVerb) -> Result<Reply, Cause> {
+    pub(crate) fn rotate(
+        &mut self,
+        context: &mut ApplyContext,
+        verb: &RotationVerb,
+    ) -> Result<Reply, Cause> {
         match verb {
-            RotationVerb::Begin(change) => self.begin_rotation(turn, change),
+            RotationVerb::Begin(change) => self.begin_rotation(context, change),
             RotationVerb::Adopt {
                 node,
                 authority,
                 step,
-            } => self.adopt(turn, *node, *authority, *step),
+            } => self.adopt(context, *node, *authority, *step),
             RotationVerb::Advance { phase, force, at } => {
-                self.advance_rotation(turn, *phase, *force, *at)
+                self.advance_rotation(context, *phase, *force, *at)
             }
-            RotationVerb::Abort => self.abort_rotation(turn),
+            RotationVerb::Abort => self.abort_rotation(context),
         }
     }
 
     fn begin_rotation(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         change: &AuthorityChange,
     ) -> Result<Reply, Cause> {
         check_certificates(change)?;
@@ -85,8 +89,8 @@ impl State {
                 expected: present.fingerprint,
             });
         }
-        tell(
-            turn,
+        emit(
+            context,
             RotationEvent::Began {
                 next: next.fingerprint,
             },
@@ -103,7 +107,7 @@ impl State {
 
     fn adopt(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         node: NodeId,
         authority: BlobHash,
         step: RotationPhase,
@@ -124,14 +128,14 @@ impl State {
         }
         if rotation.adopted.get(&node).is_none_or(|had| *had < step) {
             rotation.adopted.insert(node, step);
-            tell(turn, RotationEvent::Adopted { node, step });
+            emit(context, RotationEvent::Adopted { node, step });
         }
         Ok(Reply::Done)
     }
 
     fn advance_rotation(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         phase: RotationPhase,
         force: bool,
         at: Millis,
@@ -167,7 +171,7 @@ impl State {
             RotationPhase::Trusting => {
                 rotation.phase = RotationPhase::Renewing;
                 let next = rotation.next.fingerprint;
-                tell(turn, RotationEvent::Renewing { next });
+                emit(context, RotationEvent::Renewing { next });
             }
             RotationPhase::Renewing => {
                 let present = rotation.next.clone();
@@ -179,13 +183,13 @@ impl State {
                     present: Some(present),
                     rotation: None,
                 };
-                tell(turn, ended);
+                emit(context, ended);
             }
         }
         Ok(Reply::Done)
     }
 
-    fn abort_rotation(&mut self, turn: &mut Turn) -> Result<Reply, Cause> {
+    fn abort_rotation(&mut self, context: &mut ApplyContext) -> Result<Reply, Cause> {
         match &self.authorities.rotation {
             None => Ok(Reply::Done),
             Some(rotation) if rotation.phase > RotationPhase::Trusting => {
@@ -196,7 +200,7 @@ impl State {
             Some(rotation) => {
                 let next = rotation.next.fingerprint;
                 self.authorities.rotation = None;
-                tell(turn, RotationEvent::Aborted { next });
+                emit(context, RotationEvent::Aborted { next });
                 Ok(Reply::Done)
             }
         }
@@ -224,7 +228,7 @@ impl State {
         nodes.extend(roster.filter(|node| !self.trust.is_certified(*node)));
         nodes.sort_unstable();
         nodes.retain(|node| {
-            self.trust.check_welcome(*node).is_ok()
+            self.trust.check_not_revoked(*node).is_ok()
                 && rotation.adopted.get(node) < Some(&rotation.phase)
         });
         nodes

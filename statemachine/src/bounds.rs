@@ -30,7 +30,7 @@ pub const CANCEL_GRACE: Millis = Millis(60_000);
 /// The time that a preempted job has to write a checkpoint and release its lease.
 pub const YIELD_GRACE: Millis = Millis(60_000);
 /// The maximum number of job classes that are considered for a preemption, which bounds the cost per entry.
-pub const YIELD_HEADS_MAX: usize = 16;
+pub const PREEMPTION_CLASSES_MAX: usize = 16;
 /// The number of recent attempts that are kept per job.
 pub const ATTEMPTS_KEPT: usize = 8;
 /// The maximum length of an attempt's error. The job's note holds the last error and may be longer.
@@ -44,11 +44,11 @@ pub const RETURN_BACKOFF_MAX: Millis = Millis(240_000);
 /// The maximum time that a ready job waits for a node on which it has had no fault.
 pub const PREFER_OTHERS_MAX: Millis = Millis(60_000);
 /// The maximum number of jobs per class that a claim skips because they prefer another node.
-pub const PASSED_OVER_MAX: usize = 32;
+pub const SKIPPED_JOBS_MAX: usize = 32;
 /// The number of consecutive faults of distinct jobs that starts a node's cooldown.
-pub const FAILURES_BEFORE_REST: usize = 5;
+pub const FAULTS_BEFORE_COOLDOWN: usize = 5;
 /// The length of a node's cooldown, after which it gets one trial job.
-pub const NODE_REST: Millis = Millis(600_000);
+pub const NODE_COOLDOWN: Millis = Millis(600_000);
 /// Shortest time limit of a job.
 pub const TIME_LIMIT_MIN: Millis = Millis(1_000);
 /// Longest time limit of a job.
@@ -62,7 +62,7 @@ pub const ARCHIVE_BATCH_BYTES: u64 = 1 << 20;
 /// The number of nodes that must store an archive batch before the state drops it, or all voters if there are fewer.
 pub const ARCHIVE_COPIES: usize = 2;
 /// One copy of each batch is enough once the outbox is full and its oldest batch has waited this long.
-pub const ARCHIVE_PATIENCE: Millis = Millis::from_secs(600);
+pub const ARCHIVE_COPY_TIMEOUT: Millis = Millis::from_secs(600);
 /// The maximum number of archive batches that wait in the state to be copied.
 pub const ARCHIVE_OUTBOX_MAX: usize = 16;
 /// The maximum number of labels of a job or a worker.
@@ -96,7 +96,7 @@ pub const TOKENS_MAX: usize = 256;
 /// The maximum number of nodes that one join token admits.
 pub const TOKEN_USES_MAX: u32 = 1_000;
 /// The maximum lifetime of a join token.
-pub const TOKEN_LIFE_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
+pub const TOKEN_LIFETIME_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
 /// The maximum number of recorded certificates.
 pub const CERTIFICATES_MAX: usize = 4_096;
 /// The maximum number of revoked nodes.

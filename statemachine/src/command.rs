@@ -401,7 +401,7 @@ impl Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Self::Silent => "the session fell silent",
+            Self::Silent => "the session timed out",
             Self::Down => "the node is down",
             Self::Died => "the node's process died",
             Self::Replaced => "a newer session replaced it",
@@ -411,8 +411,8 @@ impl fmt::Display for Loss {
             Self::Drained => "the node was drained",
             Self::CannotStart => "the node cannot start the job's process",
             Self::NoSpace => "the node's disk is full",
-            Self::NoDevice => "the node does not get the device it needs",
-            Self::MissingInput => "a file it needs is not to be had now",
+            Self::NoDevice => "the required device is unavailable",
+            Self::MissingInput => "an input file is unavailable",
             Self::Stalled => "it made no progress",
         })
     }

@@ -33,7 +33,7 @@ impl DateMark {
     }
 
     /// Returns the difference between this mark's date and the date that `before` predicts.
-    fn news(&self, before: &Self) -> u64 {
+    fn drift_from(&self, before: &Self) -> u64 {
         before.date_of(self.at).0.abs_diff(self.date.0)
     }
 }
@@ -54,7 +54,7 @@ impl Dates {
             self.0.push(mark);
             return;
         };
-        if mark.news(last) <= DRIFT_MAX {
+        if mark.drift_from(last) <= DRIFT_MAX {
             return;
         }
         if last.at == at {
@@ -63,14 +63,14 @@ impl Dates {
         }
         self.0.push(mark);
         if self.0.len() > DATE_MARKS_MAX {
-            self.drop_least();
+            self.drop_smallest_drift();
         }
     }
 
     /// Drops the mark with the smallest drift from its predecessor. The first and last marks stay.
-    fn drop_least(&mut self) {
+    fn drop_smallest_drift(&mut self) {
         let inner = self.0.windows(2).take(self.0.len() - 2).enumerate();
-        let least = inner.min_by_key(|(_, pair)| pair[1].news(&pair[0]));
+        let least = inner.min_by_key(|(_, pair)| pair[1].drift_from(&pair[0]));
         if let Some((before, _)) = least {
             self.0.remove(before + 1);
         }
@@ -89,7 +89,7 @@ impl Dates {
 
 impl State {
     /// Records the date that a leader has stamped on an entry.
-    pub(crate) fn note_date(&mut self, date: Option<Millis>) {
+    pub(crate) fn record_date(&mut self, date: Option<Millis>) {
         if let Some(date) = date.filter(|_| self.has_dates()) {
             self.dates.note(self.head.now, date);
         }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_follow_the_calendar_across_pauses() {
+    fn dates_stay_correct_when_cluster_time_pauses() {
         let mut dates = Dates::default();
         let (start, hour) = (1_800_000_000_000, 3_600_000);
         for (at, date) in [
@@ -118,7 +118,7 @@ mod tests {
             dates.note(Millis(at), Millis(date));
         }
         assert_eq!(dates.len(), 2, "{dates:?}");
-        let told = [0, 5_000, 8_000, 9_400, 9_500, 20_000].map(|at| dates.of(Millis(at)));
+        let actual = [0, 5_000, 8_000, 9_400, 9_500, 20_000].map(|at| dates.of(Millis(at)));
         let expected = [
             start - 5_000,
             start,
@@ -127,7 +127,7 @@ mod tests {
             start + hour,
             start + hour + 10_500,
         ];
-        assert_eq!(told, expected.map(|date| Some(Millis(date))));
+        assert_eq!(actual, expected.map(|date| Some(Millis(date))));
         let late = Dates(vec![DateMark {
             at: Millis(100_000),
             date: Millis(start),
@@ -144,7 +144,7 @@ mod tests {
             assert!(dates.len() <= DATE_MARKS_MAX && dates.is_ordered());
         }
         let last = 49_990_000;
-        let told = dates.of(Millis(last)).unwrap();
-        assert!(told.0.abs_diff(date(last)) <= DRIFT_MAX, "{told}");
+        let actual = dates.of(Millis(last)).unwrap();
+        assert!(actual.0.abs_diff(date(last)) <= DRIFT_MAX, "{actual}");
     }
 }

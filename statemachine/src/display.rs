@@ -13,14 +13,14 @@ use crate::models::{ModelState, Verdict};
 use crate::reply::Reply;
 
 /// Formats a token as `entry.ordinal`.
-pub(crate) fn place(token: Token) -> impl Display {
-    struct Place(Token);
-    impl Display for Place {
+pub(crate) fn token_position(token: Token) -> impl Display {
+    struct TokenPosition(Token);
+    impl Display for TokenPosition {
         fn fmt(&self, f: &mut Formatter<'_>) -> Result {
             write!(f, "{}.{}", self.0.0 >> 16, self.0.0 & 0xffff)
         }
     }
-    Place(token)
+    TokenPosition(token)
 }
 
 /// Returns a short hash, or `none`.
@@ -87,7 +87,7 @@ impl Display for Body {
             } => write!(
                 f,
                 "progress of {job} under {}: {done} of {total}",
-                place(*token)
+                token_position(*token)
             ),
             Self::Complete {
                 job,
@@ -96,7 +96,7 @@ impl Display for Body {
             } => write!(
                 f,
                 "complete {job} under {} with {}",
-                place(*token),
+                token_position(*token),
                 list(outputs)
             ),
             Self::Fail {
@@ -106,10 +106,18 @@ impl Display for Body {
                 retry,
             } => {
                 let last = if *retry { "" } else { " for good" };
-                write!(f, "fail {job}{last} under {}: {error}", place(*token))
+                write!(
+                    f,
+                    "fail {job}{last} under {}: {error}",
+                    token_position(*token)
+                )
             }
             Self::Release { job, token, reason } => {
-                write!(f, "release {job} under {}: {reason}", place(*token))
+                write!(
+                    f,
+                    "release {job} under {}: {reason}",
+                    token_position(*token)
+                )
             }
             Self::Cancel { job, ordered_at } => write!(f, "cancel {job}{}", ordered(*ordered_at)),
             Self::Requeue { job, ordered_at } => write!(f, "requeue {job}{}", ordered(*ordered_at)),
@@ -189,15 +197,23 @@ impl Display for Body {
                 job,
                 token,
                 checkpoint,
-            } => write!(f, "checkpoint {job} under {}: {checkpoint}", place(*token)),
+            } => write!(
+                f,
+                "checkpoint {job} under {}: {checkpoint}",
+                token_position(*token)
+            ),
             Self::SetTenant { tenant, share } => match share {
                 Some(share) => write!(f, "give {tenant} {share}"),
-                None => write!(f, "take its share from {tenant}"),
+                None => write!(f, "remove the share of {tenant}"),
             },
             Self::Trust(verb) => verb.fmt(f),
             Self::Submit(submission) => submission.fmt(f),
             Self::TimedOut { job, token } => {
-                write!(f, "end {job} under {}: it timed out", place(*token))
+                write!(
+                    f,
+                    "end {job} under {}: it timed out",
+                    token_position(*token)
+                )
             }
         }
     }
@@ -254,7 +270,11 @@ impl Display for JobState {
             Self::Delayed { until } => write!(f, "delayed until {until}"),
             Self::Leased(lease) | Self::Cancelling(lease) => {
                 let (phase, session) = (self.phase(), lease.session);
-                write!(f, "{phase} by {session} under {}", place(lease.token))
+                write!(
+                    f,
+                    "{phase} by {session} under {}",
+                    token_position(lease.token)
+                )
             }
             Self::Waiting | Self::Ready | Self::Done | Self::Cancelled | Self::Dead => {
                 self.phase().fmt(f)
@@ -287,7 +307,7 @@ impl Display for Verdict {
 
 impl Display for Grant {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "{} under {}", self.job, place(self.token))?;
+        write!(f, "{} under {}", self.job, token_position(self.token))?;
         write!(f, " (attempt {}, {} losses)", self.attempt, self.losses)
     }
 }
@@ -307,7 +327,7 @@ impl Display for Reply {
             Self::Cancelled { job } => write!(f, "{job} was cancelled"),
             Self::Refused(refusal) => write!(f, "refused: {refusal}"),
             Self::Locked { token, until } => {
-                write!(f, "locked under {} until {until}", place(*token))
+                write!(f, "locked under {} until {until}", token_position(*token))
             }
             Self::Revision { revision } => write!(f, "revision {revision}"),
             Self::GrantedFrom {
@@ -319,7 +339,7 @@ impl Display for Reply {
                     .map(|(job, from)| format!("{job} from {from}"));
                 write!(f, "granted {}; {}", list(grants), list(from))
             }
-            Self::Yield { job, until } => write!(f, "noted; give {job} back until {until}"),
+            Self::Yield { job, until } => write!(f, "recorded; release {job} by {until}"),
             Self::GrantedWith {
                 grants,
                 checkpoints,
@@ -344,7 +364,7 @@ impl Display for Effect {
             Self::NodeAdmitted { node } => write!(f, "node {node} is admitted"),
             Self::NodeDraining { node, drain: true } => write!(f, "node {node} is draining"),
             Self::NodeDraining { node, drain: false } => write!(f, "node {node} takes work again"),
-            Self::NodeForgotten { node } => write!(f, "node {node} is forgotten"),
+            Self::NodeForgotten { node } => write!(f, "node {node} is removed from the roster"),
             Self::SessionOpened { session, node } => write!(f, "{session} of {node} is open"),
             Self::SessionEnded {
                 session,
@@ -356,23 +376,41 @@ impl Display for Effect {
                 job,
                 session,
                 token,
-            } => write!(f, "{job} is granted to {session} under {}", place(*token)),
+            } => write!(
+                f,
+                "{job} is granted to {session} under {}",
+                token_position(*token)
+            ),
             Self::JobLost { job, token, reason } => {
-                write!(f, "{job} under {} is lost: {reason}", place(*token))
+                write!(
+                    f,
+                    "{job} under {} is lost: {reason}",
+                    token_position(*token)
+                )
             }
-            Self::JobFailed { job, token } => write!(f, "{job} under {} failed", place(*token)),
+            Self::JobFailed { job, token } => {
+                write!(f, "{job} under {} failed", token_position(*token))
+            }
             Self::JobDone { job } => write!(f, "{job} is done"),
             Self::JobCancelling {
                 job,
                 session,
                 token,
-            } => write!(f, "{session} is to stop {job} under {}", place(*token)),
+            } => write!(
+                f,
+                "{session} must stop {job} under {}",
+                token_position(*token)
+            ),
             Self::JobCancelled { job } => write!(f, "{job} is cancelled"),
             Self::JobDead { job } => write!(f, "{job} is dead"),
             Self::SegmentAccepted {
                 configuration,
                 segment,
-            } => write!(f, "{configuration}: segment {} counts", segment.short()),
+            } => write!(
+                f,
+                "{configuration}: segment {} is accepted",
+                segment.short()
+            ),
             Self::SegmentRetired {
                 configuration,
                 segment,
@@ -414,24 +452,28 @@ impl Display for Effect {
                 games,
             } => write!(f, "{configuration}: {games} games are counted"),
             Self::LockAcquired { name, token } => {
-                write!(f, "lock {name} is held under {}", place(*token))
+                write!(f, "lock {name} is held under {}", token_position(*token))
             }
             Self::LockReleased { name, token } => {
-                write!(f, "lock {name} under {} is given back", place(*token))
+                write!(
+                    f,
+                    "lock {name} under {} is released",
+                    token_position(*token)
+                )
             }
             Self::LockExpired { name, token } => {
-                write!(f, "lock {name} under {} has run out", place(*token))
+                write!(f, "lock {name} under {} expired", token_position(*token))
             }
             Self::SettingChanged { key, revision } => {
                 write!(f, "setting {key} changed with revision {revision}")
             }
             Self::LevelRaised { level } => write!(f, "the cluster is at level {level}"),
-            Self::TenantChanged { tenant } => write!(f, "tenant {tenant} has another share"),
-            Self::JobRecurs { job, next } => write!(f, "{job} comes again as {next}"),
+            Self::TenantChanged { tenant } => write!(f, "the share of tenant {tenant} changed"),
+            Self::JobRecurs { job, next } => write!(f, "{job} recurs as {next}"),
             Self::Trust(event) => event.fmt(f),
             Self::JobCheckpointed { job, token, blob } => {
-                let (token, blob) = (place(*token), blob.short());
-                write!(f, "{job} under {token} can go on from {blob}")
+                let (token, blob) = (token_position(*token), blob.short());
+                write!(f, "{job} under {token} saved checkpoint {blob}")
             }
             Self::CheckpointRetired { job, blob } => {
                 write!(f, "checkpoint {} of {job} is retired", blob.short())
@@ -442,30 +484,34 @@ impl Display for Effect {
                 token,
                 until,
             } => {
-                let token = place(*token);
+                let token = token_position(*token);
                 write!(
                     f,
-                    "{session} is to give {job} under {token} back until {until}"
+                    "{session} must release {job} under {token} by {until} for a more urgent job"
                 )
             }
             Self::ArchiveClosed { link } => write!(f, "{link} of the archive is closed"),
             Self::ArchiveStored { link } => write!(f, "{link} of the archive is stored"),
             Self::JobGaveWay { job, token } => {
-                write!(f, "{job} under {} gave way", place(*token))
+                write!(f, "{job} under {} was preempted", token_position(*token))
             }
             Self::JobsOrdered { jobs, node, what } => {
                 write!(f, "{} {what} by order at {node}", list(jobs))
             }
             Self::JobReturned { job, token, reason } => {
-                write!(f, "{job} under {} is given back: {reason}", place(*token))
-            }
-            Self::NodeResting { node, until } => {
                 write!(
                     f,
-                    "node {node} rests until {until}: too many jobs went wrong there"
+                    "{job} under {} is given back: {reason}",
+                    token_position(*token)
                 )
             }
-            Self::NodeTrusted { node } => write!(f, "node {node} gets work as before"),
+            Self::CooldownStarted { node, until } => {
+                write!(
+                    f,
+                    "node {node} is in cooldown until {until} after repeated failures"
+                )
+            }
+            Self::CooldownEnded { node } => write!(f, "node {node} is no longer in cooldown"),
         }
     }
 }

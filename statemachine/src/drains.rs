@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::command::Loss;
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// When the jobs of draining nodes are taken back, in cluster time. A node that is drained without such a time may
 /// finish whatever it holds.
@@ -44,26 +44,26 @@ impl Drains {
 impl State {
     pub(crate) fn drain_within(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         node: NodeId,
         grace: Millis,
     ) -> Result<Reply, Cause> {
         Quantity::DrainGrace.check(grace.0)?;
-        let reply = self.drain(turn, node, true)?;
-        self.drains.0.insert(node, turn.now + grace);
-        self.end_drains(turn);
+        let reply = self.drain(context, node, true)?;
+        self.drains.0.insert(node, context.now + grace);
+        self.end_drains(context);
         Ok(reply)
     }
 
     /// Takes back the jobs of nodes whose deadline has passed. The nodes stay drained.
-    pub(crate) fn end_drains(&mut self, turn: &mut Turn) {
-        while let Some(node) = self.drains.take_due(turn.now) {
+    pub(crate) fn end_drains(&mut self, context: &mut ApplyContext) {
+        while let Some(node) = self.drains.take_due(context.now) {
             let entry = self.nodes.roster.get(&node);
             let session = entry.and_then(|entry| entry.session);
             let session = session.and_then(|id| self.nodes.sessions.get(&id));
             let held = session.map(|session| session.held.clone());
             for job in held.unwrap_or_default() {
-                self.lose(turn, job, Loss::Drained);
+                self.lose(context, job, Loss::Drained);
             }
         }
     }

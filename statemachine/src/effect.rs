@@ -281,14 +281,14 @@ pub enum Effect {
         reason: Loss,
     },
     /// A node entered a cooldown after several consecutive faults.
-    NodeResting {
+    CooldownStarted {
         /// The node's id.
         node: NodeId,
         /// The cluster time from which the node may run one trial job.
         until: Millis,
     },
     /// A node's cooldown was lifted.
-    NodeTrusted {
+    CooldownEnded {
         /// The node's id.
         node: NodeId,
     },

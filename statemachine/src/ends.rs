@@ -7,7 +7,7 @@ use riftmesh_base::{JobId, Millis};
 use crate::effect::Effect;
 use crate::job::{JobPhase, JobState, StoredJob};
 use crate::note::{JobEvent, Note};
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::terms::AfterPolicy;
 
 impl State {
@@ -15,7 +15,7 @@ impl State {
     /// end in the same state. A recurring job gets a successor.
     pub(crate) fn finish(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         end: JobState,
         note: Note<JobEvent>,
@@ -36,12 +36,12 @@ impl State {
                 | JobPhase::Leased
                 | JobPhase::Cancelling => Effect::JobDead { job },
             };
-            turn.tell(effect);
-            self.queue.change(job, turn.now, |record| {
+            context.emit(effect);
+            self.queue.change(job, context.now, |record| {
                 record.state = end.clone();
                 record.note = note;
             });
-            self.drop_checkpoint(turn, job);
+            self.drop_checkpoint(context, job);
             self.attempts.drop_preference(job);
             self.purposes.remove(&job);
             let note = self.job_note(JobEvent::DependencyEnded {
@@ -49,21 +49,21 @@ impl State {
                 phase: end.phase(),
             });
             for dependant in self.queue.dependants(job) {
-                if end != JobState::Done && self.is_doomed(dependant) {
+                if end != JobState::Done && self.can_never_run(dependant) {
                     ends.push_back((dependant, end.clone(), note.clone()));
                 } else {
-                    self.wake_dependant(turn, dependant);
+                    self.wake_dependant(context, dependant);
                 }
             }
             if end != JobState::Cancelled {
-                self.recur(turn, job);
+                self.recur(context, job);
             }
         }
-        self.trim_ring(turn);
+        self.trim_ring(context);
     }
 
     /// Returns true if a waiting job can never run, given that one of its dependencies just died or was cancelled.
-    fn is_doomed(&self, job: JobId) -> bool {
+    fn can_never_run(&self, job: JobId) -> bool {
         let Some(record) = self.queue.get(job) else {
             return false;
         };
@@ -74,22 +74,22 @@ impl State {
         }
     }
 
-    fn wake_dependant(&mut self, turn: &mut Turn, job: JobId) {
+    fn wake_dependant(&mut self, context: &mut ApplyContext, job: JobId) {
         let Some(record) = self.queue.get(job) else {
             return;
         };
-        match self.first_state(&record.spec, record.terms.after, turn.now) {
-            JobState::Ready => self.make_ready(turn, job),
+        match self.first_state(&record.spec, record.terms.after, context.now) {
+            JobState::Ready => self.make_ready(context, job),
             JobState::Waiting => {}
             state => self
                 .queue
-                .change(job, turn.now, |record| record.state = state),
+                .change(job, context.now, |record| record.state = state),
         }
     }
 
     /// Submits the successor of a recurring job. Clears the old job's period, so that requeueing it starts no second
     /// series.
-    fn recur(&mut self, turn: &mut Turn, job: JobId) {
+    fn recur(&mut self, context: &mut ApplyContext, job: JobId) {
         let Some((record, every)) = self
             .queue
             .get(job)
@@ -99,20 +99,20 @@ impl State {
         };
         let mut spec = record.spec.clone();
         let terms = record.terms.clone();
-        spec.not_before = next_time(record, every, turn.now);
+        spec.not_before = next_time(record, every, context.now);
         // Dependencies apply only to the first job of a series.
         spec.after.clear();
         let known = self.queue.entered();
-        let next = self.enter(turn, &spec, &terms);
+        let next = self.enter(context, &spec, &terms);
         if next.0 > known {
-            if self.holds.yields(job) {
-                self.holds.set_yielding(next);
+            if self.preemptions.yields(job) {
+                self.preemptions.set_preemptible(next);
             }
             self.options.copy(job, next);
         }
         self.queue
-            .change(job, turn.now, |record| record.terms.every = None);
-        turn.tell(Effect::JobRecurs { job, next });
+            .change(job, context.now, |record| record.terms.every = None);
+        context.emit(Effect::JobRecurs { job, next });
     }
 }
 

@@ -205,7 +205,7 @@ mod tests {
     use crate::script::Script;
 
     /// Creates jobs of two configurations in a variety of states.
-    const STORY: &[&str] = &[
+    const SCRIPT: &[&str] = &[
         "admit n1 worker ; open n1 slots=8",
         "submit self-play hex8_2p x=6 ; submit train hex8_2p key=train/1 ; submit evaluate square8_2p x=3",
         "submit self-play square8_2p from=900s ; submit train square8_2p after=j1 key=train/2",
@@ -230,10 +230,10 @@ mod tests {
 
     #[test]
     fn indexes_agree_with_reading_every_job() {
-        let mut story = Script::new();
-        for line in STORY {
-            story.line(line).unwrap();
-            let state = story.state();
+        let mut script = Script::new();
+        for line in SCRIPT {
+            script.line(line).unwrap();
+            let state = script.state();
             for phase in phases() {
                 for kind in JobKind::ALL.into_iter().map(Some).chain([None]) {
                     for name in [
@@ -263,32 +263,32 @@ mod tests {
                 let name = record.spec.configuration.clone();
                 *counts.entry((name, key(record))).or_insert(0) += 1;
             }
-            let told = state.job_counts().into_iter();
-            let told = told.map(|row| ((row.configuration, (row.kind, row.phase)), row.jobs));
-            assert_eq!(told.collect::<BTreeMap<_, _>>(), counts, "{line}");
+            let actual = state.job_counts().into_iter();
+            let actual = actual.map(|row| ((row.configuration, (row.kind, row.phase)), row.jobs));
+            assert_eq!(actual.collect::<BTreeMap<_, _>>(), counts, "{line}");
             let ready = state.queue.records();
             let ready = ready.filter(|record| record.state.phase() == JobPhase::Ready);
             let longest = ready.map(|record| (record.changed, record.id)).min();
-            let told = state.longest_ready().map(|(job, since)| (since, job));
-            assert_eq!(told, longest, "{line}");
+            let actual = state.longest_ready().map(|(job, since)| (since, job));
+            assert_eq!(actual, longest, "{line}");
         }
         let on_node = JobFilter {
             node: Some(riftmesh_base::NodeId(1)),
             limit: 100,
             ..JobFilter::default()
         };
-        let held = story.state().jobs(&on_node).len();
-        assert_eq!(held, naive(story.state(), &on_node).len());
+        let held = script.state().jobs(&on_node).len();
+        assert_eq!(held, naive(script.state(), &on_node).len());
         assert!(held > 0);
     }
 
     #[test]
-    fn unfinished_jobs_are_found_by_how_their_keys_begin() {
-        let mut story = Script::new();
-        STORY
+    fn unfinished_jobs_are_found_by_key_prefix() {
+        let mut script = Script::new();
+        SCRIPT
             .iter()
-            .for_each(|line| drop(story.line(line).unwrap()));
-        let state = story.state();
+            .for_each(|line| drop(script.line(line).unwrap()));
+        let state = script.state();
         let keyed = |prefix| {
             state
                 .jobs_keyed(prefix)
@@ -303,11 +303,11 @@ mod tests {
     }
 
     #[test]
-    fn deaths_are_over_when_a_later_job_is_done() {
-        let mut story = Script::new();
+    fn a_completed_job_hides_older_dead_jobs() {
+        let mut script = Script::new();
         let mut dead = |line: &str| {
-            story.line(line).unwrap();
-            let dead = story.state().dead_jobs().into_iter();
+            script.line(line).unwrap();
+            let dead = script.state().dead_jobs().into_iter();
             dead.map(|row| (row.jobs, row.newest.0)).collect::<Vec<_>>()
         };
         dead("admit n1 worker ; open n1 slots=8");

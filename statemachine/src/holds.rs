@@ -10,26 +10,26 @@ use riftmesh_base::{JobId, Millis, Token};
 use serde::{Deserialize, Serialize};
 
 use crate::attempt::AttemptEnd;
-use crate::bounds::{YIELD_GRACE, YIELD_HEADS_MAX};
+use crate::bounds::{PREEMPTION_CLASSES_MAX, YIELD_GRACE};
 use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
-use crate::hold::{JobCheckpoint, Yielding};
+use crate::hold::{JobCheckpoint, PreemptionRequest};
 use crate::job::{JobKind, JobState, StoredJob};
 use crate::leases::Held;
 use crate::nodes::Session;
 use crate::note::JobEvent;
-use crate::queue::{Awaiting, Class, Rank, class, rank};
+use crate::queue::{BlockedByShare, Class, Rank, class, rank};
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// The checkpoints, the preemptible jobs and the preemption in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Holds {
+pub(crate) struct Preemptions {
     /// The latest checkpoint of each unfinished job.
     checkpoints: BTreeMap<JobId, JobCheckpoint>,
     /// The preemptible jobs, including finished jobs that are still in the ring.
-    yielding: BTreeSet<JobId>,
-    way: Way,
+    preemptible: BTreeSet<JobId>,
+    phase: PreemptionPhase,
     /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
     #[serde(skip)]
     held: BTreeSet<(Rank, JobId)>,
@@ -37,26 +37,26 @@ pub(crate) struct Holds {
 
 /// The progress of the current preemption.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-enum Way {
+enum PreemptionPhase {
     /// No preemption is in progress.
     #[default]
-    Free,
+    Idle,
     /// A worker was asked to release a job.
-    Asked(Yielding),
+    Requested(PreemptionRequest),
     /// The job was released, and its slots are reserved.
-    Made(KeptPlace),
+    Reserved(SlotReservation),
 }
 
 /// A reservation of freed slots for an urgent job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptPlace {
+pub(crate) struct SlotReservation {
     /// The ready job that is granted before all others on any worker where it fits.
     pub job: JobId,
     /// The cluster time at which the reservation expires.
     pub until: Millis,
 }
 
-impl Holds {
+impl Preemptions {
     pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
         self.checkpoints.get(&job)
     }
@@ -66,24 +66,24 @@ impl Holds {
     }
 
     pub fn yields(&self, job: JobId) -> bool {
-        self.yielding.contains(&job)
+        self.preemptible.contains(&job)
     }
 
-    pub fn yielding(&self) -> &BTreeSet<JobId> {
-        &self.yielding
+    pub fn preemptible(&self) -> &BTreeSet<JobId> {
+        &self.preemptible
     }
 
-    pub fn asked(&self) -> Option<&Yielding> {
-        match &self.way {
-            Way::Asked(asked) => Some(asked),
-            Way::Free | Way::Made(_) => None,
+    pub fn request(&self) -> Option<&PreemptionRequest> {
+        match &self.phase {
+            PreemptionPhase::Requested(request) => Some(request),
+            PreemptionPhase::Idle | PreemptionPhase::Reserved(_) => None,
         }
     }
 
-    pub fn kept_place(&self) -> Option<KeptPlace> {
-        match self.way {
-            Way::Made(place) => Some(place),
-            Way::Free | Way::Asked(_) => None,
+    pub fn reservation(&self) -> Option<SlotReservation> {
+        match self.phase {
+            PreemptionPhase::Reserved(reservation) => Some(reservation),
+            PreemptionPhase::Idle | PreemptionPhase::Requested(_) => None,
         }
     }
 
@@ -92,22 +92,22 @@ impl Holds {
     }
 
     /// Returns the preemption request for this lease, if there is one.
-    fn is_asked(&self, job: JobId, token: Token) -> Option<Yielding> {
-        let asked = self.asked().copied();
-        asked.filter(|asked| (asked.job, asked.token) == (job, token))
+    fn request_for(&self, job: JobId, token: Token) -> Option<PreemptionRequest> {
+        let request = self.request().copied();
+        request.filter(|request| (request.job, request.token) == (job, token))
     }
 
-    pub fn set_yielding(&mut self, job: JobId) {
-        self.yielding.insert(job);
+    pub fn set_preemptible(&mut self, job: JobId) {
+        self.preemptible.insert(job);
     }
 
     /// Records that a job was leased, which ends its reservation.
     pub fn grant(&mut self, record: &StoredJob) {
         if self
-            .kept_place()
-            .is_some_and(|place| place.job == record.id)
+            .reservation()
+            .is_some_and(|reservation| reservation.job == record.id)
         {
-            self.way = Way::Free;
+            self.phase = PreemptionPhase::Idle;
         }
         if self.yields(record.id) {
             self.held.insert((rank(record), record.id));
@@ -122,14 +122,14 @@ impl Holds {
 
     /// Withdraws the preemption request for `job`, if there is one.
     pub fn withdraw(&mut self, job: JobId) {
-        if self.asked().is_some_and(|asked| asked.job == job) {
-            self.way = Way::Free;
+        if self.request().is_some_and(|request| request.job == job) {
+            self.phase = PreemptionPhase::Idle;
         }
     }
 
     /// Drops a job that has left the queue.
     pub fn forget(&mut self, job: JobId) {
-        self.yielding.remove(&job);
+        self.preemptible.remove(&job);
     }
 
     /// Computes `held` from the jobs.
@@ -149,9 +149,9 @@ impl Holds {
 }
 
 impl State {
-    pub(crate) fn note_checkpoint(
+    pub(crate) fn record_checkpoint(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         token: Token,
         checkpoint: &JobCheckpoint,
@@ -159,10 +159,10 @@ impl State {
         let held = self.fence(job, token)?;
         Quantity::CheckpointBytes.check(checkpoint.bytes)?;
         let blob = checkpoint.blob;
-        let before = self.holds.checkpoints.insert(job, checkpoint.clone());
-        turn.tell(Effect::JobCheckpointed { job, token, blob });
+        let before = self.preemptions.checkpoints.insert(job, checkpoint.clone());
+        context.emit(Effect::JobCheckpointed { job, token, blob });
         if let Some(before) = before.filter(|before| before.blob != blob) {
-            turn.tell(Effect::CheckpointRetired {
+            context.emit(Effect::CheckpointRetired {
                 job,
                 blob: before.blob,
             });
@@ -172,26 +172,26 @@ impl State {
 
     /// Returns the reply to a progress report or a checkpoint.
     pub(crate) fn holder_reply(&self, job: JobId, token: Token, held: Held) -> Reply {
-        match (held, self.holds.is_asked(job, token)) {
+        match (held, self.preemptions.request_for(job, token)) {
             (Held::Cancelling, _) => Reply::Cancelled { job },
-            (Held::Leased, Some(asked)) if self.needs_place(asked.urgent) => Reply::Yield {
+            (Held::Leased, Some(request)) if self.needs_slots(request.urgent) => Reply::Yield {
                 job,
-                until: asked.until,
+                until: request.until,
             },
             (Held::Leased, _) => Reply::Done,
         }
     }
 
     /// Returns true if the urgent job still waits. A worker that has seen the request may release its job regardless.
-    fn needs_place(&self, urgent: JobId) -> bool {
+    fn needs_slots(&self, urgent: JobId) -> bool {
         let record = self.queue.get(urgent);
         record.is_some_and(|record| record.state == JobState::Ready)
     }
 
     /// Retires the checkpoint of a finished job.
-    pub(crate) fn drop_checkpoint(&mut self, turn: &mut Turn, job: JobId) {
-        if let Some(checkpoint) = self.holds.checkpoints.remove(&job) {
-            turn.tell(Effect::CheckpointRetired {
+    pub(crate) fn drop_checkpoint(&mut self, context: &mut ApplyContext, job: JobId) {
+        if let Some(checkpoint) = self.preemptions.checkpoints.remove(&job) {
+            context.emit(Effect::CheckpointRetired {
                 job,
                 blob: checkpoint.blob,
             });
@@ -199,80 +199,85 @@ impl State {
     }
 
     /// Completes a requested preemption: the job becomes ready without a loss. Returns false if none was requested.
-    pub(crate) fn give_way(&mut self, turn: &mut Turn, job: JobId, token: Token) -> bool {
-        let Some(asked) = self.holds.is_asked(job, token) else {
+    pub(crate) fn preempt(&mut self, context: &mut ApplyContext, job: JobId, token: Token) -> bool {
+        let Some(request) = self.preemptions.request_for(job, token) else {
             return false;
         };
-        self.give_back(turn, job, AttemptEnd::GaveWay);
+        self.give_back(context, job, AttemptEnd::Preempted);
 
-        self.holds.way = Way::Made(KeptPlace {
-            job: asked.urgent,
-            until: turn.now + YIELD_GRACE,
+        self.preemptions.phase = PreemptionPhase::Reserved(SlotReservation {
+            job: request.urgent,
+            until: context.now + YIELD_GRACE,
         });
-        turn.tell(Effect::JobGaveWay { job, token });
-        let note = self.job_note(JobEvent::Preempted { by: asked.urgent });
-        self.queue.change(job, turn.now, |record| {
+        context.emit(Effect::JobGaveWay { job, token });
+        let note = self.job_note(JobEvent::Preempted { by: request.urgent });
+        self.queue.change(job, context.now, |record| {
             record.note = note;
             record.state = JobState::Ready;
         });
-        turn.tell(Effect::JobReady { job });
+        context.emit(Effect::JobReady { job });
         true
     }
 
     /// Enforces the deadline of a preemption request or a reservation.
-    pub(crate) fn end_yielding(&mut self, turn: &mut Turn) {
-        match self.holds.way {
-            Way::Asked(asked) if asked.until <= turn.now => {
-                if self.needs_place(asked.urgent) {
-                    self.give_way(turn, asked.job, asked.token);
+    pub(crate) fn expire_preemption(&mut self, context: &mut ApplyContext) {
+        match self.preemptions.phase {
+            PreemptionPhase::Requested(request) if request.until <= context.now => {
+                if self.needs_slots(request.urgent) {
+                    self.preempt(context, request.job, request.token);
                 } else {
-                    self.holds.way = Way::Free;
+                    self.preemptions.phase = PreemptionPhase::Idle;
                 }
             }
-            Way::Made(place) if place.until <= turn.now => self.holds.way = Way::Free,
-            Way::Free | Way::Asked(_) | Way::Made(_) => {}
+            PreemptionPhase::Reserved(reservation) if reservation.until <= context.now => {
+                self.preemptions.phase = PreemptionPhase::Idle
+            }
+            PreemptionPhase::Idle
+            | PreemptionPhase::Requested(_)
+            | PreemptionPhase::Reserved(_) => {}
         }
     }
 
     /// Returns the job with the reservation, if `session` can run it now.
-    pub(crate) fn kept_for(&self, session: &Session, kinds: &[JobKind]) -> Option<JobId> {
-        let record = self.next_in_place()?;
+    pub(crate) fn reserved_for(&self, session: &Session, kinds: &[JobKind]) -> Option<JobId> {
+        let record = self.reserved_job()?;
         let class = class(record);
         let fits = kinds.contains(&record.spec.kind)
             && class.fits(session)
-            && !self.is_better_elsewhere(record.id, &class, session.record.node);
+            && !self.prefers_other_node(record.id, &class, session.record.node);
         fits.then_some(record.id)
     }
 
     /// Returns the job with the reservation, if it is ready and within its tenant's share.
-    fn next_in_place(&self) -> Option<&StoredJob> {
-        let place = self.holds.kept_place()?;
-        let record = self.queue.get(place.job);
+    fn reserved_job(&self) -> Option<&StoredJob> {
+        let reservation = self.preemptions.reservation()?;
+        let record = self.queue.get(reservation.job);
         let record = record.filter(|record| record.state == JobState::Ready)?;
         let entitled = self.queue.may_hold(&class(record), &self.tenants);
         entitled.then_some(record)
     }
 
     /// Requests a preemption if an urgent job fits on no worker but would fit in place of a less urgent job.
-    pub(crate) fn ask_to_yield(&mut self, turn: &mut Turn) {
-        if let Some(asked) = self.holds.asked() {
+    pub(crate) fn request_preemption(&mut self, context: &mut ApplyContext) {
+        if let Some(request) = self.preemptions.request() {
             // If the urgent job no longer waits, transfer the request to another job that needs the same slots.
-            if !self.needs_place(asked.urgent)
-                && let Some((urgent, _)) = self.next_urgent(|victim| victim == asked.job)
+            if !self.needs_slots(request.urgent)
+                && let Some((urgent, _)) = self.next_urgent(|victim| victim == request.job)
             {
-                self.holds.way = Way::Asked(Yielding { urgent, ..*asked });
+                self.preemptions.phase =
+                    PreemptionPhase::Requested(PreemptionRequest { urgent, ..*request });
             }
             return;
         }
-        if self.holds.kept_place().is_some() {
+        if self.preemptions.reservation().is_some() {
             // Keep the reservation only while its job can use it, because it blocks other preemptions.
             if self
-                .next_in_place()
+                .reserved_job()
                 .is_some_and(|record| self.fits_somewhere(&class(record)))
             {
                 return;
             }
-            self.holds.way = Way::Free;
+            self.preemptions.phase = PreemptionPhase::Idle;
         }
         let Some((urgent, job)) = self.next_urgent(|_| true) else {
             return;
@@ -281,14 +286,14 @@ impl State {
             return;
         };
         let (session, token) = (lease.session, lease.token);
-        let until = turn.now + YIELD_GRACE;
-        self.holds.way = Way::Asked(Yielding {
+        let until = context.now + YIELD_GRACE;
+        self.preemptions.phase = PreemptionPhase::Requested(PreemptionRequest {
             job,
             token,
             urgent,
             until,
         });
-        turn.tell(Effect::JobYielding {
+        context.emit(Effect::JobYielding {
             job,
             session,
             token,
@@ -297,23 +302,23 @@ impl State {
     }
 
     /// Returns the most urgent job that needs a preemption, and its victim, among victims that `accepts` allows.
-    fn next_urgent(&self, will: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
-        let (last, _) = self.holds.held.last()?;
-        let could = |class: &Class| self.suits_somebody(class);
-        let (max, awaiting) = (YIELD_HEADS_MAX, self.awaiting_share());
+    fn next_urgent(&self, accepts: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
+        let (last, _) = self.preemptions.held.last()?;
+        let could = |class: &Class| self.suits_any_worker(class);
+        let (max, awaiting) = (PREEMPTION_CLASSES_MAX, self.blocked_by_share());
         let heads = self
             .queue
             .heads(*last, max, &self.tenants, &awaiting, could);
         heads.into_iter().find_map(|(rank, urgent, class)| {
             let victim = self.victim(rank, &class)?;
-            will(victim).then_some((urgent, victim))
+            accepts(victim).then_some((urgent, victim))
         })
     }
 
     /// Returns the first job of each tenant that waits for room in the tenant's share.
-    pub(crate) fn awaiting_share(&self) -> Awaiting {
-        let could = |class: &Class| self.suits_somebody(class);
-        self.queue.awaiting_share(&self.tenants, could)
+    pub(crate) fn blocked_by_share(&self) -> BlockedByShare {
+        let could = |class: &Class| self.suits_any_worker(class);
+        self.queue.blocked_by_share(&self.tenants, could)
     }
 
     pub(crate) fn is_draining(&self, session: &Session) -> bool {
@@ -323,11 +328,11 @@ impl State {
 
     /// Returns true if the session's node is neither draining nor blocked by a cooldown.
     fn gets_work(&self, session: &Session) -> bool {
-        !self.is_draining(session) && self.trusted_with(session) > 0
+        !self.is_draining(session) && self.claim_limit(session) > 0
     }
 
     /// Returns true if an available worker could run a job of `class` when idle.
-    fn suits_somebody(&self, class: &Class) -> bool {
+    fn suits_any_worker(&self, class: &Class) -> bool {
         let mut sessions = self.nodes.sessions.values();
         sessions.any(|session| class.suits(session, &JobKind::ALL) && self.gets_work(session))
     }
@@ -345,15 +350,15 @@ impl State {
         if self.fits_somewhere(class) {
             return None;
         }
-        let turn = self.tenants.pass(class.tenant());
-        let less_urgent = self.holds.held.iter().rev();
+        let urgent_pass = self.tenants.pass(class.tenant());
+        let less_urgent = self.preemptions.held.iter().rev();
         let mut less_urgent = less_urgent.take_while(|(rank, _)| *rank > urgent);
         let makes_room = |job: &JobId| {
             let record = self.queue.get(*job)?;
             let JobState::Leased(lease) = &record.state else {
                 return None;
             };
-            if self.tenants.pass(&record.terms.tenant) < turn {
+            if self.tenants.pass(&record.terms.tenant) < urgent_pass {
                 return None;
             }
             let session = self.nodes.sessions.get(&lease.session);
@@ -366,11 +371,11 @@ impl State {
     }
 
     /// Returns the cluster time at which the preemption request or the reservation expires.
-    pub(crate) fn yield_deadline(&self) -> Option<Millis> {
-        match self.holds.way {
-            Way::Free => None,
-            Way::Asked(asked) => Some(asked.until),
-            Way::Made(place) => Some(place.until),
+    pub(crate) fn preemption_deadline(&self) -> Option<Millis> {
+        match self.preemptions.phase {
+            PreemptionPhase::Idle => None,
+            PreemptionPhase::Requested(request) => Some(request.until),
+            PreemptionPhase::Reserved(reservation) => Some(reservation.until),
         }
     }
 }

@@ -74,7 +74,7 @@ pub enum Violation {
         token: Token,
     },
     /// The queue's indexes do not match its jobs.
-    #[error("the queue's indexes do not follow from its jobs")]
+    #[error("the queue's indexes do not match its jobs")]
     QueueIndex,
     /// Two unfinished jobs have the same unique key.
     #[error("two live jobs have the unique key `{0}`")]
@@ -86,7 +86,7 @@ pub enum Violation {
     #[error("{0} is in the wrong state for the jobs it waits for")]
     Dependency(JobId),
     /// A job is still delayed after its delay has ended.
-    #[error("{0} is delayed until a time that has come")]
+    #[error("{0} is delayed until a time in the past")]
     Overdue(JobId),
     /// A job is still being cancelled after the grace period.
     #[error("{0} was cancelled longer ago than its holder may take to answer")]
@@ -125,10 +125,10 @@ pub enum Violation {
     #[error("the totals of {0} do not cover its segments")]
     LedgerTotals(ConfigurationName),
     /// The hash index of a ledger or registry does not match its table.
-    #[error("an index of {0} does not follow from its table")]
+    #[error("an index of {0} does not match its table")]
     ConfigurationIndex(ConfigurationName),
     /// The names of matches and their index differ.
-    #[error("the index of match names does not follow from its list")]
+    #[error("the index of match names does not match its list")]
     MatchIndex,
     /// A lock is held after its expiry or before its acquisition.
     #[error("lock `{0}` is held outside its time")]
@@ -142,10 +142,10 @@ pub enum Violation {
         token: Token,
     },
     /// The expiry index does not match the locks.
-    #[error("the index of locks does not follow from its table")]
+    #[error("the index of locks does not match its table")]
     LockIndex,
     /// The history of settings has a gap or does not end at the current revision.
-    #[error("the history of settings has a gap or another end")]
+    #[error("the history of settings has a gap or misses the last revision")]
     SettingHistory,
     /// A setting differs from its last recorded change.
     #[error("setting `{0}` is not what its history says")]
@@ -160,14 +160,14 @@ pub enum Violation {
     #[error("a checkpoint of {0}, which is over or unknown")]
     Checkpoint(JobId),
     /// The table of preemptible jobs does not match the queue.
-    #[error("the table of jobs that give way does not follow from the jobs")]
-    HoldIndex,
+    #[error("the table of preemptible jobs does not match the jobs")]
+    PreemptionIndex,
     /// A preemption request has expired or does not match the lease of a preemptible job.
-    #[error("{0} is asked for and not held by one who could give it back")]
-    Asked(JobId),
+    #[error("the preemption request for {0} has expired or matches no preemptible lease")]
+    PreemptionRequest(JobId),
     /// A reservation has expired, or its job is not ready.
-    #[error("a place is kept for {0}, which does not wait for one or has had its time")]
-    KeptPlace(JobId),
+    #[error("the reservation for {0} has expired, or the job is not ready")]
+    SlotReservation(JobId),
     /// A batch in the outbox does not fit the chain, or an archived job is still in the queue.
     #[error("the archive's chain does not end in {0}")]
     Archive(String),
@@ -175,16 +175,16 @@ pub enum Violation {
     #[error("node {0} is unknown and has reported in a rotation")]
     Adoption(NodeId),
     /// A drain deadline has passed or belongs to a node that is not draining.
-    #[error("node {0} has a time to be drained by, and is not draining or past it")]
+    #[error("node {0} has a drain deadline, but is not draining or the deadline has passed")]
     Drain(NodeId),
     /// A job's stored attempts are invalid, or attempts or options belong to an unknown job.
-    #[error("attempts at {0} are kept that should not be, or too many")]
+    #[error("the stored attempts or options of {0} are invalid")]
     Attempts(JobId),
     /// The index of attempts does not match its tables.
-    #[error("the index of attempts does not follow from its tables")]
+    #[error("the index of attempts does not match its tables")]
     AttemptIndex,
     /// A preference for another node has expired, or its job is neither ready nor delayed.
-    #[error("{0} waits for another node, and does not wait or has had its time")]
+    #[error("{0} prefers another node, but is not queued or the preference has expired")]
     Preference(JobId),
     /// A node outside the roster has a work record.
     #[error("node {0} is unknown and has a record of its work")]
@@ -225,7 +225,7 @@ impl State {
         self.check_locks(&mut found);
         self.check_settings(&mut found);
         self.check_trust(&mut found);
-        self.check_holds(&mut found);
+        self.check_preemptions(&mut found);
         self.check_archive(&mut found);
         self.check_attempts(&mut found);
         if !self.matches.is_consistent() {
@@ -461,8 +461,8 @@ fn check_registry(
     let champion = registry.champion();
     for model in registry.champions() {
         let entry = registry.get(*model);
-        let reigns = entry.is_some_and(|entry| entry.state == ModelState::Promoted);
-        if entry.is_none() || reigns != (champion == Some(*model)) {
+        let is_promoted = entry.is_some_and(|entry| entry.state == ModelState::Promoted);
+        if entry.is_none() || is_promoted != (champion == Some(*model)) {
             found.push(Violation::Champion {
                 configuration: name.clone(),
                 model: *model,

@@ -11,9 +11,9 @@ use crate::effect::Effect;
 use crate::job::{JobPhase, JobSpec, JobState, StoredJob};
 use crate::note::JobEvent;
 use crate::order::Ordered;
-use crate::queue::spec_weight;
+use crate::queue::estimated_bytes;
 use crate::reply::Reply;
-use crate::state::{Configuration, State, Turn};
+use crate::state::{ApplyContext, Configuration, State};
 use crate::tenants::check_terms;
 use crate::terms::{AfterPolicy, Terms};
 
@@ -21,7 +21,7 @@ impl State {
     /// Submits all of `specs` or none.
     pub(crate) fn submit(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         specs: &[(&JobSpec, &Terms)],
     ) -> Result<Reply, Cause> {
         Quantity::SubmittedJobs.check(specs.len())?;
@@ -35,21 +35,26 @@ impl State {
         }
         let jobs = specs
             .iter()
-            .map(|(spec, terms)| self.enter(turn, spec, terms))
+            .map(|(spec, terms)| self.enter(context, spec, terms))
             .collect();
         Ok(Reply::Submitted { jobs })
     }
 
-    pub(crate) fn enter(&mut self, turn: &mut Turn, spec: &JobSpec, terms: &Terms) -> JobId {
+    pub(crate) fn enter(
+        &mut self,
+        context: &mut ApplyContext,
+        spec: &JobSpec,
+        terms: &Terms,
+    ) -> JobId {
         if let Some(job) = self.queue.by_key(spec, terms) {
             return job;
         }
-        let state = self.first_state(spec, terms.after, turn.now);
+        let state = self.first_state(spec, terms.after, context.now);
         let ready = state == JobState::Ready;
         let (spec, terms) = (spec.clone(), terms.clone());
-        let job = self.queue.enter(spec, terms, state, turn.now);
+        let job = self.queue.enter(spec, terms, state, context.now);
         if ready {
-            turn.tell(Effect::JobReady { job });
+            context.emit(Effect::JobReady { job });
         }
         job
     }
@@ -83,16 +88,16 @@ impl State {
 
     /// Checks that the dependencies of a new job exist and can still satisfy its policy.
     fn check_after(&self, spec: &JobSpec, policy: AfterPolicy) -> Result<(), Cause> {
-        let mut hopeless = 0;
+        let mut failed = 0;
         for job in &spec.after {
             let Some(record) = self.queue.get(*job) else {
                 return Err(Cause::UnknownDependency { job: *job });
             };
             let phase = record.state.phase();
             if matches!(phase, JobPhase::Dead | JobPhase::Cancelled) {
-                hopeless += 1;
-                let last_hope = hopeless == spec.after.len();
-                if policy == AfterPolicy::AllDone || policy == AfterPolicy::AnyDone && last_hope {
+                failed += 1;
+                let all_failed = failed == spec.after.len();
+                if policy == AfterPolicy::AllDone || policy == AfterPolicy::AnyDone && all_failed {
                     return Err(Cause::DependencyEnded { job: *job, phase });
                 }
             }
@@ -109,7 +114,7 @@ impl State {
         let mut configurations: BTreeSet<&ConfigurationName> = self.configurations.keys().collect();
         for (spec, terms) in &fresh {
             jobs += 1;
-            bytes += spec_weight(spec, terms);
+            bytes += estimated_bytes(spec, terms);
             configurations.insert(&spec.configuration);
         }
         check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
@@ -119,7 +124,7 @@ impl State {
             configurations.len() as u64,
             bounds.configurations_max as u64,
         )?;
-        if !fresh.is_empty() && self.queue.is_ring_over(bounds) {
+        if !fresh.is_empty() && self.queue.is_ring_overfull(bounds) {
             return Err(Cause::Full {
                 table: Capacity::ArchiveOutbox,
                 max: ARCHIVE_OUTBOX_MAX as u64,
@@ -141,21 +146,21 @@ impl State {
     }
 
     /// Makes the jobs whose delay has ended ready.
-    pub(crate) fn wake_delayed(&mut self, turn: &mut Turn) {
-        for job in self.queue.due(turn.now) {
-            self.make_ready(turn, job);
+    pub(crate) fn wake_delayed(&mut self, context: &mut ApplyContext) {
+        for job in self.queue.due(context.now) {
+            self.make_ready(context, job);
         }
     }
 
-    pub(crate) fn make_ready(&mut self, turn: &mut Turn, job: JobId) {
+    pub(crate) fn make_ready(&mut self, context: &mut ApplyContext, job: JobId) {
         self.queue
-            .change(job, turn.now, |record| record.state = JobState::Ready);
-        turn.tell(Effect::JobReady { job });
+            .change(job, context.now, |record| record.state = JobState::Ready);
+        context.emit(Effect::JobReady { job });
     }
 
     pub(crate) fn cancel(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
@@ -163,7 +168,7 @@ impl State {
         match &record.state {
             JobState::Waiting | JobState::Delayed { .. } | JobState::Ready => {
                 self.finish(
-                    turn,
+                    context,
                     job,
                     JobState::Cancelled,
                     self.job_note(JobEvent::Cancelled),
@@ -171,13 +176,13 @@ impl State {
             }
             JobState::Leased(lease) => {
                 let lease = lease.clone();
-                turn.tell(Effect::JobCancelling {
+                context.emit(Effect::JobCancelling {
                     job,
                     session: lease.session,
                     token: lease.token,
                 });
-                self.holds.withdraw(job);
-                self.queue.change(job, turn.now, |record| {
+                self.preemptions.withdraw(job);
+                self.queue.change(job, context.now, |record| {
                     record.state = JobState::Cancelling(lease);
                 });
             }
@@ -187,13 +192,13 @@ impl State {
                 return Err(Cause::JobFinished { job, phase });
             }
         }
-        self.note_order(turn, ordered_at, Ordered::Cancelled, vec![job]);
+        self.record_order(context, ordered_at, Ordered::Cancelled, vec![job]);
         Ok(Reply::Done)
     }
 
     pub(crate) fn requeue(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
@@ -204,18 +209,18 @@ impl State {
             // The job has run before, so its dependencies were satisfied.
             spec.after.clear();
         }
-        let state = self.first_state(&spec, record.terms.after, turn.now);
+        let state = self.first_state(&spec, record.terms.after, context.now);
         let ready = state == JobState::Ready;
-        self.queue.change(job, turn.now, |record| {
+        self.queue.change(job, context.now, |record| {
             record.state = state;
             record.failures = 0;
             record.losses = 0;
             record.progress = (0, 0);
         });
         if ready {
-            turn.tell(Effect::JobReady { job });
+            context.emit(Effect::JobReady { job });
         }
-        self.note_order(turn, ordered_at, Ordered::Requeued, vec![job]);
+        self.record_order(context, ordered_at, Ordered::Requeued, vec![job]);
         Ok(Reply::Done)
     }
 
@@ -284,6 +289,6 @@ fn check_spec(spec: &JobSpec) -> Result<(), Cause> {
 }
 
 /// Truncates a note to `NOTE_BYTES_MAX` at a character boundary.
-pub(crate) fn cut(note: &str) -> String {
+pub(crate) fn truncate_note(note: &str) -> String {
     note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }

@@ -16,7 +16,7 @@ use crate::order::Ordered;
 use crate::pairs::check_match;
 use crate::queue::{Class, Head};
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 impl State {
     /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining or in a cooldown gets
@@ -25,7 +25,7 @@ impl State {
     /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
     pub(crate) fn claim(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         session: SessionId,
         kinds: &[JobKind],
         jobs_max: u16,
@@ -33,20 +33,20 @@ impl State {
         let Some(claimant) = self.nodes.sessions.get(&session) else {
             return Err(Cause::SessionOver(session));
         };
-        let kinds = &each_once(kinds);
+        let kinds = &deduplicate(kinds);
         let node = self.nodes.roster.get(&claimant.record.node);
         let draining = node.is_none_or(|entry| entry.draining);
         let jobs_max = usize::from(jobs_max).min(CLAIM_JOBS_MAX);
-        let jobs_max = jobs_max.min(self.trusted_with(claimant));
+        let jobs_max = jobs_max.min(self.claim_limit(claimant));
         let mut grants = Vec::new();
         while !draining
             && grants.len() < jobs_max
-            && let Some(grant) = self.grant_head(turn, session, kinds)
+            && let Some(grant) = self.grant_head(context, session, kinds)
         {
             grants.push(grant);
         }
         let from = grants.iter().filter_map(|grant| {
-            let checkpoint = self.holds.checkpoint(grant.job)?;
+            let checkpoint = self.preemptions.checkpoint(grant.job)?;
             Some((grant.job, checkpoint.clone()))
         });
         let checkpoints: Vec<_> = from.collect();
@@ -73,39 +73,39 @@ impl State {
 
     fn grant_head(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         session: SessionId,
         kinds: &[JobKind],
     ) -> Option<Grant> {
-        let ordinal = u16::try_from(turn.grants).ok()?;
+        let ordinal = u16::try_from(context.grants).ok()?;
         let claimant = self.nodes.sessions.get(&session)?;
         let (job, in_turn) = self.next_for(claimant, kinds)?;
         let claimant = self.nodes.sessions.get_mut(&session)?;
-        turn.grants += 1;
+        context.grants += 1;
         let lease = Lease {
             session,
             node: claimant.record.node,
-            token: Token::new(turn.index, ordinal),
-            since: turn.now,
+            token: Token::new(context.index, ordinal),
+            since: context.now,
         };
         let token = lease.token;
         let record = self.queue.get(job)?;
         claimant.reserve(job, record.spec.needs, &record.terms);
         let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
         self.tenants.charge(&tenant, slots, in_turn, &self.queue);
-        self.queue.change(job, turn.now, |record| {
+        self.queue.change(job, context.now, |record| {
             record.state = JobState::Leased(lease);
             record.last_token = Some(token);
             record.progress = (0, 0);
         });
-        turn.tell(Effect::JobGranted {
+        context.emit(Effect::JobGranted {
             job,
             session,
             token,
         });
         self.attempts.drop_preference(job);
         let record = self.queue.get(job)?;
-        self.holds.grant(record);
+        self.preemptions.grant(record);
         Some(Grant {
             job,
             token,
@@ -117,13 +117,13 @@ impl State {
 
     /// Returns the next job for `session`, and true if it was chosen by fair share instead of by reservation.
     fn next_for(&self, session: &Session, kinds: &[JobKind]) -> Option<(JobId, bool)> {
-        if let Some(job) = self.kept_for(session, kinds) {
+        if let Some(job) = self.reserved_for(session, kinds) {
             return Some((job, false));
         }
-        let awaiting = self.awaiting_share();
+        let awaiting = self.blocked_by_share();
         let tenants = &self.tenants;
         let node = session.record.node;
-        let elsewhere = |job, class: &Class| self.is_better_elsewhere(job, class, node);
+        let elsewhere = |job, class: &Class| self.prefers_other_node(job, class, node);
         let head = self
             .queue
             .head_for(session, kinds, tenants, &awaiting, elsewhere);
@@ -138,10 +138,10 @@ impl State {
         let entry = self.nodes.roster.get(&node);
         let session = entry.filter(|entry| !entry.draining)?.session?;
         let session = self.nodes.sessions.get(&session)?;
-        if self.trusted_with(session) == 0 {
+        if self.claim_limit(session) == 0 {
             return None;
         }
-        let (job, _) = self.next_for(session, &each_once(kinds))?;
+        let (job, _) = self.next_for(session, &deduplicate(kinds))?;
         self.queue.get(job)
     }
 
@@ -156,8 +156,8 @@ impl State {
     }
 
     /// Takes the reservation of a held job off its session, and notes how the attempt ended.
-    pub(crate) fn give_back(&mut self, turn: &mut Turn, job: JobId, end: AttemptEnd) {
-        self.note_attempt(turn, job, end);
+    pub(crate) fn give_back(&mut self, context: &mut ApplyContext, job: JobId, end: AttemptEnd) {
+        self.record_attempt(context, job, end);
         let Some(record) = self.queue.get(job) else {
             return;
         };
@@ -165,7 +165,7 @@ impl State {
         if let Some(session) = session.and_then(|id| self.nodes.sessions.get_mut(&id)) {
             session.give_back(job, record.spec.needs, &record.terms);
         }
-        self.holds.give_back(record);
+        self.preemptions.give_back(record);
     }
 
     pub(crate) fn progress(
@@ -185,7 +185,7 @@ impl State {
 
     pub(crate) fn complete(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         token: Token,
         outputs: &[Output],
@@ -197,18 +197,18 @@ impl State {
         let record = self.job(job)?;
         check_outputs(record.spec.kind, outputs)?;
         if held == Held::Cancelling {
-            return Ok(self.end_cancelled(turn, job));
+            return Ok(self.end_cancelled(context, job));
         }
         let configuration = record.spec.configuration.clone();
-        self.give_back(turn, job, AttemptEnd::Done);
+        self.give_back(context, job, AttemptEnd::Done);
         self.queue
-            .change(job, turn.now, |record| record.outputs = outputs.to_vec());
-        self.finish(turn, job, JobState::Done, Note::default());
+            .change(job, context.now, |record| record.outputs = outputs.to_vec());
+        self.finish(context, job, JobState::Done, Note::default());
         for output in outputs {
             match output {
-                Output::Segment(segment) => self.accept(turn, &configuration, job, segment),
-                Output::Model(model) => self.enter_model(turn, &configuration, model),
-                Output::Match(result) => self.count_match(turn, &configuration, result),
+                Output::Segment(segment) => self.accept(context, &configuration, job, segment),
+                Output::Model(model) => self.enter_model(context, &configuration, model),
+                Output::Match(result) => self.count_match(context, &configuration, result),
             }
         }
         Ok(Reply::Done)
@@ -225,57 +225,57 @@ impl State {
 
     pub(crate) fn fail(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         token: Token,
         end: AttemptEnd,
         retry: bool,
     ) -> Result<Reply, Cause> {
         if self.fence(job, token)? == Held::Cancelling {
-            return Ok(self.end_cancelled(turn, job));
+            return Ok(self.end_cancelled(context, job));
         }
         let note = match &end {
             AttemptEnd::Failed(error) => Note::text(error),
             _ => self.job_note(JobEvent::TimedOut),
         };
-        turn.tell(Effect::JobFailed { job, token });
-        self.give_back(turn, job, end);
+        context.emit(Effect::JobFailed { job, token });
+        self.give_back(context, job, end);
         let record = self.job(job)?;
         let (failures, policy) = (record.failures + 1, record.spec.retry);
-        let until = turn.now + backoff(policy, failures);
+        let until = context.now + backoff(policy, failures);
         let again = retry && failures < policy.attempts_max;
-        self.queue.change(job, turn.now, |record| {
+        self.queue.change(job, context.now, |record| {
             record.failures = failures;
             record.note = note.clone();
             record.state = JobState::Delayed { until };
         });
         if !again {
-            self.finish(turn, job, JobState::Dead, note);
+            self.finish(context, job, JobState::Dead, note);
             return Ok(Reply::Done);
         }
         self.prefer_others(job, until);
-        if until <= turn.now {
-            self.make_ready(turn, job);
+        if until <= context.now {
+            self.make_ready(context, job);
         }
         Ok(Reply::Done)
     }
 
     pub(crate) fn release(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         token: Token,
         reason: Loss,
     ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
-        if self.give_way(turn, job, token) {
+        if self.preempt(context, job, token) {
             return Ok(Reply::Done);
         }
         if held == Held::Leased && reason.is_return() {
-            self.take_return(turn, job, token, reason);
+            self.take_return(context, job, token, reason);
             return Ok(Reply::Done);
         }
-        self.lose(turn, job, reason);
+        self.lose(context, job, reason);
         Ok(match held {
             Held::Leased => Reply::Done,
             Held::Cancelling => Reply::Cancelled { job },
@@ -285,7 +285,7 @@ impl State {
     /// Ends a lease on an operator's order, which needs no fencing token.
     pub(crate) fn take_back(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         job: JobId,
         ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
@@ -294,20 +294,20 @@ impl State {
             let phase = record.state.phase();
             return Err(Cause::NotRunning { job, phase });
         }
-        self.lose(turn, job, Loss::TakenBack);
-        self.note_order(turn, ordered_at, Ordered::TakenBack, vec![job]);
+        self.lose(context, job, Loss::TakenBack);
+        self.record_order(context, ordered_at, Ordered::TakenBack, vec![job]);
         Ok(Reply::Done)
     }
 
     /// Ends a lease as a loss. The job becomes ready, or is quarantined after too many losses.
-    pub(crate) fn lose(&mut self, turn: &mut Turn, job: JobId, reason: Loss) {
+    pub(crate) fn lose(&mut self, context: &mut ApplyContext, job: JobId, reason: Loss) {
         let Some(record) = self.queue.get(job) else {
             return;
         };
         let token = match &record.state {
             JobState::Leased(lease) => lease.token,
             JobState::Cancelling(_) => {
-                self.end_cancelled(turn, job);
+                self.end_cancelled(context, job);
                 return;
             }
             JobState::Waiting
@@ -318,10 +318,10 @@ impl State {
             | JobState::Dead => return,
         };
         let losses = record.losses + 1;
-        turn.tell(Effect::JobLost { job, token, reason });
-        self.give_back(turn, job, AttemptEnd::Lost(reason));
+        context.emit(Effect::JobLost { job, token, reason });
+        self.give_back(context, job, AttemptEnd::Lost(reason));
         let note = self.job_note(JobEvent::Lost(reason));
-        self.queue.change(job, turn.now, |record| {
+        self.queue.change(job, context.now, |record| {
             record.losses = losses;
             record.note = note;
             record.state = JobState::Ready;
@@ -331,36 +331,36 @@ impl State {
                 losses,
                 last: reason,
             });
-            self.finish(turn, job, JobState::Dead, note);
+            self.finish(context, job, JobState::Dead, note);
         } else {
-            self.prefer_others(job, turn.now);
-            turn.tell(Effect::JobReady { job });
+            self.prefer_others(job, context.now);
+            context.emit(Effect::JobReady { job });
         }
     }
 
     /// Ends a cancelled job whose worker has stopped it or is gone.
-    fn end_cancelled(&mut self, turn: &mut Turn, job: JobId) -> Reply {
-        self.stop(turn, job, false);
+    fn end_cancelled(&mut self, context: &mut ApplyContext, job: JobId) -> Reply {
+        self.stop(context, job, false);
         Reply::Cancelled { job }
     }
 
     /// Ends cancelled jobs whose workers have not answered within the grace period.
-    pub(crate) fn end_cancellations(&mut self, turn: &mut Turn) {
-        for job in self.queue.cancelled_too_long(turn.now) {
-            self.stop(turn, job, true);
+    pub(crate) fn end_cancellations(&mut self, context: &mut ApplyContext) {
+        for job in self.queue.cancelled_too_long(context.now) {
+            self.stop(context, job, true);
         }
     }
 
-    fn stop(&mut self, turn: &mut Turn, job: JobId, timed_out: bool) {
-        self.give_back(turn, job, AttemptEnd::Cancelled);
+    fn stop(&mut self, context: &mut ApplyContext, job: JobId, timed_out: bool) {
+        self.give_back(context, job, AttemptEnd::Cancelled);
         let node = self.cancelled_at(job);
         let note = self.job_note(JobEvent::Stopped { node, timed_out });
-        self.finish(turn, job, JobState::Cancelled, note);
+        self.finish(context, job, JobState::Cancelled, note);
     }
 }
 
 /// Removes duplicates from a list of kinds.
-fn each_once(named: &[JobKind]) -> Vec<JobKind> {
+fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
     let all = JobKind::ALL.into_iter();
     all.filter(|kind| named.contains(kind)).collect()
 }

@@ -11,7 +11,7 @@ use crate::cause::Cause;
 use crate::effect::Effect;
 use crate::job::SegmentRecord;
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// The newest segments, and totals that include retired segments. A listed hash is never counted twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,7 +163,7 @@ impl State {
     /// Adds a completed job's segment to the ledger, unless its hash is already listed.
     pub(crate) fn accept(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         job: JobId,
         record: &SegmentRecord,
@@ -173,14 +173,14 @@ impl State {
             return;
         };
         let ledger = &mut configuration.ledger;
-        if ledger.accept(record, job, turn.now) {
-            turn.tell(Effect::SegmentAccepted {
+        if ledger.accept(record, job, context.now) {
+            context.emit(Effect::SegmentAccepted {
                 configuration: name.clone(),
                 segment: record.hash,
             });
         }
         while let Some(segment) = ledger.retire(kept) {
-            turn.tell(Effect::SegmentRetired {
+            context.emit(Effect::SegmentRetired {
                 configuration: name.clone(),
                 segment,
             });
@@ -189,14 +189,14 @@ impl State {
 
     pub(crate) fn add_holder(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         blob: BlobHash,
         node: NodeId,
     ) -> Result<Reply, Cause> {
         if !self.nodes.roster.contains_key(&node) {
             return Err(Cause::NotInRoster { node });
         }
-        let mut known = self.add_archive_holder(turn, blob, node);
+        let mut known = self.add_archive_holder(context, blob, node);
         for configuration in self.configurations.values_mut() {
             let segment = configuration.ledger.holders_mut(blob);
             let lists = segment

@@ -19,7 +19,7 @@ use crate::note::{JobEvent, Note};
 use crate::reply::Reply;
 use crate::roster::Role;
 
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// The highest level that this build knows.
 pub const LEVEL: u32 = 8;
@@ -165,7 +165,7 @@ impl State {
     /// If this build does not support the level. [`State::check`] detects that beforehand.
     pub(crate) fn upgrade(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         level: u32,
         advertised: &[NodeId],
     ) -> Result<Reply, Cause> {
@@ -178,7 +178,7 @@ impl State {
             self.purposes = level7::purposes(self).collect();
         }
         self.level = Level(level);
-        turn.tell(Effect::LevelRaised { level });
+        context.emit(Effect::LevelRaised { level });
 
         Ok(Reply::Done)
     }

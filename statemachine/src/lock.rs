@@ -9,7 +9,7 @@ use std::fmt::{Display, Formatter, Result};
 use riftmesh_base::{Millis, Token};
 use serde::{Deserialize, Serialize};
 
-use crate::display::place;
+use crate::display::token_position;
 
 /// An operation on a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,9 +72,15 @@ impl Display for LockVerb {
         match self {
             Self::Acquire { name, owner, ttl } => write!(f, "lock {name} for {owner}, {ttl}"),
             Self::Renew { name, token, ttl } => {
-                write!(f, "renew lock {name} under {} for {ttl}", place(*token))
+                write!(
+                    f,
+                    "renew lock {name} under {} for {ttl}",
+                    token_position(*token)
+                )
             }
-            Self::Release { name, token } => write!(f, "unlock {name} under {}", place(*token)),
+            Self::Release { name, token } => {
+                write!(f, "unlock {name} under {}", token_position(*token))
+            }
         }
     }
 }
@@ -85,13 +91,18 @@ impl Display for LockRecord {
         write!(
             f,
             "{name}: {owner} under {} until {until}",
-            place(self.token)
+            token_position(self.token)
         )
     }
 }
 
 impl Display for LockGuard {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "holding {} under {}", self.name, place(self.token))
+        write!(
+            f,
+            "holding {} under {}",
+            self.name,
+            token_position(self.token)
+        )
     }
 }

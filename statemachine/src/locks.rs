@@ -11,7 +11,7 @@ use crate::effect::Effect;
 use crate::jobs::{check_full, check_name};
 use crate::lock::{LockGuard, LockRecord, LockVerb};
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// The locks that are held. A free lock has no entry: its next token is higher anyway, since log positions rise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,17 +68,21 @@ impl Locks {
 }
 
 impl State {
-    pub(crate) fn lock(&mut self, turn: &mut Turn, verb: &LockVerb) -> Result<Reply, Cause> {
+    pub(crate) fn lock(
+        &mut self,
+        context: &mut ApplyContext,
+        verb: &LockVerb,
+    ) -> Result<Reply, Cause> {
         match verb {
-            LockVerb::Acquire { name, owner, ttl } => self.acquire(turn, name, owner, *ttl),
-            LockVerb::Renew { name, token, ttl } => self.renew(turn, name, *token, *ttl),
-            LockVerb::Release { name, token } => self.unlock(turn, name, *token),
+            LockVerb::Acquire { name, owner, ttl } => self.acquire(context, name, owner, *ttl),
+            LockVerb::Renew { name, token, ttl } => self.renew(context, name, *token, *ttl),
+            LockVerb::Release { name, token } => self.unlock(context, name, *token),
         }
     }
 
     fn acquire(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &str,
         owner: &str,
         ttl: Millis,
@@ -90,23 +94,23 @@ impl State {
             return Err(Cause::LockHeld {
                 name: name.to_owned(),
                 owner: held.owner.clone(),
-                retry_after: held.until.since(turn.now),
+                retry_after: held.until.since(context.now),
             });
         }
         let after = self.locks.held.len() + 1;
         check_full(Capacity::Locks, after as u64, LOCKS_MAX as u64)?;
-        let ordinal = u16::try_from(turn.grants).map_err(|_| Cause::TooManyGrants)?;
-        turn.grants += 1;
-        let token = Token::new(turn.index, ordinal);
-        let until = turn.now + ttl;
+        let ordinal = u16::try_from(context.grants).map_err(|_| Cause::TooManyGrants)?;
+        context.grants += 1;
+        let token = Token::new(context.index, ordinal);
+        let until = context.now + ttl;
         self.locks.put(LockRecord {
             name: name.to_owned(),
             owner: owner.to_owned(),
             token,
-            since: turn.now,
+            since: context.now,
             until,
         });
-        turn.tell(Effect::LockAcquired {
+        context.emit(Effect::LockAcquired {
             name: name.to_owned(),
             token,
         });
@@ -115,14 +119,14 @@ impl State {
 
     fn renew(
         &mut self,
-        turn: &Turn,
+        context: &ApplyContext,
         name: &str,
         token: Token,
         ttl: Millis,
     ) -> Result<Reply, Cause> {
         Quantity::LockTtl.check(ttl.0)?;
         self.check_held(name, token)?;
-        let mut until = turn.now + ttl;
+        let mut until = context.now + ttl;
         if let Some(mut record) = self.locks.take(name) {
             until = until.max(record.until);
             record.until = until;
@@ -131,10 +135,15 @@ impl State {
         Ok(Reply::Locked { token, until })
     }
 
-    fn unlock(&mut self, turn: &mut Turn, name: &str, token: Token) -> Result<Reply, Cause> {
+    fn unlock(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &str,
+        token: Token,
+    ) -> Result<Reply, Cause> {
         self.check_held(name, token)?;
         self.locks.take(name);
-        turn.tell(Effect::LockReleased {
+        context.emit(Effect::LockReleased {
             name: name.to_owned(),
             token,
         });
@@ -156,9 +165,9 @@ impl State {
     }
 
     /// Frees the expired locks. Runs before the first command of an entry.
-    pub(crate) fn expire_locks(&mut self, turn: &mut Turn) {
-        while let Some(record) = self.locks.take_expired(turn.now) {
-            turn.tell(Effect::LockExpired {
+    pub(crate) fn expire_locks(&mut self, context: &mut ApplyContext) {
+        while let Some(record) = self.locks.take_expired(context.now) {
+            context.emit(Effect::LockExpired {
                 name: record.name,
                 token: record.token,
             });

@@ -12,7 +12,7 @@ use crate::effect::Effect;
 use crate::job::{DeviceNeed, Needs};
 use crate::reply::Reply;
 use crate::roster::{NodeEntry, NodeRecord, SessionRecord};
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::tenants::check_labels;
 use crate::terms::{Offer, Terms};
 
@@ -98,23 +98,31 @@ impl Session {
 }
 
 impl State {
-    pub(crate) fn found(&mut self, turn: &mut Turn, cluster: ClusterId) -> Result<Reply, Cause> {
+    pub(crate) fn found(
+        &mut self,
+        context: &mut ApplyContext,
+        cluster: ClusterId,
+    ) -> Result<Reply, Cause> {
         match self.head.cluster {
             Some(known) if known == cluster => Ok(Reply::Done),
             Some(known) => Err(Cause::AlreadyFounded { cluster: known }),
             None => {
                 self.head.cluster = Some(cluster);
-                turn.tell(Effect::ClusterFounded { cluster });
+                context.emit(Effect::ClusterFounded { cluster });
                 Ok(Reply::Done)
             }
         }
     }
 
-    pub(crate) fn admit(&mut self, turn: &mut Turn, record: &NodeRecord) -> Result<Reply, Cause> {
+    pub(crate) fn admit(
+        &mut self,
+        context: &mut ApplyContext,
+        record: &NodeRecord,
+    ) -> Result<Reply, Cause> {
         Quantity::NodeNameBytes.check(record.name.len())?;
         Quantity::AddressBytes.check(record.address.len())?;
         self.trust
-            .check_welcome(record.id)
+            .check_not_revoked(record.id)
             .map_err(Cause::NotWelcome)?;
         let nodes_max = self.head.bounds.nodes_max;
         if let Some(entry) = self.nodes.roster.get_mut(&record.id) {
@@ -127,14 +135,14 @@ impl State {
         } else {
             let entry = NodeEntry {
                 record: record.clone(),
-                admitted: turn.now,
+                admitted: context.now,
                 generation: 0,
                 draining: false,
                 session: None,
             };
             self.nodes.roster.insert(record.id, entry);
         }
-        turn.tell(Effect::NodeAdmitted { node: record.id });
+        context.emit(Effect::NodeAdmitted { node: record.id });
         Ok(Reply::Done)
     }
 
@@ -147,21 +155,25 @@ impl State {
 
     pub(crate) fn drain(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         node: NodeId,
         drain: bool,
     ) -> Result<Reply, Cause> {
         let entry = self.node_mut(node)?;
         if entry.draining != drain {
             entry.draining = drain;
-            turn.tell(Effect::NodeDraining { node, drain });
+            context.emit(Effect::NodeDraining { node, drain });
         }
         // A new drain replaces any earlier deadline.
         self.drains.clear(node);
         Ok(Reply::Done)
     }
 
-    pub(crate) fn forget(&mut self, turn: &mut Turn, node: NodeId) -> Result<Reply, Cause> {
+    pub(crate) fn forget(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+    ) -> Result<Reply, Cause> {
         if let Some(session) = self.node_mut(node)?.session {
             return Err(Cause::SessionOpen { node, session });
         }
@@ -173,14 +185,14 @@ impl State {
             configuration.ledger.drop_holder(node);
             configuration.registry.drop_holder(node);
         }
-        self.drop_archive_holder(turn, node);
-        turn.tell(Effect::NodeForgotten { node });
+        self.drop_archive_holder(context, node);
+        context.emit(Effect::NodeForgotten { node });
         Ok(Reply::Done)
     }
 
     pub(crate) fn open_session(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         node: NodeId,
         generation: u64,
         offer: &Offer,
@@ -188,7 +200,9 @@ impl State {
         let slots = offer.slots;
         Quantity::OfferedSlots.check(slots)?;
         check_labels(&offer.labels)?;
-        self.trust.check_welcome(node).map_err(Cause::NotWelcome)?;
+        self.trust
+            .check_not_revoked(node)
+            .map_err(Cause::NotWelcome)?;
         let entry = self.node_mut(node)?;
         if generation < entry.generation {
             return Err(Cause::StaleGeneration {
@@ -198,7 +212,7 @@ impl State {
             });
         }
         if let Some(older) = entry.session {
-            self.end_session(turn, older, Loss::Replaced);
+            self.end_session(context, older, Loss::Replaced);
         }
         self.nodes.opened += 1;
         let id = SessionId(self.nodes.opened);
@@ -211,12 +225,12 @@ impl State {
             generation,
             slots,
             cuda: offer.cuda,
-            opened: turn.now,
+            opened: context.now,
             gpu_memory_mib: offer.gpu_memory_mib,
             labels: offer.labels.clone(),
         };
         self.nodes.sessions.insert(id, Session::new(record));
-        turn.tell(Effect::SessionOpened { session: id, node });
+        context.emit(Effect::SessionOpened { session: id, node });
         Ok(Reply::Session {
             session: id,
             ttl: SESSION_TTL,
@@ -225,31 +239,36 @@ impl State {
 
     pub(crate) fn expire(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         session: SessionId,
         reason: Loss,
     ) -> Result<Reply, Cause> {
         if !self.nodes.sessions.contains_key(&session) {
             return Err(Cause::SessionOver(session));
         }
-        self.end_session(turn, session, reason);
+        self.end_session(context, session, reason);
         Ok(Reply::Done)
     }
 
     /// Ends a session and loses its jobs, in the order of their ids.
-    pub(crate) fn end_session(&mut self, turn: &mut Turn, session: SessionId, reason: Loss) {
+    pub(crate) fn end_session(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        reason: Loss,
+    ) {
         let Some(ended) = self.nodes.sessions.get(&session) else {
             return;
         };
         let node = ended.record.node;
         let held = ended.held.clone();
-        turn.tell(Effect::SessionEnded {
+        context.emit(Effect::SessionEnded {
             session,
             node,
             reason,
         });
         for job in held {
-            self.lose(turn, job, reason);
+            self.lose(context, job, reason);
         }
         self.nodes.sessions.remove(&session);
         if let Some(entry) = self.nodes.roster.get_mut(&node) {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::attempt::AttemptEnd;
 use crate::command::Loss;
 use crate::job::{JobPhase, Player};
-use crate::jobs::cut;
+use crate::jobs::truncate_note;
 use crate::models::RejectReason;
 use crate::order::Ordered;
 use crate::state::State;
@@ -32,7 +32,7 @@ pub enum Note<T> {
 impl<T> Note<T> {
     /// Creates a note from text, truncated to `NOTE_BYTES_MAX`.
     pub fn text(text: &str) -> Self {
-        Self::Text(cut(text))
+        Self::Text(truncate_note(text))
     }
 
     /// Returns the value, or `None` for text.
@@ -286,7 +286,7 @@ impl State {
     pub(crate) fn proposed_note(&self, reason: &Note<ModelReason>) -> Note<ModelReason> {
         self.model_note(match reason {
             Note::Text(text) | Note::Value(ModelReason::Operator(text)) => {
-                ModelReason::Operator(cut(text))
+                ModelReason::Operator(truncate_note(text))
             }
             Note::Value(reason) => reason.clone(),
         })

@@ -11,7 +11,7 @@ use crate::level7;
 use crate::note::{JobEvent, Note};
 
 use crate::job::JobSpec;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::submission::{NewJob, Submission};
 use crate::terms::{JobRequest, Terms};
 
@@ -99,9 +99,9 @@ impl Body {
 
 impl State {
     /// Writes into the notes of `jobs` at which node the order was given, if that is known.
-    pub(crate) fn note_order(
+    pub(crate) fn record_order(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         ordered_at: Option<NodeId>,
         what: Ordered,
         jobs: Vec<JobId>,
@@ -127,9 +127,9 @@ impl State {
                 }),
             };
             self.queue
-                .change(*job, turn.now, |record| record.note = note);
+                .change(*job, context.now, |record| record.note = note);
         }
-        turn.tell(Effect::JobsOrdered { jobs, node, what });
+        context.emit(Effect::JobsOrdered { jobs, node, what });
     }
 
     /// Returns the name of the node at which a running job was cancelled, if an operator cancelled it.

@@ -48,28 +48,29 @@ impl Origin {
 #[derive(Debug, Clone)]
 pub struct Sequence {
     client: u64,
-    heard: LogIndex,
+    last_seen: LogIndex,
     last: u64,
 }
 
 impl Sequence {
-    /// Creates a sequence for a new, random client id. `heard` is the last log index that the client has seen, or zero.
-    pub fn new(client: u64, heard: LogIndex) -> Self {
+    /// Creates a sequence for a new, random client id. `last_seen` is the last log index that the client has seen, or
+    /// zero.
+    pub fn new(client: u64, last_seen: LogIndex) -> Self {
         Self {
             client,
-            heard,
+            last_seen,
             last: 0,
         }
     }
 
     /// Records that the entry at `index` exists, so that new commands can only be in later entries.
     pub fn hear(&mut self, index: LogIndex) {
-        self.heard = self.heard.max(index);
+        self.last_seen = self.last_seen.max(index);
     }
 
     /// Returns the origin of the next command.
     pub fn advance(&mut self) -> Origin {
-        let earliest = LogIndex(self.heard.0.saturating_add(1));
+        let earliest = LogIndex(self.last_seen.0.saturating_add(1));
         let fresh = Origin::since(self.client, earliest, 0);
         self.last = fresh.seq.max(self.last + 1);
         Origin {
@@ -84,11 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_rise_and_say_since_when() {
+    fn sequence_numbers_increase_and_include_the_log_index() {
         let mut sequence = Sequence::new(7, LogIndex(0));
         let mut last = 0;
-        for (heard, earliest) in [(0, 1), (0, 1), (9, 10), (9, 10), (3, 10), (10, 11)] {
-            sequence.hear(LogIndex(heard));
+        for (last_seen, earliest) in [(0, 1), (0, 1), (9, 10), (9, 10), (3, 10), (10, 11)] {
+            sequence.hear(LogIndex(last_seen));
             let origin = sequence.advance();
             assert!(origin.seq > last, "{origin:?} after {last}");
             assert_eq!(origin.earliest(), Some(LogIndex(earliest)));

@@ -9,7 +9,7 @@ use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
 use crate::job::{MatchRecord, Player};
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// The maximum number of games in one match record.
 pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
@@ -78,13 +78,13 @@ impl Pairs {
 
 /// The ids of the most recently reported matches, for deduplication.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MatchNames {
+pub(crate) struct MatchIds {
     order: VecDeque<BlobHash>,
     #[serde(skip)]
     known: BTreeSet<BlobHash>,
 }
 
-impl MatchNames {
+impl MatchIds {
     /// Remembers `id`; false if it was known.
     fn insert(&mut self, id: BlobHash, kept: usize) -> bool {
         if !self.known.insert(id) {
@@ -137,7 +137,7 @@ pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
 impl State {
     pub(crate) fn report_match(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         id: BlobHash,
         name: &ConfigurationName,
         result: &MatchRecord,
@@ -145,7 +145,7 @@ impl State {
         check_match(result)?;
         self.configuration_mut(name)?;
         if self.matches.insert(id, self.head.bounds.matches_kept) {
-            self.count_match(turn, name, result);
+            self.count_match(context, name, result);
         }
         Ok(Reply::Done)
     }
@@ -153,7 +153,7 @@ impl State {
     /// Counts a match for the ratings and, if it qualifies, as evidence for a promotion.
     pub(crate) fn count_match(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         result: &MatchRecord,
     ) {
@@ -163,7 +163,7 @@ impl State {
         };
         configuration.pairs.count(result, kept);
         configuration.registry.count_evidence(result);
-        turn.tell(Effect::MatchCounted {
+        context.emit(Effect::MatchCounted {
             configuration: name.clone(),
             games: result.wins + result.losses,
         });

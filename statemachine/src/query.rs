@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::archive::ArchiveLink;
 pub use crate::groups::DeadJobs;
-use crate::hold::{JobCheckpoint, Yielding};
+use crate::hold::{JobCheckpoint, PreemptionRequest};
 use crate::job::{JobKind, JobPhase, Player, StoredJob};
 pub use crate::ledger::{LedgerTotals, SegmentEntry};
 use crate::lock::LockRecord;
@@ -266,7 +266,7 @@ impl State {
             self.locks.next_deadline(),
             self.drains.next_deadline(),
             self.queue.next_cancellation(),
-            self.yield_deadline(),
+            self.preemption_deadline(),
             self.attempts.next_deadline(self.now()),
         ];
         deadlines.into_iter().flatten().min()
@@ -301,17 +301,17 @@ impl State {
 
     /// Returns the latest checkpoint of an unfinished job.
     pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
-        self.holds.checkpoint(job)
+        self.preemptions.checkpoint(job)
     }
 
     /// Returns true if the job is preemptible.
     pub fn yields(&self, job: JobId) -> bool {
-        self.holds.yields(job)
+        self.preemptions.yields(job)
     }
 
     /// Returns the pending preemption request, if any.
-    pub fn yielding(&self) -> Option<&Yielding> {
-        self.holds.asked()
+    pub fn yielding(&self) -> Option<&PreemptionRequest> {
+        self.preemptions.request()
     }
 
     /// Returns the locks that are held, in the order of their names.
@@ -493,7 +493,7 @@ impl State {
             let both = segment.into_iter().chain(model).flatten();
             both.for_each(|node| crate::ledger::add_holder(&mut holders, *node));
         }
-        let checkpoints = self.holds.checkpoints().values();
+        let checkpoints = self.preemptions.checkpoints().values();
         let of_blob = checkpoints.filter(|checkpoint| checkpoint.blob == blob);
         of_blob.for_each(|known| crate::ledger::add_holder(&mut holders, known.holder));
         holders
@@ -506,7 +506,7 @@ impl State {
         let models = self.configurations.values();
         let models = models.flat_map(|known| known.registry.models());
         let manifests: BTreeSet<_> = models.map(|model| model.record.manifest).collect();
-        let checkpoints = self.holds.checkpoints().values();
+        let checkpoints = self.preemptions.checkpoints().values();
         let checkpoints: BTreeSet<_> = checkpoints.map(|known| known.blob).collect();
         named.retain(|blob| {
             let of_configuration = |known: &Configuration| {

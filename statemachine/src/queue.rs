@@ -6,7 +6,7 @@ use std::sync::Arc;
 use riftmesh_base::{JobId, Millis};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, PASSED_OVER_MAX};
+use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::groups::JobGroups;
 use crate::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, StoredJob};
 use crate::nodes::Session;
@@ -140,14 +140,14 @@ pub(crate) fn class(record: &StoredJob) -> Class {
 }
 
 /// Estimates the size of a job in bytes. The estimate decides refusals, so changing it needs a new level.
-pub(crate) fn spec_weight(spec: &JobSpec, terms: &Terms) -> u64 {
+pub(crate) fn estimated_bytes(spec: &JobSpec, terms: &Terms) -> u64 {
     let key = spec.unique_key.as_ref().map_or(0, String::len);
     let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
     (200 + spec.payload.len() + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
 }
 
 pub(crate) fn weight(record: &StoredJob) -> u64 {
-    spec_weight(&record.spec, &record.terms) + 150 * record.outputs.len() as u64
+    estimated_bytes(&record.spec, &record.terms) + 150 * record.outputs.len() as u64
 }
 
 /// The result of looking for a session's next job.
@@ -353,7 +353,7 @@ impl Queue {
     }
 
     /// Returns true if the ring holds more than it should.
-    pub fn is_ring_over(&self, bounds: &Bounds) -> bool {
+    pub fn is_ring_overfull(&self, bounds: &Bounds) -> bool {
         self.finished.len() > bounds.jobs_finished_kept
             || self.index.finished_bytes > bounds.jobs_finished_bytes_kept
     }
@@ -368,8 +368,12 @@ impl Queue {
 
     /// Returns each tenant's first ready job that a worker `could` run but that must wait for room in the tenant's
     /// share. The tenant's later jobs wait too, because they would otherwise take every freed slot.
-    pub fn awaiting_share(&self, tenants: &Tenants, could: impl Fn(&Class) -> bool) -> Awaiting {
-        let mut awaiting = Awaiting::new();
+    pub fn blocked_by_share(
+        &self,
+        tenants: &Tenants,
+        could: impl Fn(&Class) -> bool,
+    ) -> BlockedByShare {
+        let mut awaiting = BlockedByShare::new();
         for (class, jobs) in &self.index.ready {
             let is_late = class.is_within_share(tenants) && !self.may_hold(class, tenants);
             if is_late
@@ -390,7 +394,7 @@ impl Queue {
         than: Rank,
         max: usize,
         tenants: &Tenants,
-        awaiting: &Awaiting,
+        awaiting: &BlockedByShare,
         could: impl Fn(&Class) -> bool,
     ) -> Vec<(Rank, JobId, Class)> {
         let firsts = self.index.ready.iter();
@@ -413,19 +417,19 @@ impl Queue {
     /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
     /// blocks that tenant's later jobs.
     ///
-    /// Up to [`PASSED_OVER_MAX`] jobs per class are skipped because they prefer to run `elsewhere`.
+    /// Up to [`SKIPPED_JOBS_MAX`] jobs per class are skipped because they prefer to run `elsewhere`.
     pub fn head_for(
         &self,
         session: &Session,
         kinds: &[JobKind],
         tenants: &Tenants,
-        awaiting: &Awaiting,
+        awaiting: &BlockedByShare,
         elsewhere: impl Fn(JobId, &Class) -> bool,
     ) -> Head {
         let ready = self.index.ready.iter();
         let suiting = ready.filter(|(class, _)| class.suits(session, kinds));
         let first = |class: &Class, jobs: &'_ BTreeSet<(Rank, JobId)>| {
-            let mut jobs = jobs.iter().take(PASSED_OVER_MAX + 1);
+            let mut jobs = jobs.iter().take(SKIPPED_JOBS_MAX + 1);
             jobs.find(|(_, job)| !elsewhere(*job, class)).copied()
         };
         let mut heads: Vec<_> = suiting
@@ -476,9 +480,9 @@ impl Queue {
 }
 
 /// By tenant, the job that waits for room in its share.
-pub(crate) type Awaiting = BTreeMap<String, (Rank, JobId)>;
+pub(crate) type BlockedByShare = BTreeMap<String, (Rank, JobId)>;
 
-fn is_behind(awaiting: &Awaiting, class: &Class, first: &(Rank, JobId)) -> bool {
+fn is_behind(awaiting: &BlockedByShare, class: &Class, first: &(Rank, JobId)) -> bool {
     let awaited = awaiting.get(&class.tenant);
     awaited.is_some_and(|awaited| first >= awaited)
 }

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_the_curve() {
+    fn table_matches_the_logistic_curve() {
         for milli in (-1_700_000..1_700_000).step_by(3_333) {
             let exact = curve((milli as f64 / 1e3).clamp(-1_600.0, 1_600.0)) * 1e6;
             let error = (expectation(milli) as f64 - exact).abs();
@@ -355,7 +355,7 @@ mod tests {
 
     /// The prior keeps ratings finite, even for undefeated or disconnected players.
     #[test]
-    fn clean_sweeps_and_strangers_have_finite_ratings() {
+    fn undefeated_and_disconnected_players_have_finite_ratings() {
         let games = [
             (net(1), net(2), 0, 30),
             (Player::Heuristic, Player::Random, 10, 0),

@@ -17,10 +17,10 @@ use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
 use crate::reply::Reply;
 use crate::sprt::{self};
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// Champions remembered for rollback.
-const REIGNS_MAX: usize = 64;
+const CHAMPIONS_KEPT: usize = 64;
 
 /// The models of a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(crate) struct Registry {
     registered: u32,
     /// The models by sequence number.
     models: BTreeMap<u32, StoredModel>,
-    /// The last [`REIGNS_MAX`] champions, oldest first.
+    /// The last [`CHAMPIONS_KEPT`] champions, oldest first.
     champions: Vec<BlobHash>,
     #[serde(skip)]
     by_hash: BTreeMap<BlobHash, u32>,
@@ -199,14 +199,14 @@ impl Registry {
     }
 
     /// Makes a candidate the champion and supersedes the previous champion.
-    fn crown(&mut self, model: BlobHash, now: Millis) {
+    fn make_champion(&mut self, model: BlobHash, now: Millis) {
         if let Some(before) = self.champion() {
             self.set_state(before, ModelState::Superseded, now);
         }
         self.set_state(model, ModelState::Promoted, now);
         self.champions.retain(|champion| *champion != model);
         self.champions.push(model);
-        if self.champions.len() > REIGNS_MAX {
+        if self.champions.len() > CHAMPIONS_KEPT {
             self.champions.remove(0);
         }
     }
@@ -249,20 +249,20 @@ impl Registry {
 impl State {
     pub(crate) fn register_model(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         record: &ModelRecord,
     ) -> Result<Reply, Cause> {
         Quantity::ShapeBytes.check(record.shape.len())?;
         self.configuration_mut(name)?;
-        self.enter_model(turn, name, record);
+        self.enter_model(context, name, record);
         Ok(Reply::Done)
     }
 
     /// Registers a model as a candidate, unless it is registered already.
     pub(crate) fn enter_model(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         record: &ModelRecord,
     ) {
@@ -270,8 +270,8 @@ impl State {
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
-        if let Some(number) = configuration.registry.enter(record, turn.now) {
-            turn.tell(Effect::ModelRegistered {
+        if let Some(number) = configuration.registry.enter(record, context.now) {
+            context.emit(Effect::ModelRegistered {
                 configuration: name.clone(),
                 model: record.hash,
                 number,
@@ -279,7 +279,7 @@ impl State {
         }
         while let Some(model) = configuration.registry.retire(kept) {
             configuration.pairs.drop_model(model);
-            turn.tell(Effect::ModelRetired {
+            context.emit(Effect::ModelRetired {
                 configuration: name.clone(),
                 model,
             });
@@ -297,7 +297,7 @@ impl State {
 
     pub(crate) fn promote(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
@@ -310,8 +310,8 @@ impl State {
         let verdict = self.model_note(ModelReason::Tested { wins, losses });
         self.registry_mut(name)?.set_verdict(model, verdict.clone());
         match sprt::decide(wins, losses) {
-            Some(true) => self.crown(turn, name, model)?,
-            Some(false) => self.reject(turn, name, model, verdict)?,
+            Some(true) => self.make_champion(context, name, model)?,
+            Some(false) => self.reject(context, name, model, verdict)?,
             None => {}
         }
         Ok(Outcome::Judged {
@@ -323,15 +323,15 @@ impl State {
 
     fn reject(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         reason: Note<ModelReason>,
     ) -> Result<(), Cause> {
         let registry = self.registry_mut(name)?;
         registry.set_verdict(model, reason.clone());
-        registry.set_state(model, ModelState::Rejected { reason }, turn.now);
-        turn.tell(Effect::ModelRejected {
+        registry.set_state(model, ModelState::Rejected { reason }, context.now);
+        context.emit(Effect::ModelRejected {
             configuration: name.clone(),
             model,
         });
@@ -340,7 +340,7 @@ impl State {
 
     pub(crate) fn reject_candidate(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         reason: &Note<ModelReason>,
@@ -348,37 +348,37 @@ impl State {
         let registry = self.registry_mut(name)?;
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_candidate(entry)?;
-        self.reject(turn, name, model, self.proposed_note(reason))?;
+        self.reject(context, name, model, self.proposed_note(reason))?;
         Ok(Reply::Done)
     }
 
     /// Makes a candidate the champion and rejects older candidates, because their evidence is obsolete and testing them
     /// again would delay newer candidates.
-    fn crown(
+    fn make_champion(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
     ) -> Result<(), Cause> {
         let registry = self.registry_mut(name)?;
         let previous = registry.champion();
         let overtaken = registry.overtaken(model);
-        registry.crown(model, turn.now);
-        turn.tell(Effect::ModelPromoted {
+        registry.make_champion(model, context.now);
+        context.emit(Effect::ModelPromoted {
             configuration: name.clone(),
             model,
             previous,
         });
         for older in overtaken {
             let reason = self.model_note(ModelReason::Overtaken { by: model });
-            self.reject(turn, name, older, reason)?;
+            self.reject(context, name, older, reason)?;
         }
         Ok(())
     }
 
     pub(crate) fn roll_back(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         name: &ConfigurationName,
         model: BlobHash,
         expected: Option<BlobHash>,
@@ -402,8 +402,9 @@ impl State {
             }
         };
         let reason = self.proposed_note(reason);
-        self.registry_mut(name)?.put_back(model, reason, turn.now);
-        turn.tell(Effect::ModelRolledBack {
+        self.registry_mut(name)?
+            .restore_champion(model, reason, context.now);
+        context.emit(Effect::ModelRolledBack {
             configuration: name.clone(),
             from,
             to: model,
@@ -414,12 +415,12 @@ impl State {
 
 impl Registry {
     /// Restores a former champion and drops its successors from the history.
-    fn put_back(&mut self, model: BlobHash, reason: Note<ModelReason>, now: Millis) {
+    fn restore_champion(&mut self, model: BlobHash, reason: Note<ModelReason>, now: Millis) {
         if let Some(from) = self.champions.pop() {
             self.set_state(from, ModelState::RolledBack { reason }, now);
         }
         match self.champions.iter().position(|former| *former == model) {
-            Some(reign) => self.champions.truncate(reign + 1),
+            Some(position) => self.champions.truncate(position + 1),
             None => self.champions.push(model),
         }
         self.set_state(model, ModelState::Promoted, now);

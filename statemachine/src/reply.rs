@@ -188,7 +188,7 @@ pub enum Refusal {
     /// The client may have been evicted from the client table. The command was not applied now, but may have been
     /// applied earlier. If this was its first transmission, the client may send it again as a new command.
     #[error(
-        "whether this was done before is forgotten: only what came after entry {since} is known"
+        "the command may already have been applied: replies up to entry {since} are no longer stored"
     )]
     Forgotten {
         /// The log index after which no client has been evicted.

@@ -159,7 +159,7 @@ impl Display for RotationVerb {
                 let how = if *force { " by force" } else { "" };
                 write!(f, "end the rotation's phase {phase}{how}")
             }
-            Self::Abort => f.write_str("give up the rotation"),
+            Self::Abort => f.write_str("abort the rotation"),
         }
     }
 }
@@ -167,19 +167,19 @@ impl Display for RotationVerb {
 impl Display for RotationEvent {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
-            Self::Began { next } => write!(f, "authority {} is to be trusted", next.short()),
+            Self::Began { next } => write!(f, "authority {} is now trusted as well", next.short()),
             Self::Adopted { node, step } => write!(f, "{node} is done with {step}"),
             Self::Renewing { next } => {
                 write!(f, "authority {} issues certificates", next.short())
             }
             Self::Ended { present, retired } => write!(
                 f,
-                "authority {} is in force, {} is trusted no more",
+                "authority {} has replaced {}",
                 present.short(),
                 retired.short()
             ),
             Self::Aborted { next } => {
-                write!(f, "authority {} is not to be trusted", next.short())
+                write!(f, "the rotation to authority {} is aborted", next.short())
             }
         }
     }

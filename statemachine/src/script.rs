@@ -129,7 +129,7 @@ impl Script {
         while let Some((name, value)) = words.setting() {
             let value: usize = value
                 .parse()
-                .map_err(|_| format!("`{value}` is no number"))?;
+                .map_err(|_| format!("`{value}` is not a number"))?;
             match name {
                 "nodes_max" => bounds.nodes_max = value,
                 "clients_max" => bounds.clients_max = value,
@@ -183,9 +183,9 @@ impl Script {
             "named" => {
                 let blob = words.hash()?;
                 let is = if self.state.named(&[blob]).is_empty() {
-                    "nothing names"
+                    "unreferenced:"
                 } else {
-                    "named:"
+                    "referenced:"
                 };
                 vec![format!("{is} {}", blob.short())]
             }
@@ -214,7 +214,7 @@ impl Script {
                     line += &format!(", from {from}");
                 }
                 if self.state.yields(job.id) {
-                    line += ", gives way";
+                    line += ", preemptible";
                 }
                 if let Some(limit) = self.state.time_limit(job.id) {
                     line += &format!(", within {limit}");
@@ -254,7 +254,8 @@ impl Script {
             })
         });
         let resting = self.state.resting_nodes().into_iter();
-        let resting = resting.map(|rest| format!("{} rests for {} more", rest.node, rest.left));
+        let resting =
+            resting.map(|rest| format!("{} is in cooldown for {} more", rest.node, rest.left));
         records.chain(resting).collect()
     }
 
@@ -298,7 +299,7 @@ impl Script {
     fn show_tenants(&self) -> Vec<String> {
         let rows = self.state.tenants().into_iter().map(|row| {
             let name = if row.tenant.is_empty() {
-                "(nobody)"
+                "(default)"
             } else {
                 &row.tenant
             };
@@ -391,7 +392,7 @@ fn parse_origin(text: &str) -> Result<Origin, String> {
         let seq = seq.parse().ok()?;
         Some(Origin { client, seq })
     };
-    read().ok_or_else(|| format!("`@{text}` is no origin such as `@7.1` or `@7.5:0`"))
+    read().ok_or_else(|| format!("`@{text}` is not an origin such as `@7.1` or `@7.5:0`"))
 }
 
 fn replies_text(replies: &[crate::reply::Reply]) -> String {

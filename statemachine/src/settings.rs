@@ -10,7 +10,7 @@ use crate::effect::Effect;
 use crate::jobs::{check_full, check_name};
 use crate::reply::Reply;
 use crate::setting::{Expected, SettingChange, SettingRecord, SettingWrite};
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 
 /// Settings by key. One counter numbers the changes of all of them, so that a reader of the history sees the order in
 /// which two settings changed.
@@ -67,7 +67,7 @@ impl Settings {
 impl State {
     pub(crate) fn write_setting(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         write: &SettingWrite,
     ) -> Result<Reply, Cause> {
         check_name(NameKind::SettingKey, &write.key)?;
@@ -95,9 +95,9 @@ impl State {
             key: write.key.clone(),
             value: write.value.clone(),
             author: write.author.clone(),
-            at: turn.now,
+            at: context.now,
         });
-        turn.tell(Effect::SettingChanged {
+        context.emit(Effect::SettingChanged {
             key: write.key.clone(),
             revision,
         });

@@ -43,7 +43,7 @@ const SECTIONS: [&str; 15] = [
 ];
 /// Optional sections of version 6, written in this order and only if they are not empty. Adding a section needs no new
 /// version: a build that lacks it reads snapshots without it, and names it in the error otherwise.
-const LATER_SECTIONS: [&str; 4] = ["attempts", "options", "dates", "purposes"];
+const OPTIONAL_SECTIONS: [&str; 4] = ["attempts", "options", "dates", "purposes"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SectionHeader {
@@ -56,22 +56,22 @@ struct SectionHeader {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The snapshot exceeds `SNAPSHOT_BYTES_MAX`.
-    #[error("image of {found} bytes: at most {SNAPSHOT_BYTES_MAX} are allowed")]
+    #[error("snapshot of {found} bytes: at most {SNAPSHOT_BYTES_MAX} are allowed")]
     Large {
         /// The snapshot's length in bytes.
         found: usize,
     },
     /// The header is damaged or of another version.
-    #[error("image header: {0}")]
+    #[error("snapshot header: {0}")]
     Header(DecodeError),
     /// A section is missing, unexpected or of the wrong length.
-    #[error("image sections: {0}")]
+    #[error("snapshot sections: {0}")]
     Sections(String),
     /// A section's bytes do not have the hash the header gives.
-    #[error("image section `{0}` is damaged: its hash does not match")]
+    #[error("snapshot section `{0}` is damaged: its hash does not match")]
     Hash(&'static str),
     /// A section does not decode.
-    #[error("image section `{section}`: {error}")]
+    #[error("snapshot section `{section}`: {error}")]
     Section {
         /// The name of the section.
         section: &'static str,
@@ -80,14 +80,14 @@ pub enum RestoreError {
     },
     /// The cluster is at a level that this build does not support.
     #[error(
-        "image of a cluster at level {found}: this build knows levels up to {LEVEL}; upgrade it"
+        "snapshot of a cluster at level {found}: this build knows levels up to {LEVEL}; upgrade it"
     )]
     Level {
         /// The snapshot's level.
         found: u32,
     },
     /// The decoded state violates invariants.
-    #[error("the image breaks {} rules, first: {}", .0.len(), .0[0])]
+    #[error("the snapshot violates {} invariants, first: {}", .0.len(), .0[0])]
     Invalid(Vec<Violation>),
 }
 
@@ -120,7 +120,7 @@ impl State {
             tenants: self.tenants.clone(),
             level: self.level,
             trust: self.trust.clone(),
-            holds: self.holds.clone(),
+            preemptions: self.preemptions.clone(),
             archive: self.archive.clone(),
             drains: self.drains.clone(),
             authorities: self.authorities.clone(),
@@ -145,7 +145,7 @@ impl State {
             encode(&self.tenants),
             encode(&self.level),
             encode(&self.trust),
-            encode(&self.holds),
+            encode(&self.preemptions),
             encode(&self.archive),
             encode(&self.drains),
             encode(&self.authorities),
@@ -157,7 +157,7 @@ impl State {
             used(&self.dates),
             used(&self.purposes),
         ];
-        let later = LATER_SECTIONS.into_iter().zip(later);
+        let later = OPTIONAL_SECTIONS.into_iter().zip(later);
         let later = later.filter_map(|(name, bytes)| Some((name, bytes?)));
         let sections: Vec<_> = sections.chain(later).collect();
         let headers = sections.iter().map(|(name, bytes)| SectionHeader {
@@ -171,21 +171,25 @@ impl State {
         } else {
             BASE_VERSION
         };
-        let mut image = codec::seal(MAGIC, version, &encode(&headers));
-        sections.iter().for_each(|(_, bytes)| image.extend(bytes));
-        image
+        let mut snapshot = codec::seal(MAGIC, version, &encode(&headers));
+        sections
+            .iter()
+            .for_each(|(_, bytes)| snapshot.extend(bytes));
+        snapshot
     }
 
     /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result.
     ///
     /// # Errors
     /// Fails if the snapshot is damaged or incompatible. Fetch it again or use an older snapshot.
-    pub fn restore(image: &[u8]) -> Result<Self, RestoreError> {
-        if image.len() > SNAPSHOT_BYTES_MAX {
-            return Err(RestoreError::Large { found: image.len() });
+    pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+        if snapshot.len() > SNAPSHOT_BYTES_MAX {
+            return Err(RestoreError::Large {
+                found: snapshot.len(),
+            });
         }
         let (version, header, mut rest) =
-            open_any(MAGIC, BASE_VERSION..=VERSION, image).map_err(RestoreError::Header)?;
+            open_any(MAGIC, BASE_VERSION..=VERSION, snapshot).map_err(RestoreError::Header)?;
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
 
         let (headers, later) = headers.split_at(headers.len().min(SECTIONS.len()));
@@ -210,7 +214,7 @@ impl State {
             tenants: section(&mut headers, &mut rest)?,
             level: section(&mut headers, &mut rest)?,
             trust: section(&mut headers, &mut rest)?,
-            holds: section(&mut headers, &mut rest)?,
+            preemptions: section(&mut headers, &mut rest)?,
             archive: section(&mut headers, &mut rest)?,
             drains: section(&mut headers, &mut rest)?,
             authorities: section(&mut headers, &mut rest)?,
@@ -219,7 +223,7 @@ impl State {
             dates: Dates::default(),
             purposes: BTreeMap::new(),
         };
-        let mut known = LATER_SECTIONS.into_iter();
+        let mut known = OPTIONAL_SECTIONS.into_iter();
         for header in later {
             let name = known.find(|name| *name == header.name).ok_or_else(|| {
                 RestoreError::Sections(format!(
@@ -262,7 +266,7 @@ impl State {
         self.matches.rebuild();
         self.locks.rebuild();
         self.attempts.rebuild();
-        self.holds.rebuild(self.queue.records());
+        self.preemptions.rebuild(self.queue.records());
 
         for configuration in self.configurations.values_mut() {
             configuration.ledger.rebuild();

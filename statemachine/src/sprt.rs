@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_are_the_derived_ones() {
+    fn constants_match_their_formulas() {
         let p1 = win_probability(35.0);
         let derived = [
             (p1 / 0.5).ln(),
@@ -127,7 +127,7 @@ mod tests {
     /// False promotions stay below 5 %, even if the last match overshoots the cap. Stronger candidates are promoted
     /// more often and sooner.
     #[test]
-    fn errors_are_those_that_were_promised() {
+    fn error_rates_match_the_documentation() {
         for last_look in (GAMES_MAX..=GAMES_MAX + 80).chain([600, 800]) {
             let (promoted, _) = chances(0.0, last_look);
             assert!(promoted < 0.05, "{promoted} after {last_look} games");
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_read_well() {
+    fn reasons_show_elo_score_and_statistic() {
         let reason = match judge(63, 29) {
             Verdict::Promoted { reason } => reason,
             other => panic!("{other:?}"),

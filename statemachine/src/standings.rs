@@ -165,12 +165,12 @@ mod tests {
 
     /// Activity in the queue must not invalidate cached ratings.
     #[test]
-    fn only_games_and_models_make_ratings_old() {
+    fn only_matches_and_models_change_the_rating_version() {
         let name: ConfigurationName = "hex8_2p".parse().unwrap();
-        let mut story = Script::new();
+        let mut script = Script::new();
         let mut version = |line: &str| {
-            story.line(line).unwrap();
-            story.state().rating_version(&name)
+            script.line(line).unwrap();
+            script.state().rating_version(&name)
         };
         let first = version("register hex8_2p a1");
         let played = version("match hex8_2p 01 a1@16:70-24:untrained@16");
@@ -190,23 +190,23 @@ mod tests {
 
     /// Retiring a model also drops its games.
     #[test]
-    fn forgotten_games_make_ratings_old() {
+    fn retiring_a_model_changes_the_rating_version() {
         let name: ConfigurationName = "hex8_2p".parse().unwrap();
-        let mut story = Script::new();
+        let mut script = Script::new();
         for line in [
             "bounds models_kept=3",
             "register hex8_2p a1 ; register hex8_2p a2:a1 ; register hex8_2p a3:a2",
             "match hex8_2p 01 a1@16:70-24:untrained@16",
         ] {
-            story.line(line).unwrap();
+            script.line(line).unwrap();
         }
-        let known = |story: &Script| {
-            let state = story.state();
+        let known = |script: &Script| {
+            let state = script.state();
             (state.rating_version(&name), state.rating_input(&name))
         };
-        let (version, games) = known(&story);
-        story.line("register hex8_2p a4:a3").unwrap();
-        let (later_version, fewer) = known(&story);
+        let (version, games) = known(&script);
+        script.line("register hex8_2p a4:a3").unwrap();
+        let (later_version, fewer) = known(&script);
         assert_ne!(fewer, games);
         assert!(later_version > version);
     }

@@ -13,12 +13,12 @@ use crate::clients::Clients;
 use crate::dates::Dates;
 use crate::drains::Drains;
 use crate::effect::Effect;
-use crate::holds::Holds;
+use crate::holds::Preemptions;
 use crate::ledger::Ledger;
 use crate::level::Level;
 use crate::locks::Locks;
 use crate::nodes::Nodes;
-use crate::pairs::{MatchNames, Pairs};
+use crate::pairs::{MatchIds, Pairs};
 use crate::purpose::JobPurpose;
 use crate::queue::Queue;
 use crate::registry::Registry;
@@ -36,14 +36,14 @@ pub struct State {
     pub(crate) clients: Clients,
     pub(crate) nodes: Nodes,
     pub(crate) queue: Queue,
-    pub(crate) matches: MatchNames,
+    pub(crate) matches: MatchIds,
     pub(crate) configurations: BTreeMap<ConfigurationName, Configuration>,
     pub(crate) locks: Locks,
     pub(crate) settings: Settings,
     pub(crate) tenants: Tenants,
     pub(crate) level: Level,
     pub(crate) trust: Trust,
-    pub(crate) holds: Holds,
+    pub(crate) preemptions: Preemptions,
     pub(crate) archive: Archive,
     pub(crate) drains: Drains,
     pub(crate) authorities: Authorities,
@@ -86,7 +86,7 @@ impl Configuration {
 
 /// The context of the entry that is being applied. It collects the entry's effects.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct ApplyContext {
     /// The current cluster time.
     pub now: Millis,
     /// The entry's log index.
@@ -96,8 +96,8 @@ pub(crate) struct Turn {
     pub effects: Vec<Effect>,
 }
 
-impl Turn {
-    pub fn tell(&mut self, effect: Effect) {
+impl ApplyContext {
+    pub fn emit(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 }
@@ -118,14 +118,14 @@ impl State {
             clients: Clients::default(),
             nodes: Nodes::default(),
             queue: Queue::default(),
-            matches: MatchNames::default(),
+            matches: MatchIds::default(),
             configurations: BTreeMap::new(),
             locks: Locks::default(),
             settings: Settings::default(),
             tenants: Tenants::default(),
             level: Level::default(),
             trust: Trust::default(),
-            holds: Holds::default(),
+            preemptions: Preemptions::default(),
             archive: Archive::default(),
             drains: Drains::default(),
             authorities: Authorities::default(),

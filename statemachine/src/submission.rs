@@ -11,7 +11,7 @@ use crate::display::{list, ordered};
 use crate::order::Ordered;
 use crate::purpose::JobPurpose;
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::terms::{JobRequest, Terms};
 
 /// Jobs that are submitted atomically.
@@ -109,12 +109,8 @@ impl Display for NewJob {
 
 impl Display for Submission {
     fn fmt(&self, f: &mut Formatter<'_>) -> Written {
-        let way = if self.yielding {
-            ", which give way"
-        } else {
-            ""
-        };
-        write!(f, "submit {}{way}", list(&self.jobs))?;
+        let suffix = if self.yielding { ", preemptible" } else { "" };
+        write!(f, "submit {}{suffix}", list(&self.jobs))?;
         write!(f, "{}", ordered(self.ordered_at))
     }
 }
@@ -154,7 +150,7 @@ impl State {
     /// Submits all jobs or none. An existing job with the same unique key keeps its options.
     pub(crate) fn submit_jobs(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         submission: &Submission,
     ) -> Result<Reply, Cause> {
         for job in &submission.jobs {
@@ -163,7 +159,7 @@ impl State {
         let entered = self.queue.entered();
         let jobs = submission.jobs.iter().map(|job| &job.request);
         let jobs: Vec<(_, &Terms)> = jobs.map(|job| (&job.spec, &job.terms)).collect();
-        let reply = self.submit(turn, &jobs)?;
+        let reply = self.submit(context, &jobs)?;
         let Reply::Submitted { jobs: ids } = &reply else {
             return Ok(reply);
         };
@@ -180,10 +176,10 @@ impl State {
             new.push(*id);
             self.options.set(*id, &job.options);
             if submission.yielding {
-                self.holds.set_yielding(*id);
+                self.preemptions.set_preemptible(*id);
             }
         }
-        self.note_order(turn, submission.ordered_at, Ordered::Submitted, new);
+        self.record_order(context, submission.ordered_at, Ordered::Submitted, new);
         Ok(reply)
     }
 

@@ -15,7 +15,7 @@ use crate::job::{DeviceNeed, JobSpec};
 use crate::jobs::{check_full, check_name};
 use crate::queue::{Class, Queue};
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::terms::{TenantShare, Terms};
 
 /// The increase of a pass for one slot at weight 1. It is divisible by most common weights.
@@ -25,10 +25,10 @@ const STRIDE: u64 = 720_720;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenants {
     shares: BTreeMap<String, TenantShare>,
-    /// The passes of tenants that have had a grant and still have unfinished jobs or a pass above `floor`.
+    /// The passes of tenants that have had a grant and still have unfinished jobs or a pass above `min_pass`.
     passes: BTreeMap<String, u64>,
     /// The minimum effective pass: the pass of the tenant that was last served in turn.
-    floor: u64,
+    min_pass: u64,
 }
 
 impl Tenants {
@@ -47,7 +47,7 @@ impl Tenants {
     /// Returns the effective pass of `tenant`. The lowest pass is served next.
     pub fn pass(&self, tenant: &str) -> u64 {
         let own = self.passes.get(tenant).copied().unwrap_or(0);
-        own.max(self.floor)
+        own.max(self.min_pass)
     }
 
     /// Charges `tenant` for a grant of `slots`. A grant out of turn does not raise the minimum pass, so other tenants
@@ -55,25 +55,25 @@ impl Tenants {
     ///
     /// No passes are stored while only the default tenant is active.
     pub fn charge(&mut self, tenant: &str, slots: u16, in_turn: bool, queue: &Queue) {
-        let owes = |(tenant, pass): (&String, &u64)| !tenant.is_empty() && *pass > self.floor;
+        let owes = |(tenant, pass): (&String, &u64)| !tenant.is_empty() && *pass > self.min_pass;
         let is_settled = !self.passes.iter().any(owes);
         if self.shares.is_empty() && !queue.has_tenants() && is_settled {
             self.passes.clear();
-            self.floor = 0;
+            self.min_pass = 0;
             return;
         }
         let weight = self.share(tenant).map_or(1, |share| share.weight);
         let pass = self.pass(tenant);
         if in_turn {
-            self.floor = pass;
+            self.min_pass = pass;
         }
         let step = u64::from(slots) * STRIDE / u64::from(weight.max(1));
         self.passes
             .insert(tenant.to_owned(), pass.saturating_add(step));
-        let floor = self.floor;
+        let min_pass = self.min_pass;
         let is_idle = |tenant: &str| queue.tenant_use(tenant).jobs == 0;
         self.passes
-            .retain(|tenant, pass| !is_idle(tenant) || *pass > floor);
+            .retain(|tenant, pass| !is_idle(tenant) || *pass > min_pass);
         while self.passes.len() > TENANTS_MAX + 1 {
             let idle = self.passes.iter().filter(|(tenant, _)| is_idle(tenant));
             let nearest = idle.min_by_key(|(_, pass)| **pass);
@@ -87,7 +87,7 @@ impl Tenants {
 impl State {
     pub(crate) fn set_tenant(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         tenant: &str,
         share: Option<TenantShare>,
     ) -> Result<Reply, Cause> {
@@ -108,7 +108,7 @@ impl State {
                 shares.insert(tenant.to_owned(), share);
             }
         }
-        turn.tell(Effect::TenantChanged {
+        context.emit(Effect::TenantChanged {
             tenant: tenant.to_owned(),
         });
         Ok(Reply::Done)

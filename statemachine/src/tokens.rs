@@ -12,7 +12,7 @@ use crate::command::Loss;
 use crate::effect::Effect;
 use crate::jobs::check_full;
 use crate::reply::Reply;
-use crate::state::{State, Turn};
+use crate::state::{ApplyContext, State};
 use crate::trust::{
     CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
 };
@@ -66,7 +66,7 @@ impl Trust {
     }
 
     /// Fails if the node was revoked.
-    pub fn check_welcome(&self, node: NodeId) -> Result<(), JoinFault> {
+    pub fn check_not_revoked(&self, node: NodeId) -> Result<(), JoinFault> {
         if self.revoked.contains_key(&node) {
             return Err(JoinFault::NodeRevoked);
         }
@@ -94,24 +94,24 @@ fn make_room<K: Ord + Copy, V>(
 impl State {
     pub(crate) fn change_trust(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         verb: &TrustVerb,
     ) -> Result<Reply, Cause> {
         match verb {
-            TrustVerb::CreateToken(new) => self.create_token(turn, new),
-            TrustVerb::RevokeToken { id } => self.revoke_token(turn, *id),
-            TrustVerb::SpendToken(spend) => self.spend_token(turn, spend),
+            TrustVerb::CreateToken(new) => self.create_token(context, new),
+            TrustVerb::RevokeToken { id } => self.revoke_token(context, *id),
+            TrustVerb::SpendToken(spend) => self.spend_token(context, spend),
             TrustVerb::RenewCertificate { node, key, at } => {
-                self.renew_certificate(turn, *node, *key, *at)
+                self.renew_certificate(context, *node, *key, *at)
             }
             TrustVerb::RevokeCertificate { node, reason, at } => {
-                self.revoke_node(turn, *node, reason, *at)
+                self.revoke_node(context, *node, reason, *at)
             }
-            TrustVerb::Rotate(verb) => self.rotate(turn, verb),
+            TrustVerb::Rotate(verb) => self.rotate(context, verb),
         }
     }
 
-    fn create_token(&mut self, turn: &mut Turn, new: &NewToken) -> Result<Reply, Cause> {
+    fn create_token(&mut self, context: &mut ApplyContext, new: &NewToken) -> Result<Reply, Cause> {
         check_token(new)?;
         if let Some(known) = self.trust.tokens.get(&new.id) {
             if known.new == *new {
@@ -129,16 +129,20 @@ impl State {
             spent: BTreeMap::new(),
         };
         tokens.insert(new.id, record);
-        turn.tell(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
+        context.emit(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
         Ok(Reply::Done)
     }
 
-    fn revoke_token(&mut self, turn: &mut Turn, id: JoinTokenId) -> Result<Reply, Cause> {
+    fn revoke_token(
+        &mut self,
+        context: &mut ApplyContext,
+        id: JoinTokenId,
+    ) -> Result<Reply, Cause> {
         let token = self.trust.tokens.get_mut(&id);
         let token = token.ok_or(Cause::UnknownJoinToken { id })?;
         if !token.revoked {
             token.revoked = true;
-            turn.tell(Effect::Trust(TrustEvent::TokenRevoked { id }));
+            context.emit(Effect::Trust(TrustEvent::TokenRevoked { id }));
         }
         Ok(Reply::Done)
     }
@@ -159,7 +163,7 @@ impl State {
         if spend.at >= token.new.expires {
             return Err(JoinFault::TokenExpired);
         }
-        self.trust.check_welcome(spend.node)?;
+        self.trust.check_not_revoked(spend.node)?;
         match self.trust.certificates.get(&spend.node) {
             Some(known) if known.key != spend.key => return Err(JoinFault::NodeTaken),
             // The id belongs to a node that joined with the cluster's credential.
@@ -175,7 +179,7 @@ impl State {
         Ok(())
     }
 
-    fn spend_token(&mut self, turn: &mut Turn, spend: &Spend) -> Result<Reply, Cause> {
+    fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
         self.judge_spend(spend).map_err(Cause::NotWelcome)?;
         let (node, certificates) = (spend.node, &mut self.trust.certificates);
         if !certificates.contains_key(&node) {
@@ -198,7 +202,7 @@ impl State {
         };
         certificates.insert(node, record);
         self.forget_reports();
-        turn.tell(Effect::Trust(TrustEvent::NodeJoined {
+        context.emit(Effect::Trust(TrustEvent::NodeJoined {
             node,
             token: spend.token,
         }));
@@ -210,7 +214,7 @@ impl State {
     /// # Errors
     /// Fails if the node was revoked, has no recorded certificate, or has a different key.
     pub fn judge_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
-        self.trust.check_welcome(node)?;
+        self.trust.check_not_revoked(node)?;
         let record = self.trust.certificates.get(&node);
         if record.ok_or(JoinFault::NotCertified)?.key != key {
             return Err(JoinFault::NodeTaken);
@@ -220,7 +224,7 @@ impl State {
 
     fn renew_certificate(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         node: NodeId,
         key: BlobHash,
         at: Millis,
@@ -230,13 +234,13 @@ impl State {
             record.issued = at;
             record.expires = at + CERTIFICATE_LIFE;
         }
-        turn.tell(Effect::Trust(TrustEvent::CertificateRenewed { node }));
+        context.emit(Effect::Trust(TrustEvent::CertificateRenewed { node }));
         Ok(Reply::Done)
     }
 
     fn revoke_node(
         &mut self,
-        turn: &mut Turn,
+        context: &mut ApplyContext,
         node: NodeId,
         reason: &str,
         at: Millis,
@@ -268,9 +272,9 @@ impl State {
             reason: reason.to_owned(),
         };
         revoked.insert(node, revocation);
-        turn.tell(Effect::Trust(TrustEvent::NodeRevoked { node }));
+        context.emit(Effect::Trust(TrustEvent::NodeRevoked { node }));
         if let Some(session) = session {
-            self.end_session(turn, session, Loss::TakenBack);
+            self.end_session(context, session, Loss::TakenBack);
         }
         Ok(Reply::Done)
     }

@@ -60,7 +60,7 @@ pub struct NewToken {
     pub role: Role,
     /// The number of nodes that the token admits, from 1 to `TOKEN_USES_MAX`.
     pub uses: u32,
-    /// The expiry time, at most `TOKEN_LIFE_MAX` after `at`.
+    /// The expiry time, at most `TOKEN_LIFETIME_MAX` after `at`.
     pub expires: Millis,
     /// The creation time.
     pub at: Millis,
@@ -231,7 +231,7 @@ impl Display for TrustVerb {
             }
             Self::RenewCertificate { node, .. } => write!(f, "renew the certificate of {node}"),
             Self::RevokeCertificate { node, reason, .. } => {
-                write!(f, "trust {node} no more: {reason}")
+                write!(f, "revoke {node}: {reason}")
             }
             Self::Rotate(verb) => verb.fmt(f),
         }
@@ -241,11 +241,11 @@ impl Display for TrustVerb {
 impl Display for TrustEvent {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
-            Self::TokenCreated { id } => write!(f, "join token {id} is made"),
+            Self::TokenCreated { id } => write!(f, "join token {id} is created"),
             Self::TokenRevoked { id } => write!(f, "join token {id} is revoked"),
             Self::NodeJoined { node, token } => write!(f, "{node} joins with token {token}"),
-            Self::CertificateRenewed { node } => write!(f, "{node} is certified anew"),
-            Self::NodeRevoked { node } => write!(f, "{node} is trusted no more"),
+            Self::CertificateRenewed { node } => write!(f, "the certificate of {node} is renewed"),
+            Self::NodeRevoked { node } => write!(f, "{node} is revoked"),
             Self::Rotation(event) => event.fmt(f),
         }
     }

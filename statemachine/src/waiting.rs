@@ -122,22 +122,22 @@ mod tests {
 
     /// Workers 1 to 8 with two slots each, of which the last has a device.
     fn cluster() -> (Script, Vec<IdleWorker>) {
-        let mut story = Script::new();
+        let mut script = Script::new();
         for node in 1..=8 {
             let cuda = if node == 8 { "cuda" } else { "" };
             let line = format!("admit n{node} worker ; open n{node} slots=2 {cuda}");
-            story.line(&line).unwrap();
+            script.line(&line).unwrap();
         }
         let workers = (1..=8).map(|node| idle(node, 2, node == 8));
-        (story, workers.collect())
+        (script, workers.collect())
     }
 
     #[test]
     fn as_many_workers_claim_as_the_ready_jobs_need() {
-        let (mut story, workers) = cluster();
+        let (mut script, workers) = cluster();
         let mut called = |line: &str| {
-            story.line(line).unwrap();
-            story.state().workers_to_call([].iter(), workers.iter())
+            script.line(line).unwrap();
+            script.state().workers_to_call([].iter(), workers.iter())
         };
         assert!(called("tick").is_empty());
         assert_eq!(called("submit self-play hex8_2p"), [0]);
@@ -148,18 +148,18 @@ mod tests {
 
     /// Only suitable workers are woken, and a woken worker's jobs stay set aside until it claims.
     #[test]
-    fn jobs_wait_for_those_who_were_called() {
-        let (mut story, workers) = cluster();
-        story.line("submit self-play hex8_2p cuda").unwrap();
-        let state = story.state();
+    fn jobs_are_set_aside_for_woken_workers() {
+        let (mut script, workers) = cluster();
+        script.line("submit self-play hex8_2p cuda").unwrap();
+        let state = script.state();
         assert_eq!(state.workers_to_call([].iter(), workers.iter()), [7]);
         assert!(
             state
                 .workers_to_call(workers[7..].iter(), workers[..7].iter())
                 .is_empty()
         );
-        story.line("submit self-play hex8_2p x=4").unwrap();
-        let state = story.state();
+        script.line("submit self-play hex8_2p x=4").unwrap();
+        let state = script.state();
         assert_eq!(
             state.workers_to_call(workers[..1].iter(), workers[1..7].iter()),
             [0]
@@ -167,11 +167,11 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_fit_nobody_are_found() {
-        let mut story = Script::new();
+    fn unschedulable_jobs_are_reported() {
+        let mut script = Script::new();
         let mut stranded = |line: &str| {
-            story.line(line).unwrap();
-            let stranded = story.state().stranded();
+            script.line(line).unwrap();
+            let stranded = script.state().stranded();
             stranded.map(|stranded| (stranded.jobs, stranded.first.0))
         };
         assert_eq!(stranded("admit n1 worker ; open n1 slots=2"), None);
@@ -184,14 +184,14 @@ mod tests {
 
     /// Runs each line and asserts whether node 1, with four slots and a device, then has work.
     fn work_after(lines: &[(&str, bool)]) {
-        let mut story = Script::new();
+        let mut script = Script::new();
         let worker = IdleWorker {
             kinds: vec![JobKind::Selfplay],
             ..idle(1, 4, true)
         };
         for (line, expected) in lines {
-            story.line(line).unwrap();
-            let found = story.state().work_for_idle(&worker).is_some();
+            script.line(line).unwrap();
+            let found = script.state().work_for_idle(&worker).is_some();
             assert_eq!(found, *expected, "after `{line}`");
         }
     }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_is_found_behind_what_does_not() {
+    fn unsuitable_jobs_do_not_hide_a_suitable_job() {
         work_after(&[
             ("admit n1 worker ; open n1 slots=4", false),
             ("submit self-play hex8_2p", true),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_granted_is_no_work() {
+    fn draining_or_missing_labels_mean_no_work() {
         work_after(&[
             ("admit n1 worker ; open n1 slots=4", false),
             ("submit self-play hex8_2p labels=big", false),

@@ -57,7 +57,7 @@ fn cluster(level: u32) -> State {
 }
 
 /// Submits and cancels jobs. False if there is no room for them.
-fn live_and_die(state: &mut State) -> bool {
+fn submit_and_cancel(state: &mut State) -> bool {
     let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}");
     let submit = Body::submit(vec![spec; CHUNK]);
     match apply(state, vec![submit]).pop().unwrap() {
@@ -88,7 +88,11 @@ fn copy(state: &mut State, store: &mut BTreeMap<BlobHash, Vec<u8>>) {
     }
 }
 
-fn look(from: Option<ArchiveLink>, max: usize, store: &BTreeMap<BlobHash, Vec<u8>>) -> ArchiveWalk {
+fn verify(
+    from: Option<ArchiveLink>,
+    max: usize,
+    store: &BTreeMap<BlobHash, Vec<u8>>,
+) -> ArchiveWalk {
     walk(from, max, |hash| {
         let bytes = store.get(hash).cloned();
         bytes.ok_or_else(|| format!("{} is not here", hash.short()))
@@ -96,15 +100,15 @@ fn look(from: Option<ArchiveLink>, max: usize, store: &BTreeMap<BlobHash, Vec<u8
 }
 
 #[test]
-fn every_job_that_ended_is_somewhere_once() {
-    let mut state = cluster(3);
+fn every_finished_job_is_stored_exactly_once() {
+    let mut state = cluster(7);
     let mut store = BTreeMap::new();
     for _ in 0..20 {
-        assert!(live_and_die(&mut state));
+        assert!(submit_and_cancel(&mut state));
         copy(&mut state, &mut store);
     }
     assert_eq!(state.archive_outbox().count(), 0);
-    let found = look(state.archive_head(), usize::MAX, &store);
+    let found = verify(state.archive_head(), usize::MAX, &store);
     assert_eq!((found.next, found.broken), (None, None));
     let full = found
         .batches
@@ -123,16 +127,16 @@ fn every_job_that_ended_is_somewhere_once() {
 
 /// A walk can be resumed. It reports a changed, swapped or missing batch with its number.
 #[test]
-fn a_broken_link_is_named() {
-    let mut state = cluster(3);
+fn a_broken_link_is_reported() {
+    let mut state = cluster(7);
     let mut store = BTreeMap::new();
     for _ in 0..17 {
-        live_and_die(&mut state);
+        submit_and_cancel(&mut state);
         copy(&mut state, &mut store);
     }
     let head = state.archive_head();
-    let first = look(head, 3, &store);
-    let rest = look(first.next, 3, &store);
+    let first = verify(head, 3, &store);
+    let rest = verify(first.next, 3, &store);
     let numbers = |walk: &ArchiveWalk| walk.batches.iter().map(|b| b.number).collect::<Vec<_>>();
     assert_eq!((numbers(&first), numbers(&rest)), (vec![4, 3, 2], vec![1]));
     assert_eq!(rest.next, None);
@@ -145,7 +149,7 @@ fn a_broken_link_is_named() {
     let mut missing = store.clone();
     missing.remove(&second.hash);
     for (store, word) in [(flipped, "hash"), (swapped, "hash"), (missing, "not here")] {
-        let found = look(head, usize::MAX, &store);
+        let found = verify(head, usize::MAX, &store);
         assert_eq!((numbers(&found), found.next), (vec![4, 3], None));
         let (link, problem) = found.broken.unwrap();
         assert_eq!(link, second);
@@ -156,18 +160,18 @@ fn a_broken_link_is_named() {
         number: 7,
         ..second
     };
-    let (link, problem) = look(Some(elsewhere), 1, &store).broken.unwrap();
+    let (link, problem) = verify(Some(elsewhere), 1, &store).broken.unwrap();
     assert_eq!(link, elsewhere);
     assert!(problem.contains("number 2"), "{problem}");
 }
 
 /// While no voter copies batches, the outbox fills, the ring grows and new jobs are refused. No job is dropped.
 #[test]
-fn a_full_outbox_holds_new_jobs_up() {
-    let mut state = cluster(3);
+fn a_full_outbox_refuses_new_jobs() {
+    let mut state = cluster(7);
     let mut store = BTreeMap::new();
     let mut rounds = 0;
-    while live_and_die(&mut state) {
+    while submit_and_cancel(&mut state) {
         rounds += 1;
     }
     assert_eq!(state.archive_outbox().count(), ARCHIVE_OUTBOX_MAX);
@@ -181,11 +185,11 @@ fn a_full_outbox_holds_new_jobs_up() {
     };
     let one = apply(&mut state, vec![holds(1), holds(1)]);
     assert_eq!(one, [Reply::Done, Reply::Done]);
-    assert!(!live_and_die(&mut state), "one copy is not enough");
+    assert!(!submit_and_cancel(&mut state), "one copy is not enough");
     apply(&mut state, vec![holds(2)]);
-    assert!(live_and_die(&mut state));
+    assert!(submit_and_cancel(&mut state));
     copy(&mut state, &mut store);
-    let found = look(state.archive_head(), usize::MAX, &store);
+    let found = verify(state.archive_head(), usize::MAX, &store);
     let archived: usize = found.batches.iter().map(|batch| batch.jobs.len()).sum();
     assert_eq!(
         (found.broken, archived as u64),
@@ -196,16 +200,16 @@ fn a_full_outbox_holds_new_jobs_up() {
 
 /// After ten minutes without a second copy, one copy is enough and jobs are accepted again.
 #[test]
-fn an_archive_does_not_wait_for_ever() {
-    let mut state = cluster(6);
-    while live_and_die(&mut state) {}
+fn one_copy_is_enough_after_the_timeout() {
+    let mut state = cluster(7);
+    while submit_and_cancel(&mut state) {}
     let batches: Vec<_> = state.archive_outbox().map(|(link, ..)| link.hash).collect();
     let holds = |blob| Body::AddHolder {
         blob,
         node: NodeId(1),
     };
     apply(&mut state, batches.into_iter().map(holds).collect());
-    assert!(!live_and_die(&mut state), "a second one may come yet");
+    assert!(!submit_and_cancel(&mut state), "a second one may come yet");
     apply_at(&mut state, 601_000, Vec::new());
-    assert!(live_and_die(&mut state));
+    assert!(submit_and_cancel(&mut state));
 }

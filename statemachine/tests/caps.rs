@@ -122,7 +122,7 @@ fn tenants_have_a_cap() {
 }
 
 #[test]
-fn different_needs_have_a_cap() {
+fn job_classes_have_a_cap() {
     let mut state = fill(CLASSES_MAX, |number| job(labelled(number)));
     assert!(!is_full(&apply(&mut state, job(labelled(0)))));
     // Jobs with default terms are exempt from the limit.
@@ -132,7 +132,7 @@ fn different_needs_have_a_cap() {
 /// One command can list five million kinds. Searching them for every class and grant would block all voters for
 /// minutes, so the list must be deduplicated.
 #[test]
-fn a_claim_may_name_a_kind_again_and_again() {
+fn duplicate_kinds_in_a_claim_are_ignored() {
     let mut often = vec![JobKind::Train; 5 << 20];
     often.push(JobKind::Selfplay);
     let [once, often] = [vec![JobKind::Selfplay, JobKind::Train], often].map(|kinds| {

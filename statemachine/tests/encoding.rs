@@ -236,7 +236,7 @@ fn bodies() -> Vec<Body> {
     bodies.extend(services());
     bodies.extend(work());
     bodies.extend(trust());
-    bodies.extend(holds());
+    bodies.extend(preemption());
     bodies.extend(rotation());
     bodies.extend(engines());
     bodies.extend(orders());
@@ -495,7 +495,7 @@ fn attempts() -> Vec<Body> {
 }
 
 /// Returns commands about checkpoints and preemption.
-fn holds() -> Vec<Body> {
+fn preemption() -> Vec<Body> {
     vec![
         Body::UpgradeTo {
             level: 3,
@@ -587,7 +587,7 @@ fn commands_keep_their_bytes() {
 
 /// An entry of a newer build is refused by its version. Truncated entries are refused without a panic.
 #[test]
-fn foreign_entries_are_refused() {
+fn unknown_versions_and_truncated_entries_are_refused() {
     let batch = Batch::new(
         Millis(5),
         vec![Command {
@@ -651,7 +651,7 @@ fn unknown_levels_stop_this_build() {
 
 /// Pins the state's hash after every kind of command, to detect accidental changes to replicated data.
 #[test]
-fn the_image_keeps_its_bytes() {
+fn snapshots_keep_their_bytes() {
     let mut state = State::new();
     let commands = |bodies: &[Body]| {
         let commands = bodies.iter().map(|body| Command {
@@ -660,11 +660,11 @@ fn the_image_keeps_its_bytes() {
         });
         commands.collect::<Vec<_>>()
     };
-    let mut story = spec();
-    story.after.clear();
-    story.needs.device = DeviceNeed::Any;
+    let mut job = spec();
+    job.after.clear();
+    job.needs.device = DeviceNeed::Any;
     let mut text = String::new();
-    for (index, bodies) in (1..).zip([bodies(), vec![Body::submit(vec![story])], bodies()]) {
+    for (index, bodies) in (1..).zip([bodies(), vec![Body::submit(vec![job])], bodies()]) {
         let batch = Batch::new(Millis(index * 100_000), commands(&bodies));
         let (replies, effects) = state.apply(LogIndex(index), &batch);
         writeln!(

@@ -10,18 +10,18 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::script::Script;
 
 /// The indentation that marks output lines. All other lines are input.
-const ANSWER: &str = "    ";
+const OUTPUT_INDENT: &str = "    ";
 
 /// Runs a script, checking the invariants and a snapshot round trip after each line.
-fn tell(name: &str, text: &str) -> String {
+fn run_script(name: &str, text: &str) -> String {
     let mut script = Script::new();
-    let mut told = String::new();
-    for line in text.lines().filter(|line| !line.starts_with(ANSWER)) {
-        told += line;
-        told += "\n";
+    let mut output = String::new();
+    for line in text.lines().filter(|line| !line.starts_with(OUTPUT_INDENT)) {
+        output += line;
+        output += "\n";
         let answers = script.line(line).unwrap_or_else(|e| panic!("{name}: {e}"));
         for answer in answers {
-            told += &format!("{ANSWER}{answer}\n");
+            output += &format!("{OUTPUT_INDENT}{answer}\n");
         }
         let state = script.state();
         assert_eq!(state.validate(), Ok(()), "{name}: after `{line}`");
@@ -31,14 +31,14 @@ fn tell(name: &str, text: &str) -> String {
             "{name}: after `{line}`"
         );
     }
-    told
+    output
 }
 
 #[test]
-fn stories_are_answered_as_recorded() {
+fn scripts_give_the_recorded_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     let bless = std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1");
-    let mut stories = 0;
+    let mut scripts = 0;
     for file in fs::read_dir(&folder).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "txt") {
@@ -46,20 +46,20 @@ fn stories_are_answered_as_recorded() {
         }
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let recorded = fs::read_to_string(&path).unwrap();
-        let told = tell(&name, &recorded);
-        stories += 1;
+        let output = run_script(&name, &recorded);
+        scripts += 1;
         if bless {
-            fs::write(&path, told).unwrap();
+            fs::write(&path, output).unwrap();
         } else {
             assert_eq!(
-                told, recorded,
+                output, recorded,
                 "{name}: run with RIFTMESH_BLESS=1 and read the difference"
             );
         }
     }
     assert!(
-        stories >= 32,
-        "only {stories} stories found in {}",
+        scripts >= 32,
+        "only {scripts} scripts found in {}",
         folder.display()
     );
 }

@@ -28,7 +28,7 @@ fn cluster(level: u32, lines: &[&str]) -> Script {
 }
 
 /// Leaves notes on jobs, verdicts on models, and replies for clients that retry.
-const STORY: &[&str] = &[
+const SCRIPT: &[&str] = &[
     "open n1 slots=4 ; by n1 submit self-play hex8_2p x=5 ; submit train hex8_2p after=j1",
     "claim s1 4",
     "by n1 cancel j1 ; release j1 3.0 process ; release j2 3.1 process ; by n1 takeback j3",
@@ -49,8 +49,8 @@ fn phrases(state: &State) -> usize {
 
 #[test]
 fn only_level_7_stores_sentences() {
-    assert!(phrases(cluster(7, STORY).state()) > 20);
-    let state = cluster(8, STORY).state().clone();
+    assert!(phrases(cluster(7, SCRIPT).state()) > 20);
+    let state = cluster(8, SCRIPT).state().clone();
     assert_eq!(phrases(&state), 0);
     assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
     let note = state.job_record(JobId(1)).unwrap().rendered().note;
@@ -67,8 +67,8 @@ fn a_retry_gets_the_first_reply_even_across_the_upgrade() {
         lines[0].split_once(' ').unwrap().1.to_owned()
     };
     for level in [7, 8] {
-        for line in &STORY[4..] {
-            let mut script = cluster(level, &STORY[..4]);
+        for line in &SCRIPT[4..] {
+            let mut script = cluster(level, &SCRIPT[..4]);
             let first = reply(&mut script, line);
             script.line("upgrade 8 n1").unwrap();
             assert_eq!(reply(&mut script, line), first, "level {level}");
@@ -126,7 +126,7 @@ fn purposes_survive_the_upgrade_and_keys_mean_nothing_after_it() {
 #[test]
 fn archive_batches_of_both_versions_keep_their_bytes() {
     let found = [7, 8].map(|level| {
-        let script = cluster(level, STORY);
+        let script = cluster(level, SCRIPT);
         let state = script.state();
         let batch = ArchiveBatch {
             number: 1,

@@ -10,7 +10,7 @@ use super::{Cause, NameKind};
 use crate::bounds::{
     AFTER_MAX, ATTEMPTS_MAX, AUTHORITY_BYTES_MAX, DRAIN_GRACE_MAX, EVERY_MIN, LABEL_BYTES_MAX,
     LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX, SLOTS_MAX, TIME_LIMIT_MAX,
-    TIME_LIMIT_MIN, TOKEN_LIFE_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
+    TIME_LIMIT_MIN, TOKEN_LIFETIME_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
 };
 use crate::pairs::MATCH_GAMES_MAX;
 
@@ -71,7 +71,7 @@ impl Quantity {
             Self::Weight => (1, WEIGHT_MAX.into()),
             Self::ReasonBytes => (0, NOTE_BYTES_MAX as u64),
             Self::JoinTokenUses => (1, TOKEN_USES_MAX.into()),
-            Self::JoinTokenLifetime => (1, TOKEN_LIFE_MAX.0),
+            Self::JoinTokenLifetime => (1, TOKEN_LIFETIME_MAX.0),
             Self::AuthorityBytes => (1, AUTHORITY_BYTES_MAX as u64),
         }
     }

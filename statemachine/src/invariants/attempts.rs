@@ -28,11 +28,11 @@ impl State {
             !is_sound || self.queue.get(*job).is_none()
         });
         found.extend(wrong.map(|(job, _)| Violation::Attempts(job)));
-        let strays = self
+        let orphans = self
             .options
             .jobs()
             .filter(|job| self.queue.get(*job).is_none());
-        found.extend(strays.map(Violation::Attempts));
+        found.extend(orphans.map(Violation::Attempts));
         for (job, until) in attempts.preferences() {
             let phase = self.queue.get(*job).map(|record| record.state.phase());
             let waits = matches!(phase, Some(JobPhase::Ready | JobPhase::Delayed));

@@ -42,12 +42,12 @@ impl State {
             found.push(Violation::SettingHistory);
         }
         // The last recorded change of each setting.
-        let mut told = BTreeMap::new();
+        let mut last_changes = BTreeMap::new();
         for change in settings.history() {
-            told.insert(&change.key, change);
+            last_changes.insert(&change.key, change);
         }
         for record in settings.records() {
-            let agrees = match told.remove(&record.key) {
+            let agrees = match last_changes.remove(&record.key) {
                 Some(change) => {
                     change.revision == record.revision
                         && change.value.as_ref() == Some(&record.value)
@@ -58,8 +58,10 @@ impl State {
                 found.push(Violation::Setting(record.key.clone()));
             }
         }
-        let ghosts = told.into_values().filter(|change| change.value.is_some());
-        found.extend(ghosts.map(|change| Violation::Setting(change.key.clone())));
+        let missing = last_changes
+            .into_values()
+            .filter(|change| change.value.is_some());
+        found.extend(missing.map(|change| Violation::Setting(change.key.clone())));
     }
 
     pub(super) fn check_trust(&self, found: &mut Vec<Violation>) {
@@ -88,29 +90,29 @@ impl State {
         }
     }
 
-    pub(super) fn check_holds(&self, found: &mut Vec<Violation>) {
-        let over = self.holds.checkpoints().keys();
+    pub(super) fn check_preemptions(&self, found: &mut Vec<Violation>) {
+        let over = self.preemptions.checkpoints().keys();
         let over = over.filter(|job| !self.queue.is_live(**job));
         found.extend(over.map(|job| Violation::Checkpoint(*job)));
-        let mut listed = self.holds.yielding().iter();
-        if *self.holds.held() != self.holds.derived(self.queue.records())
+        let mut listed = self.preemptions.preemptible().iter();
+        if *self.preemptions.held() != self.preemptions.derived(self.queue.records())
             || listed.any(|job| self.queue.get(*job).is_none())
         {
-            found.push(Violation::HoldIndex);
+            found.push(Violation::PreemptionIndex);
         }
-        if let Some(asked) = self.holds.asked() {
-            let record = self.queue.get(asked.job);
-            let holds = |record: &StoredJob| matches!(&record.state, JobState::Leased(lease) if lease.token == asked.token);
-            let able = record.is_some_and(holds) && self.holds.yields(asked.job);
-            if !able || asked.until <= self.head.now {
-                found.push(Violation::Asked(asked.job));
+        if let Some(request) = self.preemptions.request() {
+            let record = self.queue.get(request.job);
+            let has_lease = |record: &StoredJob| matches!(&record.state, JobState::Leased(lease) if lease.token == request.token);
+            let able = record.is_some_and(has_lease) && self.preemptions.yields(request.job);
+            if !able || request.until <= self.head.now {
+                found.push(Violation::PreemptionRequest(request.job));
             }
         }
-        if let Some(place) = self.holds.kept_place() {
-            let record = self.queue.get(place.job);
+        if let Some(reservation) = self.preemptions.reservation() {
+            let record = self.queue.get(reservation.job);
             let waits = record.is_some_and(|record| record.state == JobState::Ready);
-            if !waits || place.until <= self.head.now {
-                found.push(Violation::KeptPlace(place.job));
+            if !waits || reservation.until <= self.head.now {
+                found.push(Violation::SlotReservation(reservation.job));
             }
         }
     }

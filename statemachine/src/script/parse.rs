@@ -81,7 +81,7 @@ impl<'a> Words<'a> {
         let word = self.next("a node")?;
         let number = word
             .strip_prefix('n')
-            .ok_or_else(|| format!("`{word}` is no node"))?;
+            .ok_or_else(|| format!("`{word}` is not a node"))?;
         Ok(NodeId(parse(number, "a node")?))
     }
 
@@ -129,7 +129,7 @@ pub(super) fn parse_time(text: &str) -> Result<Millis, String> {
 pub(super) fn parse_token(text: &str) -> Result<Token, String> {
     let (index, ordinal) = text
         .split_once('.')
-        .ok_or_else(|| format!("`{text}` is no token such as `4.0`"))?;
+        .ok_or_else(|| format!("`{text}` is not a token such as `4.0`"))?;
     let index = LogIndex(parse(index, "a log index")?);
     Ok(Token::new(index, parse(ordinal, "an ordinal")?))
 }
@@ -138,7 +138,7 @@ pub(super) fn parse_token(text: &str) -> Result<Token, String> {
 pub(super) fn parse_hash(text: &str) -> Result<BlobHash, String> {
     match u8::from_str_radix(text, 16) {
         Ok(byte) if text.len() == 2 => Ok(BlobHash([byte; 32])),
-        Ok(_) | Err(_) => Err(format!("`{text}` is no hash of two digits")),
+        Ok(_) | Err(_) => Err(format!("`{text}` is not a hash of two digits")),
     }
 }
 
@@ -155,7 +155,7 @@ fn parse_loss(text: &str) -> Result<Loss, String> {
         "missing-input" => Ok(Loss::MissingInput),
         "stalled" => Ok(Loss::Stalled),
         _ => Err(format!(
-            "`{text}` is no reason: silent, down, died, left, process, cannot-start, no-space, no-device, \
+            "`{text}` is not a reason: silent, down, died, left, process, cannot-start, no-space, no-device, \
              missing-input or stalled"
         )),
     }
@@ -165,7 +165,7 @@ fn parse_player(text: &str) -> Result<Player, String> {
     match text.split_once('@') {
         None if text == "random" => Ok(Player::Random),
         None if text == "heuristic" => Ok(Player::Heuristic),
-        None => Err(format!("`{text}` is no player")),
+        None => Err(format!("`{text}` is not a player")),
         Some((who, budget)) => {
             let (budget, engines) = budget.split_once(',').unwrap_or((budget, "gumbel"));
             let engines = engines.parse::<EngineMix>().map_err(|e| e.to_string())?;
@@ -180,7 +180,7 @@ fn parse_player(text: &str) -> Result<Player, String> {
 
 /// Parses a match written as `candidate:wins-losses:opponent`.
 fn parse_match(text: &str) -> Result<MatchRecord, String> {
-    let wrong = || format!("`{text}` is no match such as `bb@64:7-3:random`");
+    let wrong = || format!("`{text}` is not a match such as `bb@64:7-3:random`");
     let (candidate, rest) = text.split_once(':').ok_or_else(wrong)?;
     let (score, opponent) = rest.split_once(':').ok_or_else(wrong)?;
     let (wins, losses) = score.split_once('-').ok_or_else(wrong)?;
@@ -216,7 +216,7 @@ fn parse_segment(text: &str) -> Result<SegmentRecord, String> {
     let mut part = || {
         parts
             .next()
-            .ok_or_else(|| format!("`{text}` is no segment"))
+            .ok_or_else(|| format!("`{text}` is not a segment"))
     };
     Ok(SegmentRecord {
         hash: parse_hash(part()?)?,
@@ -235,7 +235,7 @@ fn parse_outputs(words: &mut Words<'_>) -> Result<Vec<Output>, String> {
             "segment" => Output::Segment(parse_segment(text)?),
             "model" => Output::Model(parse_model(text)?),
             "match" => Output::Match(parse_match(text)?),
-            _ => return Err(format!("`{kind}` is no output")),
+            _ => return Err(format!("`{kind}` is not an output")),
         });
     }
     Ok(outputs)
@@ -263,7 +263,7 @@ fn parse_admit(words: &mut Words<'_>) -> Result<Body, String> {
     let role = match words.next("a role")? {
         "voter" => Role::Voter,
         "worker" => Role::Worker,
-        other => return Err(format!("`{other}` is no role")),
+        other => return Err(format!("`{other}` is not a role")),
     };
     let name = format!("n{}", id.0);
     let address = format!("{name}:7400");
@@ -421,6 +421,6 @@ pub(super) fn parse_body(words: &mut Words<'_>) -> Result<Body, String> {
             blob: words.hash()?,
             node: words.node()?,
         },
-        _ => return Err(format!("`{verb}` is no verb")),
+        _ => return Err(format!("`{verb}` is not a verb")),
     })
 }

@@ -71,7 +71,7 @@ fn parse_expected(text: &str) -> Result<Expected, String> {
 fn parse_guard(text: &str) -> Result<LockGuard, String> {
     let (name, token) = text
         .split_once(':')
-        .ok_or_else(|| format!("`{text}` is no lock such as `x:4.0`"))?;
+        .ok_or_else(|| format!("`{text}` is not a lock such as `x:4.0`"))?;
     Ok(LockGuard {
         name: name.to_owned(),
         token: parse_token(token)?,

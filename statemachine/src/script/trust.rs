@@ -81,7 +81,7 @@ fn phase(words: &mut Words<'_>) -> Result<RotationPhase, String> {
     match words.next("a phase")? {
         "trusting" => Ok(RotationPhase::Trusting),
         "renewing" => Ok(RotationPhase::Renewing),
-        other => Err(format!("`{other}` is no phase of a rotation")),
+        other => Err(format!("`{other}` is not a phase of a rotation")),
     }
 }
 
@@ -143,7 +143,7 @@ pub(super) fn show(state: &State) -> Vec<String> {
     });
     let revoked = state
         .revocations()
-        .map(|known| format!("{} is trusted no more: {}", known.node, known.reason));
+        .map(|known| format!("{} is revoked: {}", known.node, known.reason));
     let rotation = state.rotation(Millis(0)).map(|rotation| {
         let (next, phase) = (rotation.next.fingerprint.short(), rotation.phase);
         let (done, awaited) = (rotation.done.len(), rotation.awaited.len());

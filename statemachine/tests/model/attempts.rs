@@ -46,18 +46,19 @@ impl Reference {
         *record.tally.entry(word).or_default() += 1;
         match word {
             "done" => {
-                record.wrong.clear();
-                record.rests = None;
+                record.faults.clear();
+                record.cooldown_until = None;
             }
             "failed" if !others.is_empty() => {
                 for other in others {
                     if let Some(record) = self.nodes.get_mut(&other) {
-                        record.wrong.retain(|known| *known != id);
-                        record.rests = record.rests.filter(|_| record.wrong.len() >= 5);
+                        record.faults.retain(|known| *known != id);
+                        record.cooldown_until =
+                            record.cooldown_until.filter(|_| record.faults.len() >= 5);
                     }
                 }
             }
-            "failed" | "returned" if is_node_to_blame => self.blame(node, id),
+            "failed" | "returned" if is_node_to_blame => self.record_fault(node, id),
             _ => {}
         }
         let job = self.job_mut(id);
@@ -67,63 +68,63 @@ impl Reference {
         }
     }
 
-    fn blame(&mut self, node: NodeId, id: JobId) {
-        let has_others = self.trusted().any(|s| s.node != node && s.slots > 0);
+    fn record_fault(&mut self, node: NodeId, id: JobId) {
+        let has_others = self.healthy().any(|s| s.node != node && s.slots > 0);
         let now = self.now;
         let record = self.nodes.get_mut(&node).unwrap();
-        record.wrong.retain(|known| *known != id);
-        record.wrong.push(id);
-        if record.wrong.len() > 5 {
-            record.wrong.remove(0);
+        record.faults.retain(|known| *known != id);
+        record.faults.push(id);
+        if record.faults.len() > 5 {
+            record.faults.remove(0);
         }
         let is_enough = record
-            .rests
-            .map_or(record.wrong.len() == 5, |until| until <= now);
+            .cooldown_until
+            .map_or(record.faults.len() == 5, |until| until <= now);
         if is_enough && has_others {
-            record.rests = Some(now + 10 * MINUTE);
+            record.cooldown_until = Some(now + 10 * MINUTE);
         }
     }
 
     /// Returns the sessions of nodes that are neither draining nor in a cooldown.
-    fn trusted(&self) -> impl Iterator<Item = &PlainSession> {
+    fn healthy(&self) -> impl Iterator<Item = &PlainSession> {
         self.sessions.iter().filter(|session| {
             let node = &self.nodes[&session.node];
-            !node.draining && node.rests.is_none()
+            !node.draining && node.cooldown_until.is_none()
         })
     }
 
     /// Returns the number of jobs that a session may claim at once.
-    pub fn trusted_with(&self, session: &PlainSession) -> usize {
+    pub fn claim_limit(&self, session: &PlainSession) -> usize {
         let node = &self.nodes[&session.node];
-        match node.rests {
+        match node.cooldown_until {
             _ if node.draining => 0,
-            Some(until) if self.trusted().any(|other| other.slots > 0) => {
+            Some(until) if self.healthy().any(|other| other.slots > 0) => {
                 usize::from(until <= self.now && self.held_by(session.id).next().is_none())
             }
             _ => usize::MAX,
         }
     }
 
-    fn went_wrong(job: &PlainJob, node: NodeId) -> bool {
+    fn had_fault(job: &PlainJob, node: NodeId) -> bool {
         let mut attempts = job.attempts.iter();
         attempts.any(|known| known.0 == node && ["failed", "returned"].contains(&known.1))
     }
 
-    fn has_fresh_node(&self, job: &PlainJob) -> bool {
-        let mut trusted = self.trusted();
-        trusted.any(|session| self.suits(session, job) && !Self::went_wrong(job, session.node))
+    fn has_alternative_node(&self, job: &PlainJob) -> bool {
+        let mut healthy = self.healthy();
+        healthy.any(|session| self.suits(session, job) && !Self::had_fault(job, session.node))
     }
 
     /// Returns true if the job prefers a node other than `node`.
-    pub fn is_better_elsewhere(&self, job: &PlainJob, node: NodeId) -> bool {
-        job.elsewhere.is_some() && Self::went_wrong(job, node) && self.has_fresh_node(job)
+    pub fn prefers_other_node(&self, job: &PlainJob, node: NodeId) -> bool {
+        job.elsewhere.is_some() && Self::had_fault(job, node) && self.has_alternative_node(job)
     }
 
     pub fn prefer_others(&mut self, id: JobId, ready: u64) {
         let job = self.job_mut(id);
-        let wrong = job.attempts.iter();
-        let mut wrong = wrong.filter(|(_, word)| ["failed", "returned"].contains(word));
-        if wrong.next().is_some() {
+        let faults = job.attempts.iter();
+        let mut faults = faults.filter(|(_, word)| ["failed", "returned"].contains(word));
+        if faults.next().is_some() {
             job.elsewhere = Some(ready + MINUTE);
         }
     }
@@ -135,7 +136,7 @@ impl Reference {
         let last = job.attempts.iter().rev();
         let returns = last.take_while(|(_, word)| *word == "returned").count();
         let mut wait = 0;
-        if returns == 8 || !self.has_fresh_node(job) {
+        if returns == 8 || !self.has_alternative_node(job) {
             wait = 2_000;
             (1..returns).for_each(|_| wait *= 2);
         }
@@ -153,9 +154,11 @@ impl Reference {
 
     /// Returns the times at which cooldowns and node preferences end.
     pub fn attempt_deadlines(&self) -> impl Iterator<Item = u64> {
-        let rests = self.nodes.values().filter_map(|node| node.rests);
+        let cooldown_until = self.nodes.values().filter_map(|node| node.cooldown_until);
         let waits = self.jobs.iter().filter_map(|job| job.elsewhere);
-        rests.filter(|until| *until > self.now).chain(waits)
+        cooldown_until
+            .filter(|until| *until > self.now)
+            .chain(waits)
     }
 
     pub fn compare_attempts(&self, state: &State) {
@@ -177,8 +180,12 @@ impl Reference {
                 let known = node.tally.get(word).copied().unwrap_or(0);
                 assert_eq!(count, known, "{id}: {word}");
             }
-            assert_eq!(record.wrong_in_a_row, node.wrong, "{id}");
-            assert_eq!(record.rests_until.map(|until| until.0), node.rests, "{id}");
+            assert_eq!(record.consecutive_faults, node.faults, "{id}");
+            assert_eq!(
+                record.cooldown_until.map(|until| until.0),
+                node.cooldown_until,
+                "{id}"
+            );
         }
     }
 }

@@ -14,16 +14,20 @@ impl Reference {
     pub fn claim(&mut self, session: SessionId, kinds: &[JobKind], jobs_max: u16) -> Answered {
         let session = self.session(session)?.clone();
         let mut grants = Vec::new();
-        let jobs_max = usize::from(jobs_max).min(self.trusted_with(&session));
+        let jobs_max = usize::from(jobs_max).min(self.claim_limit(&session));
         while grants.len() < jobs_max {
             let Some(id) = self.next_for(&session, kinds) else {
                 break;
             };
             let token = Token::new(LogIndex(self.index), self.ordinal);
             self.ordinal += 1;
-            let in_turn = self.kept.is_none_or(|(kept, _)| kept != id);
+            let in_turn = self
+                .reservation
+                .is_none_or(|(reservation, _)| reservation != id);
             self.take_turn(id, in_turn);
-            self.kept = self.kept.filter(|(kept, _)| *kept != id);
+            self.reservation = self
+                .reservation
+                .filter(|(reservation, _)| *reservation != id);
             let job = self.job_mut(id);
             job.phase = JobPhase::Leased;
             job.holder = Some(session.id);
@@ -52,14 +56,14 @@ impl Reference {
         if let Some(job) = self.awaited()
             && kinds.contains(&job.spec.kind)
             && self.has_room(session, job, None)
-            && !self.is_better_elsewhere(job, session.node)
+            && !self.prefers_other_node(job, session.node)
         {
             return Some(job.id);
         }
         let ready = self.jobs.iter().filter(|job| job.phase == JobPhase::Ready);
         let mut line: Vec<&PlainJob> = ready
             .filter(|job| kinds.contains(&job.spec.kind) && self.suits(session, job))
-            .filter(|job| !self.is_better_elsewhere(job, session.node))
+            .filter(|job| !self.prefers_other_node(job, session.node))
             .collect();
         line.sort_by_key(|job| (self.pass(&job.terms.tenant), -self.urgency(job), job.id));
         let used: u16 = self.held_by(session.id).map(|j| j.spec.needs.slots).sum();
@@ -98,9 +102,9 @@ impl Reference {
     /// Returns true if a more urgent, runnable job of the same tenant waits for room in the share.
     pub fn is_behind_another(&self, job: &PlainJob) -> bool {
         let place = |job: &PlainJob| (-self.urgency(job), job.id);
-        let somebody = |other: &PlainJob| {
+        let is_runnable = |other: &PlainJob| {
             let mut working = self.sessions.iter();
-            working.any(|s| self.trusted_with(s) > 0 && self.suits(s, other))
+            working.any(|s| self.claim_limit(s) > 0 && self.suits(s, other))
         };
         let mut others = self.live_of(&job.terms.tenant);
         others.any(|other| {
@@ -110,7 +114,7 @@ impl Reference {
                 && place(other) < place(job)
                 && !self.is_entitled(other)
                 && u32::from(other.spec.needs.slots) <= max
-                && somebody(other)
+                && is_runnable(other)
         })
     }
 
@@ -124,7 +128,7 @@ impl Reference {
     }
 
     pub fn pass(&self, tenant: &str) -> u64 {
-        self.floor
+        self.min_pass
             .max(self.passes.get(tenant).copied().unwrap_or(0))
     }
 
@@ -132,11 +136,11 @@ impl Reference {
     fn take_turn(&mut self, id: JobId, in_turn: bool) {
         let named = |job: &PlainJob| !job.terms.tenant.is_empty() && !job.phase.is_final();
         let mut passes = self.passes.iter();
-        let owes = passes.any(|(tenant, pass)| !tenant.is_empty() && *pass > self.floor);
+        let owes = passes.any(|(tenant, pass)| !tenant.is_empty() && *pass > self.min_pass);
         let is_settled = !owes;
         if self.shares.is_empty() && !self.jobs.iter().any(named) && is_settled {
             self.passes.clear();
-            self.floor = 0;
+            self.min_pass = 0;
             return;
         }
         let job = self.job(id).unwrap();
@@ -144,13 +148,13 @@ impl Reference {
         let weight = self.shares.get(&tenant).map_or(1, |share| share.weight);
         let pass = self.pass(&tenant);
         if in_turn {
-            self.floor = pass;
+            self.min_pass = pass;
         }
         self.passes
             .insert(tenant, pass + slots * 720_720 / u64::from(weight));
-        let floor = self.floor;
+        let min_pass = self.min_pass;
         let is_gone = |(tenant, pass): &(&String, &u64)| {
-            self.live_of(tenant).next().is_none() && **pass <= floor
+            self.live_of(tenant).next().is_none() && **pass <= min_pass
         };
         let gone = self.passes.iter().filter(is_gone);
         let gone: Vec<String> = gone.map(|(tenant, _)| tenant.clone()).collect();

@@ -34,14 +34,14 @@ use prologue::prologue;
 #[derive(Debug, Clone)]
 pub struct Step {
     /// The client's id and its choice of sequence number.
-    client: Option<(u64, Which)>,
+    client: Option<(u64, SequenceChoice)>,
     /// True if an order about jobs records the node at which it was given.
     signed: bool,
     pub action: Action,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Which {
+enum SequenceChoice {
     Next,
     /// The next command of a client whose last seen log index is old.
     Late,
@@ -97,7 +97,7 @@ pub enum Action {
     },
     Held {
         job: u64,
-        stray: bool,
+        invalid: bool,
         verb: Verb,
     },
     Cancel {
@@ -124,7 +124,7 @@ pub enum Action {
     },
     Promote {
         model: u8,
-        stray: bool,
+        invalid: bool,
     },
     /// `seen` makes the rollback conditional. `Some(true)` expects the wrong champion.
     Rollback {
@@ -275,14 +275,14 @@ fn action() -> impl Strategy<Value = Action> {
         1 => (0u64..64).prop_map(|session| Action::Expire { session }),
         8 => submit.prop_map(|((spec, terms), after, delay, (copies, yields, limit))| Action::Submit { spec: Box::new(spec), terms: Box::new(terms), after, delay, copies, yields, limit }),
         8 => (0u64..64, kinds, 1u16..5).prop_map(|(session, kinds, jobs_max)| Action::Claim { session, kinds, jobs_max }),
-        16 => (0u64..64, prop::bool::weighted(0.1), verb()).prop_map(|(job, stray, verb)| Action::Held { job, stray, verb }),
+        16 => (0u64..64, prop::bool::weighted(0.1), verb()).prop_map(|(job, invalid, verb)| Action::Held { job, invalid, verb }),
         2 => (0u64..64).prop_map(|job| Action::Cancel { job }),
         2 => (0u64..64).prop_map(|job| Action::Requeue { job }),
         1 => (0u64..64).prop_map(|job| Action::TakeBack { job }),
         5 => (0u8..6).prop_map(|model| Action::Register { model }),
         1 => (0u8..18).prop_map(|model| Action::Reject { model }),
         24 => reported.prop_map(|(name, model, opponent, wins, losses)| Action::Match { name, model, opponent, wins, losses }),
-        20 => (0u8..6, prop::bool::weighted(0.1)).prop_map(|(model, stray)| Action::Promote { model, stray }),
+        20 => (0u8..6, prop::bool::weighted(0.1)).prop_map(|(model, invalid)| Action::Promote { model, invalid }),
         16 => (0u8..6, prop::option::of(prop::bool::weighted(0.1))).prop_map(|(model, seen)| Action::Rollback { model, seen }),
         1 => Just(Action::Tick),
         2 => (0u32..3, prop::bool::weighted(0.8)).prop_map(|(ahead, known)| Action::Upgrade { ahead, known }),
@@ -294,8 +294,8 @@ fn action() -> impl Strategy<Value = Action> {
 /// Generates entries as a delay and a list of commands. Most have a single command, so that the invariants are checked
 /// after it.
 pub fn steps() -> impl Strategy<Value = Vec<(u64, Vec<Step>)>> {
-    let which = prop_oneof![6 => Just(Which::Next), 1 => Just(Which::Late), 2 => Just(Which::Repeat), 1 => Just(Which::Stale)];
-    let client = prop::option::weighted(0.3, (0u64..6, which));
+    let choice = prop_oneof![6 => Just(SequenceChoice::Next), 1 => Just(SequenceChoice::Late), 2 => Just(SequenceChoice::Repeat), 1 => Just(SequenceChoice::Stale)];
+    let client = prop::option::weighted(0.3, (0u64..6, choice));
     let step = (client, prop::bool::weighted(0.3), action())
         .prop_map(|(client, signed, action)| Step {
             client,
@@ -341,17 +341,17 @@ fn first_number(client: u64) -> u64 {
 }
 
 pub fn origin(step: &Step, reference: &Reference) -> Option<Origin> {
-    let (client, which) = step.client?;
+    let (client, choice) = step.client?;
     let last = reference.sent.get(&client).copied();
-    let seq = match (last, which) {
-        (Some(last), Which::Repeat) => last,
-        (Some(last), Which::Stale) => (last - 1).max(first_number(client)),
+    let seq = match (last, choice) {
+        (Some(last), SequenceChoice::Repeat) => last,
+        (Some(last), SequenceChoice::Stale) => (last - 1).max(first_number(client)),
         // Clients 0 and 1 just count from 1.
         (last, _) if client < 2 => last.unwrap_or(0) + 1,
-        (last, which) => {
-            let late = matches!(which, Which::Late);
-            let heard = (reference.index - 1) / if late { 2 } else { 1 };
-            let origin = Sequence::new(client, LogIndex(heard)).advance();
+        (last, choice) => {
+            let late = matches!(choice, SequenceChoice::Late);
+            let last_seen = (reference.index - 1) / if late { 2 } else { 1 };
+            let origin = Sequence::new(client, LogIndex(last_seen)).advance();
             origin.seq.max(last.unwrap_or(0) + 1)
         }
     };
@@ -428,18 +428,18 @@ fn result(number: u8, opponent: u8, wins: u32, losses: u32, reference: &Referenc
     }
 }
 
-fn held(pick: u64, stray: bool, verb: &Verb, reference: &Reference) -> Body {
+fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
     // Workers usually respond to a preemption request soon.
-    let asked = reference.asked.filter(|_| !pick.is_multiple_of(2));
-    let (job, verb) = match asked {
-        Some(asked) => (asked.job, &Verb::Release(Loss::Left)),
+    let preemption = reference.preemption.filter(|_| !pick.is_multiple_of(2));
+    let (job, verb) = match preemption {
+        Some(preemption) => (preemption.job, &Verb::Release(Loss::Left)),
         None => (held_job(pick, reference), verb),
     };
     let known = reference.job(job);
     let stale = Token::new(LogIndex(1), 7);
     let token = known
         .and_then(|job| job.token)
-        .filter(|_| !stray)
+        .filter(|_| !invalid)
         .unwrap_or(stale);
     match verb {
         Verb::Progress => Body::Progress {
@@ -610,7 +610,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             kinds,
             jobs_max,
         },
-        Action::Held { job, stray, verb } => held(job, stray, &verb, reference),
+        Action::Held { job, invalid, verb } => held(job, invalid, &verb, reference),
         Action::Cancel { job: pick } => Body::cancel(if pick % 2 == 0 {
             held_job(pick, reference)
         } else {
@@ -643,10 +643,10 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             configuration,
             result: result(model, opponent, wins, losses, reference),
         },
-        Action::Promote { model, stray } => Body::Promote {
+        Action::Promote { model, invalid } => Body::Promote {
             configuration,
             model: BlobHash([model; 32]),
-            expected: reference.champion().filter(|_| !stray),
+            expected: reference.champion().filter(|_| !invalid),
         },
         Action::Rollback { model, seen } => reference.rollback(configuration, model, seen),
         Action::Tick => Body::Tick,

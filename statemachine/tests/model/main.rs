@@ -10,8 +10,8 @@
 mod attempts;
 mod claims;
 mod generate;
-mod holds;
 mod models;
+mod preemption;
 mod reference;
 mod rotation;
 mod services;
@@ -158,7 +158,7 @@ fn compare(state: &State, reference: &Reference) {
     );
     assert_eq!(state.segments(&name).count(), reference.segments.len());
     compare_models(state, reference, &name);
-    compare_holds(state, reference);
+    compare_preemptions(state, reference);
     reference.compare_attempts(state);
     let delayed = jobs.iter().filter(|job| job.phase == JobPhase::Delayed);
     let locks = reference.services.locks.iter();
@@ -170,8 +170,8 @@ fn compare(state: &State, reference: &Reference) {
             .map(|job| job.until)
             .chain(locks.map(|lock| lock.until))
             .chain(cancelling.map(|job| job.until))
-            .chain(reference.asked.map(|asked| asked.until))
-            .chain(reference.kept.map(|(_, until)| until))
+            .chain(reference.preemption.map(|preemption| preemption.until))
+            .chain(reference.reservation.map(|(_, until)| until))
             .chain(reference.nodes.values().filter_map(|node| node.drained_by))
             .chain(reference.attempt_deadlines())
             .min()
@@ -186,19 +186,19 @@ fn compare(state: &State, reference: &Reference) {
     }
 }
 
-fn compare_holds(state: &State, reference: &Reference) {
+fn compare_preemptions(state: &State, reference: &Reference) {
     for job in &reference.jobs {
         let checkpoint = state.checkpoint(job.id).map(|from| from.blob);
         assert_eq!(checkpoint, job.checkpoint, "{}", job.id);
         assert_eq!(state.yields(job.id), job.yields, "{}", job.id);
     }
-    let asked = state
+    let preemption = state
         .yielding()
-        .map(|asked| (asked.job, asked.urgent, asked.until.0));
+        .map(|preemption| (preemption.job, preemption.urgent, preemption.until.0));
     let known = reference
-        .asked
-        .map(|asked| (asked.job, asked.urgent, asked.until));
-    assert_eq!(asked, known);
+        .preemption
+        .map(|preemption| (preemption.job, preemption.urgent, preemption.until));
+    assert_eq!(preemption, known);
 }
 
 fn compare_services(state: &State, services: &Services) {
@@ -310,7 +310,7 @@ proptest! {
 
     /// The state matches the reference. A snapshot taken at any point replays the rest of the log identically.
     #[test]
-    fn the_state_does_what_the_reference_does(entries in steps(), cut: prop::sample::Index) {
+    fn state_matches_the_reference_model(entries in steps(), cut: prop::sample::Index) {
         let log = run(&entries, &mut Tally::new());
         let cut = cut.index(log.len() + 1);
         let mut whole = State::with_bounds(bounds());
@@ -372,8 +372,8 @@ fn random_commands_reach_everything() {
         "JobGaveWay",
         "JobsOrdered",
         "JobReturned",
-        "NodeResting",
-        "NodeTrusted",
+        "CooldownStarted",
+        "CooldownEnded",
     ];
     let refusals = [
         "fenced",
@@ -391,6 +391,6 @@ fn random_commands_reach_everything() {
     let wanted = effects.map(str::to_owned).into_iter().chain(refusals);
     for name in wanted.chain(["Cancelled".to_owned()]) {
         let seen = tally.get(&name).copied().unwrap_or(0);
-        assert!(seen >= 5, "{name}: {seen} times in 300 stories");
+        assert!(seen >= 5, "{name}: {seen} times in 300 runs");
     }
 }

@@ -139,7 +139,7 @@ impl Reference {
         }
         self.models[target].state = "promoted";
         match self.champions.iter().position(|former| *former == model) {
-            Some(reign) => self.champions.truncate(reign + 1),
+            Some(position) => self.champions.truncate(position + 1),
             None => *self.champions.last_mut().unwrap() = model,
         }
         Ok(Answer::Done)

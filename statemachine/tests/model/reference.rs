@@ -19,7 +19,9 @@ use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, TenantShare, Terms};
 use riftmesh_statemachine::trust::TrustVerb;
 
-pub use plain::{Answer, Asked, PlainClient, PlainJob, PlainModel, PlainNode, PlainSession};
+pub use plain::{
+    Answer, PlainClient, PlainJob, PlainModel, PlainNode, PlainSession, PreemptionRequest,
+};
 
 use crate::services::Services;
 use crate::trust::PlainTrust;
@@ -56,10 +58,10 @@ pub struct Reference {
     pub level: u32,
     /// Each tenant's pass in stride scheduling.
     pub passes: BTreeMap<String, u64>,
-    pub floor: u64,
-    pub asked: Option<Asked>,
+    pub min_pass: u64,
+    pub preemption: Option<PreemptionRequest>,
     /// The job with the reservation after a preemption, and the reservation's expiry.
-    pub kept: Option<(JobId, u64)>,
+    pub reservation: Option<(JobId, u64)>,
 }
 
 pub type Answered = Result<Answer, &'static str>;
@@ -87,15 +89,18 @@ impl Reference {
             job.elsewhere = job.elsewhere.filter(|until| *until > now);
         }
         self.end_cancellations();
-        self.kept = self.kept.filter(|(_, until)| *until > now);
-        if let Some(asked) = self.asked.filter(|asked| asked.until <= self.now) {
-            match self.needs_place(&asked) {
-                true => self.give_way(asked.job),
-                false => self.asked = None,
+        self.reservation = self.reservation.filter(|(_, until)| *until > now);
+        if let Some(preemption) = self
+            .preemption
+            .filter(|preemption| preemption.until <= self.now)
+        {
+            match self.needs_slots(&preemption) {
+                true => self.preempt(preemption.job),
+                false => self.preemption = None,
             }
         }
         self.end_drains();
-        self.forget_asked();
+        self.drop_stale_preemption();
     }
 
     /// Ends the jobs that are still leased a minute after their cancellation.
@@ -130,14 +135,14 @@ impl Reference {
 
     fn run(&mut self, body: &Body) -> Answer {
         let answer = self.dispatch(body).unwrap_or_else(Answer::Refused);
-        self.forget_asked();
+        self.drop_stale_preemption();
         answer
     }
 
     fn dispatch(&mut self, body: &Body) -> Answered {
         match body {
             Body::AdmitNode(record) => {
-                self.welcome(record.id)?;
+                self.check_not_revoked(record.id)?;
                 self.nodes.entry(record.id).or_default();
                 Ok(Answer::Done)
             }
@@ -172,7 +177,7 @@ impl Reference {
             } => self.claim(*session, kinds, *jobs_max),
             Body::Progress { job, token, .. } => {
                 self.held(*job, *token)?;
-                Ok(self.tell_holder(*job))
+                Ok(self.progress_reply(*job))
             }
             Body::Checkpoint {
                 job,
@@ -259,7 +264,7 @@ impl Reference {
         (slots, cuda, memory): (u16, bool, u32),
         labels: &[String],
     ) -> Answered {
-        self.welcome(node)?;
+        self.check_not_revoked(node)?;
         let known = self.nodes.get_mut(&node).ok_or("unknown")?;
         if generation < known.generation {
             return Err("conflict");
@@ -528,8 +533,8 @@ impl Reference {
 
     fn release(&mut self, id: JobId, token: Token, reason: Loss) -> Answered {
         let cancelling = self.held(id, token)?.phase == JobPhase::Cancelling;
-        if self.is_asked(id) {
-            self.give_way(id);
+        if self.is_being_preempted(id) {
+            self.preempt(id);
             return Ok(Answer::Done);
         }
         if reason.is_return() && !cancelling {

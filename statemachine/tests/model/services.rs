@@ -105,12 +105,12 @@ pub enum ServiceAction {
     },
     Renew {
         name: u8,
-        stray: bool,
+        invalid: bool,
         ttl: u64,
     },
     Release {
         name: u8,
-        stray: bool,
+        invalid: bool,
     },
     Write {
         key: u8,
@@ -121,25 +121,25 @@ pub enum ServiceAction {
 }
 
 pub fn service_action() -> impl Strategy<Value = ServiceAction> {
-    let stray = || prop::bool::weighted(0.2);
+    let invalid = || prop::bool::weighted(0.2);
     let write = (
         0u8..3,
         prop::option::weighted(0.8, 0u8..4),
         0u8..6,
-        prop::option::weighted(0.2, (0u8..3, stray())),
+        prop::option::weighted(0.2, (0u8..3, invalid())),
     );
     prop_oneof![
         3 => (0u8..3, 0u8..2, 1_000u64..40_000).prop_map(|(name, owner, ttl)| ServiceAction::Acquire { name, owner, ttl }),
-        2 => (0u8..3, stray(), 1_000u64..40_000).prop_map(|(name, stray, ttl)| ServiceAction::Renew { name, stray, ttl }),
-        1 => (0u8..3, stray()).prop_map(|(name, stray)| ServiceAction::Release { name, stray }),
+        2 => (0u8..3, invalid(), 1_000u64..40_000).prop_map(|(name, invalid, ttl)| ServiceAction::Renew { name, invalid, ttl }),
+        1 => (0u8..3, invalid()).prop_map(|(name, invalid)| ServiceAction::Release { name, invalid }),
         4 => write.prop_map(|(key, value, expected, guard)| ServiceAction::Write { key, value, expected, guard }),
     ]
 }
 
 pub fn service_body(action: &ServiceAction, services: &Services) -> Body {
     let lock = |name: u8| format!("lock-{name}");
-    let token = |name: u8, stray: bool| {
-        let held = services.held(&lock(name)).filter(|_| !stray);
+    let token = |name: u8, invalid: bool| {
+        let held = services.held(&lock(name)).filter(|_| !invalid);
         held.map_or(Token::new(LogIndex(1), 9), |held| held.token)
     };
     Body::Lock(match action.clone() {
@@ -148,14 +148,14 @@ pub fn service_body(action: &ServiceAction, services: &Services) -> Body {
             owner: format!("owner-{owner}"),
             ttl: Millis(ttl),
         },
-        ServiceAction::Renew { name, stray, ttl } => LockVerb::Renew {
+        ServiceAction::Renew { name, invalid, ttl } => LockVerb::Renew {
             name: lock(name),
-            token: token(name, stray),
+            token: token(name, invalid),
             ttl: Millis(ttl),
         },
-        ServiceAction::Release { name, stray } => LockVerb::Release {
+        ServiceAction::Release { name, invalid } => LockVerb::Release {
             name: lock(name),
-            token: token(name, stray),
+            token: token(name, invalid),
         },
         ServiceAction::Write {
             key,
@@ -174,9 +174,9 @@ pub fn service_body(action: &ServiceAction, services: &Services) -> Body {
                     _ => Expected::Revision(u64::from(expected)),
                 },
                 author: "somebody".to_owned(),
-                guard: guard.map(|(name, stray)| LockGuard {
+                guard: guard.map(|(name, invalid)| LockGuard {
                     name: lock(name),
-                    token: token(name, stray),
+                    token: token(name, invalid),
                 }),
                 key,
             });

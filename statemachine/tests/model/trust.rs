@@ -15,7 +15,7 @@ pub struct PlainToken {
     new: NewToken,
     revoked: bool,
     /// The admitted nodes with their keys, in order of admission.
-    came: Vec<(NodeId, BlobHash)>,
+    admitted: Vec<(NodeId, BlobHash)>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl PlainTrust {
                     self.tokens.push(PlainToken {
                         new: new.clone(),
                         revoked: false,
-                        came: Vec::new(),
+                        admitted: Vec::new(),
                     });
                     Ok(Answer::Done)
                 }
@@ -85,7 +85,8 @@ impl PlainTrust {
         let known = self.keys.get(&spend.node).copied();
         let token = self.token(spend.token)?;
         let here = (spend.node, spend.key);
-        let full = token.came.len() == token.new.uses as usize && !token.came.contains(&here);
+        let full =
+            token.admitted.len() == token.new.uses as usize && !token.admitted.contains(&here);
         let other = known.map_or(roster.contains(&spend.node), |key| key != spend.key);
         let faults = [
             (token.new.secret != spend.secret, "wrong-secret"),
@@ -98,8 +99,8 @@ impl PlainTrust {
         if let Some((_, word)) = faults.into_iter().find(|(fault, _)| *fault) {
             return Err(word);
         }
-        if !token.came.contains(&here) {
-            token.came.push(here);
+        if !token.admitted.contains(&here) {
+            token.admitted.push(here);
         }
         self.keys.insert(spend.node, spend.key);
         Ok(Answer::Done)
@@ -115,9 +116,9 @@ impl PlainTrust {
         for view in views {
             let mut tokens = self.tokens.iter();
             let plain = tokens.find(|token| token.new.id == view.id).unwrap();
-            let came: BTreeSet<_> = plain.came.iter().map(|(node, _)| *node).collect();
+            let admitted: BTreeSet<_> = plain.admitted.iter().map(|(node, _)| *node).collect();
             assert!(view.nodes.len() <= view.uses as usize);
-            assert_eq!(view.nodes, Vec::from_iter(came));
+            assert_eq!(view.nodes, Vec::from_iter(admitted));
             assert_eq!(view.revoked, plain.revoked);
         }
         let certified = state.certificates().map(|known| (known.node, known.key));

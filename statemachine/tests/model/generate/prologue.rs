@@ -6,7 +6,7 @@ use riftmesh_statemachine::job::{JobKind, JobSpec};
 use super::{Action, Step, Verb, configuration};
 
 /// Fills both workers with preemptible jobs of the lowest priority.
-fn crowd() -> Vec<Action> {
+fn fill_workers() -> Vec<Action> {
     let mut spec = JobSpec::plain(JobKind::Train, configuration(), "{}");
     (spec.priority, spec.needs.slots) = (0, 3);
     let submit = Action::Submit {
@@ -27,7 +27,7 @@ fn crowd() -> Vec<Action> {
 }
 
 /// Returns the first worker gives five jobs back, one after the other, because it cannot start them.
-fn breakdown() -> Vec<Action> {
+fn return_five_jobs() -> Vec<Action> {
     let submit = Action::Submit {
         spec: Box::new(JobSpec::plain(JobKind::Train, configuration(), "{}")),
         terms: Box::default(),
@@ -44,7 +44,7 @@ fn breakdown() -> Vec<Action> {
     };
     let give_back = Action::Held {
         job: 0,
-        stray: false,
+        invalid: false,
         verb: Verb::Release(Loss::CannotStart),
     };
     let first = [submit, claim(4)].into_iter();
@@ -71,8 +71,8 @@ pub fn prologue(upgrades: usize, crowded: bool, broken: bool) -> Vec<Step> {
     };
     actions
         .chain(vec![upgrade; upgrades])
-        .chain(crowded.then(crowd).into_iter().flatten())
-        .chain(broken.then(breakdown).into_iter().flatten())
+        .chain(crowded.then(fill_workers).into_iter().flatten())
+        .chain(broken.then(return_five_jobs).into_iter().flatten())
         .map(|action| Step {
             client: None,
             signed: false,

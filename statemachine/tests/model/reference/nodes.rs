@@ -7,7 +7,7 @@ use riftmesh_base::NodeId;
 use super::{Answer, Answered, Reference};
 
 impl Reference {
-    pub(super) fn welcome(&self, node: NodeId) -> Result<(), &'static str> {
+    pub(super) fn check_not_revoked(&self, node: NodeId) -> Result<(), &'static str> {
         if self.trust.revoked.contains(&node) {
             return Err("node-revoked");
         }

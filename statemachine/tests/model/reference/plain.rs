@@ -66,7 +66,7 @@ pub struct PlainJob {
 
 /// A pending preemption request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Asked {
+pub struct PreemptionRequest {
     pub job: JobId,
     pub urgent: JobId,
     pub until: u64,
@@ -99,7 +99,7 @@ pub struct PlainNode {
     /// The number of attempts per outcome.
     pub tally: BTreeMap<&'static str, u64>,
     /// The jobs with a fault since the node last completed a job.
-    pub wrong: Vec<JobId>,
+    pub faults: Vec<JobId>,
     /// The end of the cooldown, after which the node gets one job at a time.
-    pub rests: Option<u64>,
+    pub cooldown_until: Option<u64>,
 }

@@ -10,7 +10,7 @@ use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::JobPhase;
 
 use crate::claims::is_cuda;
-use crate::reference::{Answer, Answered, Asked, PlainJob, PlainSession, Reference};
+use crate::reference::{Answer, Answered, PlainJob, PlainSession, PreemptionRequest, Reference};
 
 impl Reference {
     pub fn checkpoint(&mut self, job: JobId, token: Token, checkpoint: &JobCheckpoint) -> Answered {
@@ -19,64 +19,72 @@ impl Reference {
             return Err("invalid");
         }
         self.job_mut(job).checkpoint = Some(checkpoint.blob);
-        Ok(self.tell_holder(job))
+        Ok(self.progress_reply(job))
     }
 
     /// Returns the reply to a progress report.
-    pub fn tell_holder(&self, id: JobId) -> Answer {
-        match self.asked.filter(|asked| asked.job == id) {
+    pub fn progress_reply(&self, id: JobId) -> Answer {
+        match self.preemption.filter(|preemption| preemption.job == id) {
             _ if self.job(id).unwrap().phase == JobPhase::Cancelling => Answer::Cancelled,
-            Some(asked) if self.needs_place(&asked) => Answer::Yield(id, asked.until),
+            Some(preemption) if self.needs_slots(&preemption) => {
+                Answer::Yield(id, preemption.until)
+            }
             _ => Answer::Done,
         }
     }
 
     /// Returns true if the urgent job of a preemption request still waits.
-    pub fn needs_place(&self, asked: &Asked) -> bool {
-        let job = self.job(asked.urgent);
+    pub fn needs_slots(&self, preemption: &PreemptionRequest) -> bool {
+        let job = self.job(preemption.urgent);
         job.is_some_and(|job| job.phase == JobPhase::Ready)
     }
 
-    pub fn is_asked(&self, id: JobId) -> bool {
-        self.asked.is_some_and(|asked| asked.job == id)
+    pub fn is_being_preempted(&self, id: JobId) -> bool {
+        self.preemption
+            .is_some_and(|preemption| preemption.job == id)
     }
 
-    pub fn give_way(&mut self, id: JobId) {
-        self.note(id, "gave way");
+    pub fn preempt(&mut self, id: JobId) {
+        self.note(id, "preempted");
         let job = self.job_mut(id);
         job.holder = None;
         job.phase = JobPhase::Ready;
-        let asked = self.asked.take().unwrap();
-        self.kept = Some((asked.urgent, self.now + 60_000));
+        let preemption = self.preemption.take().unwrap();
+        self.reservation = Some((preemption.urgent, self.now + 60_000));
     }
 
     /// Returns the job with the reservation, if it is ready and within its tenant's share.
     pub fn awaited(&self) -> Option<&PlainJob> {
-        let job = self.job(self.kept?.0)?;
+        let job = self.job(self.reservation?.0)?;
         (job.phase == JobPhase::Ready && self.is_entitled(job)).then_some(job)
     }
 
     fn fits_somewhere(&self, job: &PlainJob) -> bool {
         let mut sessions = self.sessions.iter();
-        sessions.any(|session| self.trusted_with(session) > 0 && self.has_room(session, job, None))
+        sessions.any(|session| self.claim_limit(session) > 0 && self.has_room(session, job, None))
     }
 
     /// Withdraws the preemption request if its job is no longer leased.
-    pub fn forget_asked(&mut self) {
-        let held = |asked: &Asked| {
-            let job = self.job(asked.job);
+    pub fn drop_stale_preemption(&mut self) {
+        let held = |preemption: &PreemptionRequest| {
+            let job = self.job(preemption.job);
             job.is_some_and(|job| job.phase == JobPhase::Leased)
         };
-        self.asked = self.asked.filter(held);
+        self.preemption = self.preemption.filter(held);
     }
 
     /// Ends an entry, which may request a preemption.
     pub fn finish_entry(&mut self) {
-        if let Some(asked) = self.asked {
-            if !self.needs_place(&asked) {
-                let other = self.would_displace().find(|(_, job)| *job == asked.job);
-                let urgent = other.map_or(asked.urgent, |(urgent, _)| urgent);
-                self.asked = Some(Asked { urgent, ..asked });
+        if let Some(preemption) = self.preemption {
+            if !self.needs_slots(&preemption) {
+                let other = self
+                    .would_displace()
+                    .find(|(_, job)| *job == preemption.job);
+                let urgent = other.map_or(preemption.urgent, |(urgent, _)| urgent);
+                self.preemption = Some(PreemptionRequest {
+                    urgent,
+                    ..preemption
+                });
             }
             return;
         }
@@ -84,9 +92,9 @@ impl Reference {
         if awaited.is_some_and(|job| self.fits_somewhere(job)) {
             return;
         }
-        self.kept = None;
+        self.reservation = None;
         let found = self.would_displace().next();
-        self.asked = found.map(|(urgent, job)| Asked {
+        self.preemption = found.map(|(urgent, job)| PreemptionRequest {
             job,
             urgent,
             until: self.now + 60_000,
@@ -109,17 +117,17 @@ impl Reference {
         if self.fits_somewhere(urgent) {
             return None;
         }
-        let turn = self.pass(&urgent.terms.tenant);
+        let urgent_pass = self.pass(&urgent.terms.tenant);
         let held = self.jobs.iter();
         let mut held: Vec<&PlainJob> = held
             .filter(|job| job.phase == JobPhase::Leased && job.yields)
             .filter(|job| self.urgency(job) < self.urgency(urgent))
-            .filter(|job| self.pass(&job.terms.tenant) >= turn)
+            .filter(|job| self.pass(&job.terms.tenant) >= urgent_pass)
             .collect();
         held.sort_by_key(|job| (self.urgency(job), std::cmp::Reverse(job.id)));
         let gives_room = |job: &&&PlainJob| {
             let session = self.session(job.holder.unwrap()).unwrap();
-            self.trusted_with(session) > 0 && self.has_room(session, urgent, Some(job.id))
+            self.claim_limit(session) > 0 && self.has_room(session, urgent, Some(job.id))
         };
         held.iter().find(gives_room).map(|job| job.id)
     }

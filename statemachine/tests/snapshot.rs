@@ -17,7 +17,7 @@ use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, RestoreError, State};
 
 /// A script that exercises all parts of the state.
-const STORY: &str = "found
+const SCRIPT: &str = "found
 admit n1 voter ; admit n2 worker
 @5.1 open n1 gen=3 slots=4 ; open n2 slots=2 cuda
 submit self-play hex8_2p x=6 key=
@@ -60,17 +60,17 @@ fail j12 36.0 retry out of memory
 @8.1 cancel j999 ; by n1 cancel j13 ; reject square8_2p b2 damaged games
 register hex8_2p b3:b1 ; @9.1 promote hex8_2p b3 over=b1";
 
-fn lived() -> State {
-    told_until("")
+fn populated_state() -> State {
+    state_before("")
 }
 
 #[test]
-fn an_image_is_the_state() {
-    let state = lived();
-    let image = state.snapshot();
-    let restored = State::restore(&image).unwrap();
+fn snapshots_round_trip() {
+    let state = populated_state();
+    let snapshot = state.snapshot();
+    let restored = State::restore(&snapshot).unwrap();
     assert_eq!(restored, state);
-    assert_eq!(restored.snapshot(), image);
+    assert_eq!(restored.snapshot(), snapshot);
     assert_eq!(restored.hash(), state.hash());
     assert_ne!(State::new().hash(), state.hash());
 }
@@ -78,29 +78,29 @@ fn an_image_is_the_state() {
 proptest! {
     #[test]
     fn a_flipped_bit_is_noticed(bit: prop::sample::Index) {
-        let mut image = lived().snapshot();
-        let bit = bit.index(image.len() * 8);
-        image[bit / 8] ^= 1 << (bit % 8);
-        prop_assert!(State::restore(&image).is_err());
+        let mut snapshot = populated_state().snapshot();
+        let bit = bit.index(snapshot.len() * 8);
+        snapshot[bit / 8] ^= 1 << (bit % 8);
+        prop_assert!(State::restore(&snapshot).is_err());
     }
 
     /// A truncated or extended snapshot is refused without a panic.
     #[test]
     fn other_lengths_are_refused(cut: prop::sample::Index, more in 1usize..9) {
-        let mut image = lived().snapshot();
-        let cut = cut.index(image.len());
-        prop_assert!(State::restore(&image[..cut]).is_err());
-        image.extend(vec![0; more]);
-        prop_assert!(matches!(State::restore(&image), Err(RestoreError::Sections(_))));
+        let mut snapshot = populated_state().snapshot();
+        let cut = cut.index(snapshot.len());
+        prop_assert!(State::restore(&snapshot[..cut]).is_err());
+        snapshot.extend(vec![0; more]);
+        prop_assert!(matches!(State::restore(&snapshot), Err(RestoreError::Sections(_))));
     }
 
     #[test]
-    fn noise_is_refused(noise: Vec<u8>) {
+    fn random_bytes_are_refused(noise: Vec<u8>) {
         prop_assert!(State::restore(&noise).is_err());
     }
 }
 
-/// Each snapshot version with the line of `STORY` before which its fixture was taken. Empty means the whole script.
+/// Each snapshot version with the line of `SCRIPT` before which its fixture was taken. Empty means the whole script.
 const VERSIONS: [(u8, &str); 2] = [(5, "upgrade 4"), (6, "")];
 
 /// Returns the path of the hex-encoded snapshot that a build of this version wrote.
@@ -109,10 +109,10 @@ fn fixture(version: u8) -> PathBuf {
     folder.join(format!("image-v{version}.hex"))
 }
 
-/// Returns the state that `STORY` gives before the line that begins with `end`.
-fn told_until(end: &str) -> State {
+/// Returns the state that `SCRIPT` gives before the line that begins with `end`.
+fn state_before(end: &str) -> State {
     let mut script = Script::new();
-    let lines = STORY.lines();
+    let lines = SCRIPT.lines();
     for line in lines.take_while(|line| end.is_empty() || !line.starts_with(end)) {
         script.line(line).unwrap();
     }
@@ -122,10 +122,10 @@ fn told_until(end: &str) -> State {
 /// Each fixture restores to the state that the same commands give now. `RIFTMESH_BLESS=1` rewrites only the fixture of
 /// the current version.
 #[test]
-fn images_of_every_version_are_read() {
+fn snapshots_of_every_version_are_read() {
     let bless = std::env::var_os("RIFTMESH_BLESS").is_some_and(|value| value == "1");
     for (version, end) in VERSIONS {
-        let state = told_until(end);
+        let state = state_before(end);
         if end.is_empty() && bless {
             let digits = state.snapshot().into_iter();
             let digits: String = digits.map(|byte| format!("{byte:02x}")).collect();
@@ -134,10 +134,10 @@ fn images_of_every_version_are_read() {
         let digits = fs::read_to_string(fixture(version)).unwrap();
         let pairs = digits.trim().as_bytes().chunks(2);
         let bytes = pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16));
-        let image: Vec<u8> = bytes.map(Result::unwrap).collect();
-        assert_eq!(image[4], version, "the fixture is of another version");
+        let snapshot: Vec<u8> = bytes.map(Result::unwrap).collect();
+        assert_eq!(snapshot[4], version, "the fixture is of another version");
         assert_eq!(
-            State::restore(&image).as_ref(),
+            State::restore(&snapshot).as_ref(),
             Ok(&state),
             "version {version}"
         );
@@ -148,19 +148,22 @@ fn images_of_every_version_are_read() {
 #[test]
 fn the_first_release_is_read_and_upgraded() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/image-4042944.gz");
-    let mut image = Vec::new();
+    let mut snapshot = Vec::new();
     let file = fs::File::open(file).unwrap();
     flate2::read::GzDecoder::new(file)
-        .read_to_end(&mut image)
+        .read_to_end(&mut snapshot)
         .unwrap();
-    let mut state = State::restore(&image).unwrap();
+    let mut state = State::restore(&snapshot).unwrap();
     assert_eq!(state.level(), 7);
     let (jobs, settings) = (state.ended().count(), state.settings().count());
     assert!(
         jobs > 20 && settings > 0,
         "{jobs} jobs, {settings} settings"
     );
-    assert!(state.snapshot() == image, "an old voter could not read it");
+    assert!(
+        state.snapshot() == snapshot,
+        "an old voter could not read it"
+    );
 
     let apply = |state: &mut State, body| {
         let command = Command { origin: None, body };
@@ -185,10 +188,10 @@ fn the_first_release_is_read_and_upgraded() {
 }
 
 #[test]
-fn foreign_versions_are_refused() {
-    let image = lived().snapshot();
-    for version in [0, 4, image[4] + 1, 255] {
-        let mut foreign = image.clone();
+fn unknown_versions_are_refused() {
+    let snapshot = populated_state().snapshot();
+    for version in [0, 4, snapshot[4] + 1, 255] {
+        let mut foreign = snapshot.clone();
         foreign[4] = version;
         let refused = State::restore(&foreign);
         assert!(matches!(refused, Err(RestoreError::Header(_))), "{version}");
@@ -197,8 +200,8 @@ fn foreign_versions_are_refused() {
 
 /// Views round-trip through postcard, in which nodes exchange them.
 #[test]
-fn views_encode_both_ways() {
-    let state = lived();
+fn views_round_trip() {
+    let state = populated_state();
     let name: ConfigurationName = "hex8_2p".parse().unwrap();
     let view = state.configuration(&name).unwrap();
     assert_eq!(
@@ -231,7 +234,7 @@ fn views_encode_both_ways() {
 #[test]
 fn jobs_are_filtered_and_paged() {
     // The rest of the script would add unrelated jobs.
-    let state = told_until("lock exporter");
+    let state = state_before("lock exporter");
     let list = |filter: JobFilter| {
         state
             .jobs(&filter)
