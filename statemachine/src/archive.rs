@@ -15,8 +15,8 @@ use crate::bounds::{
 };
 use crate::effect::Effect;
 use crate::job::StoredJob;
+use crate::job::queue::weight;
 use crate::ledger::add_holder;
-use crate::queue::weight;
 use crate::roster::Role;
 use crate::snapshot::open_any;
 use crate::state::{ApplyContext, State};

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::command::Origin;
 use crate::hold::JobCheckpoint;
 use crate::job::Grant;
+use crate::job::queue::Queue;
 use crate::level::BASE_LEVEL;
 use crate::outcome::Outcome;
-use crate::queue::Queue;
 use crate::reply::Reply;
 use crate::submission::JobOption;
 

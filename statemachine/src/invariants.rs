@@ -7,9 +7,9 @@ use riftmesh_base::{
 };
 
 use crate::bounds::CANCEL_GRACE;
+use crate::job::queue::key_of;
 use crate::job::{DeviceNeed, JobState, StoredJob};
 use crate::models::ModelState;
-use crate::queue::key_of;
 use crate::state::{Configuration, State};
 use crate::terms::AfterPolicy;
 

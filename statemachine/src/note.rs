@@ -10,12 +10,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::attempt::AttemptEnd;
 use crate::command::Loss;
+use crate::job::lifecycle::truncate_note;
 use crate::job::{JobPhase, Player};
-use crate::jobs::truncate_note;
+use crate::level7;
 use crate::models::RejectReason;
+use crate::models::{rating, sprt};
 use crate::order::Ordered;
 use crate::state::State;
-use crate::{level7, rating, sprt};
 
 /// The first byte of an encoded value. It never occurs in UTF-8, so text needs no tag and is encoded like a `String`.
 const VALUE_TAG: u8 = 0xff;

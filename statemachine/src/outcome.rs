@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::level::BASE_LEVEL;
+use crate::level7;
+use crate::models::sprt;
 use crate::note::ModelReason;
 use crate::reply::Reply;
-use crate::{level7, sprt};
 
 /// The result of a command. It contains no sentence, because the state keeps it for clients that retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,17 +8,17 @@ use riftmesh_base::{
 use serde::{Deserialize, Serialize};
 
 use crate::archive::ArchiveLink;
-pub use crate::groups::DeadJobs;
 use crate::hold::{JobCheckpoint, PreemptionRequest};
+pub use crate::job::groups::DeadJobs;
 use crate::job::{JobKind, JobPhase, Player, StoredJob};
 pub use crate::ledger::{LedgerTotals, SegmentEntry};
 use crate::lock::LockRecord;
+pub use crate::models::overview::{ConfigurationCopy, RatingInput, RatingVersion, Ratings};
+pub use crate::models::rating::Rating;
 use crate::models::{Evidence, ModelEntry, ModelState, RejectReason, StoredModel};
-use crate::nodes::Session;
-pub use crate::rating::Rating;
+use crate::roster::table::Session;
 use crate::roster::{NodeEntry, SessionRecord};
 use crate::setting::{SettingChange, SettingRecord};
-pub use crate::standings::{ConfigurationCopy, RatingInput, RatingVersion, Ratings};
 use crate::state::{Configuration, State};
 use crate::terms::TenantShare;
 

@@ -10,7 +10,7 @@ use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::attempts::Attempts;
+use crate::attempt::table::Attempts;
 use crate::dates::Dates;
 use crate::invariants::Violation;
 use crate::level::LEVEL;

@@ -6,26 +6,26 @@ use riftmesh_base::{ClusterId, ConfigurationName, JobId, LogIndex, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::Archive;
-use crate::attempts::Attempts;
-use crate::authorities::Authorities;
+use crate::attempt::table::Attempts;
 use crate::bounds::Bounds;
 use crate::clients::Clients;
 use crate::dates::Dates;
-use crate::drains::Drains;
 use crate::effect::Effect;
-use crate::holds::Preemptions;
+use crate::hold::table::Preemptions;
+use crate::job::queue::Queue;
 use crate::ledger::Ledger;
 use crate::level::Level;
-use crate::locks::Locks;
-use crate::nodes::Nodes;
-use crate::pairs::{MatchIds, Pairs};
+use crate::lock::table::Locks;
+use crate::models::pairs::{MatchIds, Pairs};
+use crate::models::registry::Registry;
 use crate::purpose::JobPurpose;
-use crate::queue::Queue;
-use crate::registry::Registry;
-use crate::settings::Settings;
+use crate::roster::drains::Drains;
+use crate::roster::table::Nodes;
+use crate::rotation::table::Authorities;
+use crate::setting::table::Settings;
 use crate::submission::JobOptions;
 use crate::tenants::Tenants;
-use crate::tokens::Trust;
+use crate::trust::table::Trust;
 
 /// Everything the voters agree on.
 ///

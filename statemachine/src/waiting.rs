@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
+use crate::job::queue::{Class, class};
 use crate::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
-use crate::queue::{Class, class};
 use crate::state::State;
 
 /// A worker that would claim if there were work for it.

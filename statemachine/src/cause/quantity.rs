@@ -12,7 +12,7 @@ use crate::bounds::{
     LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX, SLOTS_MAX, TIME_LIMIT_MAX,
     TIME_LIMIT_MIN, TOKEN_LIFETIME_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
 };
-use crate::pairs::MATCH_GAMES_MAX;
+use crate::models::pairs::MATCH_GAMES_MAX;
 
 /// A count, a length in bytes, or a duration in milliseconds that a command contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

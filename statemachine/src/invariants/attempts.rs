@@ -1,7 +1,7 @@
 //! The invariants of attempts, options, purposes and dates.
 
 use super::Violation;
-use crate::attempts::Attempts;
+use crate::attempt::table::Attempts;
 use crate::bounds::ATTEMPTS_KEPT;
 use crate::dates::Dates;
 use crate::job::JobPhase;

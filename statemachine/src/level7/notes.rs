@@ -2,9 +2,9 @@
 
 use crate::command::Loss;
 use crate::models::{Evidence, RejectReason};
+use crate::models::{rating, sprt};
 use crate::note::{JobEvent, ModelReason, Regression};
 use crate::order::Ordered;
-use crate::{rating, sprt};
 
 const PASSED_OVER: &str = "passed over: later networks stand for it";
 const WEIGHTS_LOST: &str = "nobody has its weights any more";

@@ -1,5 +1,8 @@
 //! Nodes the cluster has admitted.
 
+pub(crate) mod drains;
+pub(crate) mod table;
+
 pub use riftmesh_base::Role;
 use riftmesh_base::{Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,7 @@
 //! Checkpoints and preemption, which let a job stop and continue elsewhere.
 
+pub(crate) mod table;
+
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, JobId, Millis, NodeId, Token};

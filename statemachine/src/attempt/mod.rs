@@ -1,5 +1,7 @@
 //! The history of attempts at jobs, and the failure records of nodes.
 
+pub(crate) mod table;
+
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{JobId, Millis, NodeId};

@@ -10,7 +10,7 @@ use crate::bounds::{CERTIFICATES_MAX, REVOCATIONS_MAX, TOKENS_MAX};
 use crate::cause::{Capacity, Cause, Quantity};
 use crate::command::Loss;
 use crate::effect::Effect;
-use crate::jobs::check_full;
+use crate::job::lifecycle::check_full;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 use crate::trust::{

@@ -6,6 +6,8 @@
 //! Certificates expire in real time, while cluster time stops without a leader. So all times here are wall-clock
 //! milliseconds since the Unix epoch, stamped by the voter that proposes the command.
 
+pub(crate) mod table;
+
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};

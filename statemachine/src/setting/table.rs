@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{SETTING_BYTES_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX};
 use crate::cause::{Capacity, Cause, NameKind};
 use crate::effect::Effect;
-use crate::jobs::{check_full, check_name};
+use crate::job::lifecycle::{check_full, check_name};
 use crate::reply::Reply;
 use crate::setting::{Expected, SettingChange, SettingRecord, SettingWrite};
 use crate::state::{ApplyContext, State};

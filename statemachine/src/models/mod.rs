@@ -1,5 +1,12 @@
 //! The model registry: candidates, evidence, the promotion rule and the champion pointer.
 
+mod elo_table;
+pub(crate) mod overview;
+pub(crate) mod pairs;
+pub(crate) mod rating;
+pub(crate) mod registry;
+pub(crate) mod sprt;
+
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 

@@ -9,13 +9,13 @@ use crate::attempt::AttemptEnd;
 use crate::cause::{Cause, Quantity};
 use crate::command::Loss;
 use crate::effect::Effect;
+use crate::job::queue::{Class, Head};
 use crate::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
-use crate::nodes::Session;
+use crate::models::pairs::check_match;
 use crate::note::{JobEvent, Note};
 use crate::order::Ordered;
-use crate::pairs::check_match;
-use crate::queue::{Class, Head};
 use crate::reply::Reply;
+use crate::roster::table::Session;
 use crate::state::{ApplyContext, State};
 
 impl State {

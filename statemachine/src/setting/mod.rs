@@ -1,5 +1,7 @@
 //! Settings: small values by key, with revisions and a history.
 
+pub(crate) mod table;
+
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::Millis;

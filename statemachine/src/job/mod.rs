@@ -1,5 +1,11 @@
 //! Jobs: the specification that a client submits and the record that the cluster keeps.
 
+mod finish;
+pub(crate) mod groups;
+pub(crate) mod leases;
+pub(crate) mod lifecycle;
+pub(crate) mod queue;
+
 use std::fmt;
 use std::str::FromStr;
 

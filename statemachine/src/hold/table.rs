@@ -14,12 +14,12 @@ use crate::bounds::{PREEMPTION_CLASSES_MAX, YIELD_GRACE};
 use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
 use crate::hold::{JobCheckpoint, PreemptionRequest};
+use crate::job::leases::Held;
+use crate::job::queue::{BlockedByShare, Class, Rank, class, rank};
 use crate::job::{JobKind, JobState, StoredJob};
-use crate::leases::Held;
-use crate::nodes::Session;
 use crate::note::JobEvent;
-use crate::queue::{BlockedByShare, Class, Rank, class, rank};
 use crate::reply::Reply;
+use crate::roster::table::Session;
 use crate::state::{ApplyContext, State};
 
 /// The checkpoints, the preemptible jobs and the preemption in progress.

@@ -7,10 +7,10 @@ use riftmesh_base::{JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
-use crate::groups::JobGroups;
+use crate::job::groups::JobGroups;
 use crate::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, StoredJob};
-use crate::nodes::Session;
 use crate::note::Note;
+use crate::roster::table::Session;
 use crate::tenants::Tenants;
 use crate::terms::{KeyScope, Terms};
 

@@ -17,10 +17,10 @@ use crate::bounds::{
 };
 use crate::command::Loss;
 use crate::effect::Effect;
+use crate::job::queue::{Class, class};
 use crate::job::{JobKind, JobState};
-use crate::nodes::Session;
 use crate::note::JobEvent;
-use crate::queue::{Class, class};
+use crate::roster::table::Session;
 use crate::state::{ApplyContext, State};
 
 /// The recent attempts of each job, and the record of each node.

@@ -12,11 +12,11 @@ use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
 use crate::job::{MatchRecord, ModelRecord, Player};
 use crate::ledger::add_holder;
+use crate::models::sprt;
 use crate::models::{Evidence, ModelState, StoredModel};
 use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
 use crate::reply::Reply;
-use crate::sprt::{self};
 use crate::state::{ApplyContext, State};
 
 /// Champions remembered for rollback.

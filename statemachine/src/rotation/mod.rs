@@ -5,6 +5,8 @@
 //! from the new authority. Then the old authority is retired. Each phase waits for all nodes unless an operator forces
 //! it to end.
 
+pub(crate) mod table;
+
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, Millis, NodeId};

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_base::{BlobHash, EngineMix};
 use serde::{Deserialize, Serialize};
 
-use crate::elo_table::{EXPECTATION, STEP_ELO};
 use crate::job::Player;
+use crate::models::elo_table::{EXPECTATION, STEP_ELO};
 
 /// A score of one, in the units of the table.
 const ONE: i64 = 1_000_000;

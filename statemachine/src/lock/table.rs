@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::LOCKS_MAX;
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
-use crate::jobs::{check_full, check_name};
+use crate::job::lifecycle::{check_full, check_name};
 use crate::lock::{LockGuard, LockRecord, LockVerb};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};

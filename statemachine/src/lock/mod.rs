@@ -4,6 +4,8 @@
 //! the protected resource must refuse tokens below the highest that it has seen. Settings check tokens through
 //! [`LockGuard`]; external resources must check them themselves.
 
+pub(crate) mod table;
+
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{Millis, Token};

@@ -9,9 +9,9 @@ use riftmesh_base::{BlobHash, ConfigurationName};
 
 use crate::job::Player;
 use crate::ledger::LedgerTotals;
+use crate::models::rating::{Rating, fit};
 use crate::models::{Evidence, StoredModel};
 use crate::query::{ConfigurationView, ModelView, PlayerRating};
-use crate::rating::{Rating, fit};
 use crate::state::State;
 
 /// The rating of each player in a configuration.
