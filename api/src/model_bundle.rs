@@ -4,7 +4,7 @@
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 
 /// The maximum size of a bundle: four times the size of the largest network.
-pub const PARCEL_BYTES_MAX: usize = 128 << 20;
+pub const BUNDLE_BYTES_MAX: usize = 128 << 20;
 
 /// Packs a manifest and weights into a bundle.
 pub fn pack(manifest: &[u8], weights: &[u8]) -> Vec<u8> {

@@ -395,6 +395,7 @@ impl Order {
 #[cfg(test)]
 mod tests {
     use riftmesh_statemachine::job::{JobKind, JobSpec};
+    use riftmesh_statemachine::terms::Terms;
 
     use super::*;
 

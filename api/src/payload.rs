@@ -23,7 +23,7 @@ pub enum Payload {
     Selfplay {
         /// The player to use while there is no champion.
         #[serde(default)]
-        beginner: Beginner,
+        beginner: InitialPlayer,
         /// The run's seed; the job's is derived from it and the job's id.
         seed: Seed,
         /// Games to play.
@@ -47,7 +47,7 @@ pub enum Payload {
         progress_percent: u32,
     },
     /// Training on a window of self-play games.
-    Train(TrainOrder),
+    Train(TrainParameters),
     /// Paired games between two players.
     Evaluate {
         /// The run's seed.
@@ -76,7 +76,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
-pub enum Beginner {
+pub enum InitialPlayer {
     /// The untrained network.
     #[default]
     Untrained,
@@ -87,7 +87,7 @@ pub enum Beginner {
 /// The parameters of a training job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct TrainOrder {
+pub struct TrainParameters {
     /// The run's seed.
     pub seed: Seed,
     /// Shape of the network.
@@ -198,7 +198,7 @@ impl Payload {
     /// The seed of this job: the same for every attempt, different from every other job's.
     pub fn job_seed(&self, job: JobId) -> Seed {
         let (Self::Selfplay { seed, .. }
-        | Self::Train(TrainOrder { seed, .. })
+        | Self::Train(TrainParameters { seed, .. })
         | Self::Evaluate { seed, .. }) = self;
         seed.derive("job", job.0)
     }
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn the_json_form_is_pinned() {
         let payload = Payload::Selfplay {
-            beginner: Beginner::Heuristic,
+            beginner: InitialPlayer::Heuristic,
             seed: Seed(7),
             games: 16,
             simulations: 16,
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn jobs_of_one_run_have_different_seeds() {
         let payload = Payload::Selfplay {
-            beginner: Beginner::Heuristic,
+            beginner: InitialPlayer::Heuristic,
             seed: Seed(7),
             games: 16,
             simulations: 16,

@@ -125,10 +125,10 @@ decimal_id!(
 );
 decimal_id!(
     /// The fencing token of a grant: `log index << 16 | ordinal`. Strictly increases in log order.
-    Token, "token", "t"
+    FencingToken, "token", "t"
 );
 
-impl Token {
+impl FencingToken {
     /// Returns the token of the `ordinal`-th grant made by the entry at `index`.
     pub fn new(index: LogIndex, ordinal: u16) -> Self {
         Self(index.0 << 16 | u64::from(ordinal))

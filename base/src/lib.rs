@@ -21,8 +21,8 @@ pub use address::{HostAddress, NODE_PORT};
 pub use codec::{DecodeError, decode, encode};
 pub use engine::{Engine, EngineMix};
 pub use ids::{
-    BlobHash, ClusterId, ConfigurationName, JobId, JoinTokenId, LogIndex, NodeId, ParseIdError,
-    SessionId, Term, Token,
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, NodeId,
+    ParseIdError, SessionId, Term,
 };
 pub use role::Role;
 pub use seed::Seed;

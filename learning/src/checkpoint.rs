@@ -236,8 +236,8 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError::Io`]. A partially written file never has the final name.
     pub fn write(&self, manifest: &Path, weights: &Path) -> Result<(), CheckpointError> {
-        write_whole(weights, &self.weights_bytes())?;
-        write_whole(manifest, &self.manifest_bytes())
+        write_atomically(weights, &self.weights_bytes())?;
+        write_atomically(manifest, &self.manifest_bytes())
     }
 }
 
@@ -479,7 +479,7 @@ fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>
 ///
 /// # Errors
 /// [`CheckpointError::Io`].
-pub fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
     let io = |reason| CheckpointError::Io {
         act: "write",
         path: path.to_owned(),

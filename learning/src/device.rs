@@ -192,7 +192,7 @@ impl Backend {
     ///
     /// # Errors
     /// [`DeviceError::Broken`].
-    pub fn try_out(self) -> Result<Self, DeviceError> {
+    pub fn self_test(self) -> Result<Self, DeviceError> {
         match self {
             Self::Cpu => Ok(self),
             Self::Cuda(device) => check_self_test(self, || {

@@ -104,7 +104,7 @@ impl NetEvaluator {
         configuration: Configuration,
         backend: Backend,
     ) -> Result<Self, CheckpointError> {
-        check_fits(checkpoint, configuration)?;
+        check_compatible(checkpoint, configuration)?;
         Ok(Self::new(&checkpoint.weights, configuration, backend))
     }
 
@@ -201,7 +201,7 @@ impl CountingEvaluator for NetEvaluator {
 ///
 /// # Errors
 /// [`CheckpointError::Mismatch`].
-pub fn check_fits(
+pub fn check_compatible(
     checkpoint: &Checkpoint,
     configuration: Configuration,
 ) -> Result<(), CheckpointError> {

@@ -27,7 +27,7 @@ pub struct DeviceLoad {
 
 /// Throughput and utilisation statistics of an evaluator.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-pub struct EvaluatorFigures {
+pub struct EvaluatorStats {
     /// The number of positions evaluated.
     pub evaluations: u64,
     /// The number of positions evaluated per second.
@@ -44,10 +44,10 @@ pub struct EvaluatorFigures {
 
 impl DeviceLoad {
     /// Computes rates and averages over a period of `time`. They are zero if there was no load.
-    pub fn figures(&self, time: Duration) -> EvaluatorFigures {
+    pub fn figures(&self, time: Duration) -> EvaluatorStats {
         let per = |amount: f64, whole: f64| if whole > 0.0 { amount / whole } else { 0.0 };
         let (positions, seconds) = (self.positions as f64, time.as_secs_f64());
-        EvaluatorFigures {
+        EvaluatorStats {
             evaluations: self.positions,
             evaluations_per_second: per(positions, seconds),
             batch: per(positions, self.batches as f64),
@@ -58,7 +58,7 @@ impl DeviceLoad {
     }
 }
 
-impl EvaluatorFigures {
+impl EvaluatorStats {
     /// Combines the statistics of evaluators that ran concurrently on separate devices. Returns `None` if `all` is
     /// empty.
     pub fn together(all: &[Self]) -> Option<Self> {
@@ -75,7 +75,7 @@ impl EvaluatorFigures {
     }
 }
 
-impl fmt::Display for EvaluatorFigures {
+impl fmt::Display for EvaluatorStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -163,7 +163,7 @@ mod tests {
             busy: Duration::from_secs(1),
             waited: Duration::from_secs(4),
         };
-        let figures = EvaluatorFigures {
+        let figures = EvaluatorStats {
             evaluations: 100,
             evaluations_per_second: 50.0,
             batch: 25.0,
@@ -172,12 +172,12 @@ mod tests {
             busy: 0.5,
         };
         assert_eq!(load.figures(Duration::from_secs(2)), figures);
-        let two = EvaluatorFigures::together(&[figures; 2]).unwrap();
+        let two = EvaluatorStats::together(&[figures; 2]).unwrap();
         assert_eq!((two.evaluations_per_second, two.busy), (100.0, 0.5));
-        assert_eq!(EvaluatorFigures::together(&[]), None);
+        assert_eq!(EvaluatorStats::together(&[]), None);
         let said = "50 evaluations/s in batches of 25.0 (50 % filled), waits of 500.00 ms, device busy 50 %";
         assert_eq!(figures.to_string(), said);
         let none = DeviceLoad::default().figures(Duration::ZERO);
-        assert_eq!(none, EvaluatorFigures::default());
+        assert_eq!(none, EvaluatorStats::default());
     }
 }

@@ -20,7 +20,7 @@ use crate::evaluator::{NetEvaluator, dims_of};
 use crate::frame::Frame;
 use crate::gradient::{GradientEngine, engine};
 use crate::infer::{Inference, PositionInput, load};
-use crate::load::{EvaluatorFigures, LoadMeter};
+use crate::load::{EvaluatorStats, LoadMeter};
 use crate::loss::LossWeights;
 use crate::matmul;
 use crate::optimizer::{OptimizerSettings, OptimizerState};
@@ -32,7 +32,7 @@ use crate::weights::{Layout, NetShape, SEATS, Weights};
 use crate::{CpuGradient, CpuNet};
 
 /// A benchmark fixture: a network, a device and sample positions.
-pub struct MeasuredNet {
+pub struct NetBenchmark {
     configuration: Configuration,
     frame: &'static Frame,
     weights: Weights,
@@ -61,10 +61,10 @@ pub struct SelfPlayRate {
     /// Games per second, estimated from the mean length of finished games. `None` if no game finished.
     pub games: Option<f64>,
     /// The device's throughput and utilisation.
-    pub evaluator: EvaluatorFigures,
+    pub evaluator: EvaluatorStats,
 }
 
-impl MeasuredNet {
+impl NetBenchmark {
     /// Creates an untrained network and samples `positions` positions from random games.
     pub fn new(
         configuration: Configuration,

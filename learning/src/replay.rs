@@ -10,7 +10,7 @@ use crate::record::{DecisionRecord, GameRecord};
 /// The reason that a game or segment is excluded from training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Reject {
+pub enum GameDefect {
     /// The file is corrupt or is not a segment.
     Damaged,
     /// The segment has a different rules version.
@@ -39,7 +39,7 @@ pub enum Reject {
     Duplicate,
 }
 
-impl Reject {
+impl GameDefect {
     /// Returns the label used in metrics.
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,13 +60,13 @@ impl Reject {
     }
 }
 
-impl std::fmt::Display for Reject {
+impl std::fmt::Display for GameDefect {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(self.name())
     }
 }
 
-impl std::error::Error for Reject {}
+impl std::error::Error for GameDefect {}
 
 /// The result of replaying a game.
 #[derive(Debug, Clone)]
@@ -93,7 +93,7 @@ pub fn replay(
     configuration: Configuration,
     options: RuleOptions,
     game: &GameRecord,
-) -> Result<ReplayedGame, Reject> {
+) -> Result<ReplayedGame, GameDefect> {
     let codec = Codec::of(configuration.board());
     let mut moves = Vec::with_capacity(game.moves.len());
     let start = Position::start(configuration, options);
@@ -104,7 +104,7 @@ pub fn replay(
     for (number, record) in game.decisions.iter().enumerate() {
         let choice = codec
             .decode(&decision, record.chosen)
-            .ok_or(Reject::IllegalMove)?;
+            .ok_or(GameDefect::IllegalMove)?;
         codec.encode_all(&decision, &mut legal);
         check_decision(record, &mut legal)?;
         decisions.push(decision.clone());
@@ -114,15 +114,15 @@ pub fn replay(
         decision.choose(choice, &mut |action| moves.push(action));
     }
     if moves != game.moves {
-        return Err(Reject::MovesDiffer);
+        return Err(GameDefect::MovesDiffer);
     }
     let end = decision.position().clone();
-    let outcome = *end.outcome().ok_or(Reject::Unfinished)?;
+    let outcome = *end.outcome().ok_or(GameDefect::Unfinished)?;
     if outcome.winner.0 != game.winner {
-        return Err(Reject::WinnerDiffers);
+        return Err(GameDefect::WinnerDiffers);
     }
     if end.text_hash() != game.end {
-        return Err(Reject::EndDiffers);
+        return Err(GameDefect::EndDiffers);
     }
     Ok(ReplayedGame {
         decisions,
@@ -132,37 +132,37 @@ pub fn replay(
     })
 }
 
-fn check_decision(record: &DecisionRecord, legal: &mut [u32]) -> Result<(), Reject> {
+fn check_decision(record: &DecisionRecord, legal: &mut [u32]) -> Result<(), GameDefect> {
     let probable = |value: &f32| value.is_finite() && (-1e-3..=1.001).contains(value);
     if !record.values.iter().all(probable) {
-        return Err(Reject::NotANumber);
+        return Err(GameDefect::NotANumber);
     }
     if !record.is_row() {
         return Ok(());
     }
     legal.sort_unstable();
     if !record.policy.is_sorted_by(|a, b| a.0 < b.0) {
-        return Err(Reject::PolicyIllegal);
+        return Err(GameDefect::PolicyIllegal);
     }
     if record
         .policy
         .iter()
         .any(|(action, _)| legal.binary_search(action).is_err())
     {
-        return Err(Reject::PolicyIllegal);
+        return Err(GameDefect::PolicyIllegal);
     }
     let mut sum = 0.0;
     for (_, probability) in &record.policy {
         if !probability.is_finite() {
-            return Err(Reject::NotANumber);
+            return Err(GameDefect::NotANumber);
         }
         if *probability < 0.0 {
-            return Err(Reject::PolicySum);
+            return Err(GameDefect::PolicySum);
         }
         sum += probability;
     }
     if (sum - 1.0).abs() > POLICY_SUM_TOLERANCE {
-        return Err(Reject::PolicySum);
+        return Err(GameDefect::PolicySum);
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ const NOTES_BYTES_MAX: usize = 64 << 10;
 
 /// The saved state of a training run between two steps.
 #[derive(Debug, Clone, PartialEq)]
-pub struct TrainPause {
+pub struct TrainResumeState {
     /// The averaged parameters.
     pub(crate) average: Vec<f32>,
     /// The parameters with the lowest validation loss so far.
@@ -57,7 +57,7 @@ pub(crate) struct ResumeMetadata {
     pub last: HeadLosses,
 }
 
-impl TrainPause {
+impl TrainResumeState {
     /// Steps that the run has taken.
     pub fn steps(&self) -> u64 {
         self.notes.steps.saturating_sub(self.notes.first_step)
@@ -82,7 +82,7 @@ impl TrainPause {
         serialize(views.chain([(NOTES.to_owned(), u8_view(&notes))]))
     }
 
-    /// Parses the output of [`TrainPause::to_bytes`] for a network with `parameters` values.
+    /// Parses the output of [`TrainResumeState::to_bytes`] for a network with `parameters` values.
     ///
     /// # Errors
     /// [`CheckpointError`] if the file is invalid. The run must then start from the beginning.

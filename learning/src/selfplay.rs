@@ -150,7 +150,7 @@ pub fn play(
     progress: &mut dyn FnMut(SelfPlayProgress),
     stop: &AtomicBool,
 ) -> Result<SelfPlayProgress, SegmentError> {
-    play_rest(job, Vec::new(), evaluator, finished, progress, stop)
+    play_remaining(job, Vec::new(), evaluator, finished, progress, stop)
 }
 
 /// Like [`play`], but resumes after the games that an earlier attempt finished. These are counted and passed to
@@ -158,7 +158,7 @@ pub fn play(
 ///
 /// # Errors
 /// Returns any error from `finished`.
-pub fn play_rest(
+pub fn play_remaining(
     job: &SelfPlayJob,
     earlier: Vec<GameRecord>,
     evaluator: &mut dyn CountingEvaluator,
@@ -180,8 +180,8 @@ pub fn play_rest(
     tally.result()
 }
 
-/// Like [`play_rest`], but splits the games across threads, each with its own evaluator. The games are the same as on
-/// one thread, and are passed to `finished` in order of completion.
+/// Like [`play_remaining`], but splits the games across threads, each with its own evaluator. The games are the same as
+/// on one thread, and are passed to `finished` in order of completion.
 ///
 /// # Errors
 /// Returns any error from `finished`.
@@ -349,7 +349,7 @@ impl<'a> Tally<'a> {
 
 /// Plays only game `number` of the job. Returns `None` if `stop` is set first. With a new CPU evaluator and the same
 /// model, the result is bit-identical to the game from [`play`], unless the machine is faulty.
-pub fn play_again(
+pub fn play_single_game(
     job: &SelfPlayJob,
     number: u64,
     evaluator: &mut dyn CountingEvaluator,

@@ -36,7 +36,7 @@ struct Request {
 
 /// Returns the maximum number of requests per batch for `threads` threads. It keeps at least 2.5 batches in flight,
 /// because with all requests in one batch the threads and the device would take turns waiting.
-pub fn requests_together(threads: usize) -> usize {
+pub fn requests_per_batch(threads: usize) -> usize {
     (threads * 2 / 5).max(1)
 }
 
@@ -50,7 +50,14 @@ pub fn share<T>(
 ) -> T {
     let (requests, waiting) = sync_channel(REQUESTS_MAX);
     std::thread::scope(|scope| {
-        scope.spawn(move || serve(load().as_mut(), &waiting, requests_together(threads), meter));
+        scope.spawn(move || {
+            serve(
+                load().as_mut(),
+                &waiting,
+                requests_per_batch(threads),
+                meter,
+            )
+        });
         work(SharedNet { requests })
     })
 }
@@ -193,7 +200,7 @@ mod tests {
     #[test]
     fn requests_are_split_across_batches() {
         for threads in 3..100 {
-            assert!(5 * requests_together(threads) <= 2 * threads, "{threads}");
+            assert!(5 * requests_per_batch(threads) <= 2 * threads, "{threads}");
         }
         let (requests, waiting) = sync_channel(REQUESTS_MAX);
         let answers: Vec<_> = (0..10)
@@ -210,7 +217,7 @@ mod tests {
             .collect();
         drop(requests);
         let meter = LoadMeter::default();
-        serve(&mut Echo, &waiting, requests_together(10), &meter);
+        serve(&mut Echo, &waiting, requests_per_batch(10), &meter);
         assert!(
             answers
                 .iter()

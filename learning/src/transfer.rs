@@ -10,7 +10,7 @@ use riftmesh_base::BlobHash;
 use riftmesh_rules::{Configuration, UnknownConfiguration};
 
 use crate::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
-use crate::evaluator::{check_fits, dims_of};
+use crate::evaluator::{check_compatible, dims_of};
 use crate::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS, Weights};
 
 /// The reason that a transfer failed.
@@ -43,7 +43,7 @@ pub fn transfer(
     revision: &str,
 ) -> Result<Checkpoint, TransferError> {
     let from: Configuration = parent.manifest.configuration.as_str().parse()?;
-    check_fits(parent, from)?;
+    check_compatible(parent, from)?;
     if from.board() != configuration.board() {
         return Err(TransferError::OtherBoard {
             from,

@@ -413,18 +413,18 @@ impl Driver {
     fn notify(&mut self, event: &MeshEvent) {
         match event {
             // Bodies change whenever a machine's load does, so log them only at debug level.
-            MeshEvent::Learned { .. } => tracing::debug!(%event, "mesh"),
-            MeshEvent::Unreached | MeshEvent::OtherTolerance { .. } => {
+            MeshEvent::BodyChanged { .. } => tracing::debug!(%event, "mesh"),
+            MeshEvent::Unreached | MeshEvent::ToleranceMismatch { .. } => {
                 tracing::warn!(%event, "mesh");
             }
             _ => tracing::info!(%event, "mesh"),
         }
         if let MeshEvent::Changed { node, .. }
-        | MeshEvent::Described { node }
+        | MeshEvent::MetadataChanged { node }
         | MeshEvent::Forgotten { node } = event
         {
             let addresses = self.agent.addresses_of(*node);
-            self.link.note_addresses(*node, addresses);
+            self.link.set_addresses(*node, addresses);
         }
         self.view_changed = true;
     }
@@ -463,7 +463,7 @@ impl Driver {
         }
         let (link, results) = (self.link.clone(), self.results.clone());
         self.listening.spawn(async move {
-            if link.refusal_heard(to, REFUSED_WITHIN).await {
+            if link.closed_port_reported(to, REFUSED_WITHIN).await {
                 drop(results.send(Input::Undelivered { to }).await);
             }
         });

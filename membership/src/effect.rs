@@ -160,12 +160,12 @@ pub enum MeshEvent {
         state: NodeState,
     },
     /// A node's metadata changed.
-    Described {
+    MetadataChanged {
         /// The node whose metadata changed.
         node: NodeId,
     },
     /// A new metadata body was stored.
-    Learned {
+    BodyChanged {
         /// The node that published the body.
         node: NodeId,
     },
@@ -181,7 +181,7 @@ pub enum MeshEvent {
     /// Peers respond to this node but never contact it, so it probably cannot be dialled.
     Unreached,
     /// Another node has a different pause tolerance.
-    OtherTolerance {
+    ToleranceMismatch {
         /// The other node.
         node: NodeId,
         /// The other node's pause tolerance.
@@ -199,12 +199,12 @@ impl fmt::Display for MeshEvent {
                 generation,
                 state,
             } => write!(f, "{node}#{generation} is {state}"),
-            Self::Described { node } => write!(f, "{node} described itself"),
-            Self::Learned { node } => write!(f, "the body of {node} is known"),
+            Self::MetadataChanged { node } => write!(f, "{node} described itself"),
+            Self::BodyChanged { node } => write!(f, "the body of {node} is known"),
             Self::Forgotten { node } => write!(f, "{node} is forgotten"),
             Self::Joined => f.write_str("joined"),
             Self::Alone => f.write_str("alone"),
-            Self::OtherTolerance { node, theirs, ours } => write!(
+            Self::ToleranceMismatch { node, theirs, ours } => write!(
                 f,
                 "{node} tolerates pauses of {theirs}, and this node of {ours}: the shorter counts for all, so give every node the same \
                  --pause-tolerance"

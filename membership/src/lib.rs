@@ -21,7 +21,7 @@ mod track;
 pub mod twin;
 pub mod view;
 
-pub use agent::{Acquaintances, Agent};
+pub use agent::{Agent, KnownMembers};
 pub use bodies::{BODY_BYTES_MAX, KnownBody};
 pub use config::{MembershipSettings, PAUSE_TOLERANCES};
 pub use driver::{Membership, StartError};

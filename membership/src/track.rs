@@ -214,8 +214,8 @@ impl Tracker {
                 let announced = store.announcement_of(node);
                 events.push(changed(node, record.summary(announced)));
                 self.nodes.insert(node, record);
-                events.extend(announced.map(|_| MeshEvent::Described { node }));
-                events.extend(bodies.of(node).map(|_| MeshEvent::Learned { node }));
+                events.extend(announced.map(|_| MeshEvent::MetadataChanged { node }));
+                events.extend(bodies.of(node).map(|_| MeshEvent::BodyChanged { node }));
             }
         }
         for node in &news.forgotten {
@@ -254,10 +254,10 @@ impl Tracker {
         if announced.map(|announced| &announced.metadata)
             != previous.map(|announced| &announced.metadata)
         {
-            events.push(MeshEvent::Described { node });
+            events.push(MeshEvent::MetadataChanged { node });
         }
         if news.learned.contains(&node) {
-            events.push(MeshEvent::Learned { node });
+            events.push(MeshEvent::BodyChanged { node });
         }
     }
 }

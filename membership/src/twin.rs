@@ -84,7 +84,7 @@ impl Twins {
 
 async fn ask(link: &SharedLink, address: SocketAddr, own: Option<Twin>) -> Option<Twin> {
     let request = encode(&MeshRequest::Twin(own));
-    let target = Target::anybody_at(address);
+    let target = Target::any_node_at(address);
     let call = link.call_repeatable(target, Lane::Mesh, request.into(), ANSWER_WITHIN);
     let answer = call.await;
     let answer = answer

@@ -145,7 +145,7 @@ fn touch_and_remove(
     let mut removed = 0;
     for blob in candidates.iter().filter(|blob| store.contains(blob)) {
         let is_old = now.since(store.last_use(blob)?) >= keep;
-        if is_old && !store.begins_with(blob, ArchiveBatch::begins())? {
+        if is_old && !store.begins_with(blob, ArchiveBatch::magic())? {
             store.remove(blob)?;
             removed += 1;
         }

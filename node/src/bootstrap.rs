@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::NodeConfig;
 use super::protocol::{Request, Response};
 use crate::hosts::{HostList, SHORT_TTL};
-use crate::reach::Reach;
+use crate::reach::NodeAddresses;
 
 /// Time between two rounds of introductions.
 const ROUND: Duration = Duration::from_millis(300);
@@ -41,7 +41,12 @@ pub struct Introductions {
 
 impl Introductions {
     /// Creates the bootstrap state, with no introductions received.
-    pub fn new(node: NodeId, config: &NodeConfig, reach: &Reach, cluster: ClusterId) -> Self {
+    pub fn new(
+        node: NodeId,
+        config: &NodeConfig,
+        reach: &NodeAddresses,
+        cluster: ClusterId,
+    ) -> Self {
         let seeds = config.seeds.hosts().iter();
         Self {
             node,
@@ -141,7 +146,7 @@ async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
     let seeds = known.hosts.fresh(SHORT_TTL).await.into_iter();
     let others: Vec<_> = seeds.filter(|seed| !own.contains(seed)).collect();
     let calls = others.iter().map(|seed| {
-        let target = Target::anybody_at(*seed);
+        let target = Target::any_node_at(*seed);
         link.call(target, Lane::Client, request.clone(), CALL)
     });
     let answers = futures::future::join_all(calls).await;

@@ -42,7 +42,7 @@ use crate::http::mesh::MeshHandler;
 use crate::http::metrics::MetricsHandler;
 use crate::http::models::ModelHandler;
 use crate::queries::forward::QueryForwarder;
-use crate::reach::Reach;
+use crate::reach::NodeAddresses;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
@@ -77,7 +77,7 @@ pub struct Runtimes {
 /// The dependencies shared by all components.
 pub(super) struct Parts {
     pub config: NodeConfig,
-    pub reach: Reach,
+    pub reach: NodeAddresses,
     pub node: NodeId,
     pub cluster: ClusterId,
     pub link: SharedLink,
@@ -108,7 +108,7 @@ pub async fn start(
     stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<Node> {
     let Runtimes { consensus, work } = runtimes;
-    let reach = Reach::find(&config).await?;
+    let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
     let identity = trust::obtain(&config, &mut data).await?;
     let (node, authority) = (data.node(), identity.authority.clone());
@@ -257,7 +257,7 @@ fn mesh_settings(config: &NodeConfig) -> MembershipSettings {
 
 fn start_membership(
     config: &NodeConfig,
-    reach: &Reach,
+    reach: &NodeAddresses,
     data: &DataDir,
     link: &SharedLink,
 ) -> anyhow::Result<Membership> {

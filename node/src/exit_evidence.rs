@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A supervisor's description of the node that it runs.
 #[derive(Debug, Clone)]
-pub struct Supervision {
+pub struct SupervisedNode {
     /// The node's data directory.
     pub dir: PathBuf,
     /// The cluster credential file, if the node is started with one.
@@ -39,7 +39,7 @@ pub struct Supervision {
     pub seeds: Vec<SocketAddr>,
 }
 
-impl Supervision {
+impl SupervisedNode {
     /// Announces that the node's last generation has exited. Returns the number of members that acknowledged.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Supervision {
         }
         for seed in &self.seeds {
             if !members.iter().any(|member| member.addresses.contains(seed)) {
-                members.push(Target::anybody_at(*seed).into());
+                members.push(Target::any_node_at(*seed).into());
             }
         }
         members.retain(|member| member.node != Some(own));
@@ -108,7 +108,7 @@ async fn send_goodbyes(
         async move {
             let address = addresses[0];
             if let Some(node) = node {
-                link.note_addresses(node, addresses);
+                link.set_addresses(node, addresses);
             }
             let member = Target { node, address };
             let response = link.call(member, Lane::Mesh, goodbye(generation), TIMEOUT);
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn exit_is_announced_only_for_a_stopped_node() {
         let folder = tempfile::tempdir().unwrap();
-        let supervision = Supervision {
+        let supervision = SupervisedNode {
             dir: folder.path().to_owned(),
             credential: None,
             seeds: Vec::new(),

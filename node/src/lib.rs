@@ -40,7 +40,7 @@ use rand::RngExt;
 use riftmesh_base::{ClusterId, HostAddress, Millis, time::wall_clock};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::LogKind;
-use riftmesh_storage::caught::is_caught;
+use riftmesh_storage::panic_guard::is_panic_caught;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -169,7 +169,7 @@ fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);
-        if !is_caught() {
+        if !is_panic_caught() {
             std::process::abort();
         }
     }));

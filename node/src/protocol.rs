@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId,
-    SessionId, Term, Token,
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
+    NodeId, SessionId, Term,
 };
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
 use riftmesh_statemachine::command::Command;
@@ -27,7 +27,7 @@ pub enum Request {
         /// The worker's session.
         session: SessionId,
         /// The leases that the worker believes it holds.
-        held: Vec<(JobId, Token)>,
+        held: Vec<(JobId, FencingToken)>,
     },
     /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing.
     WaitWork {

@@ -18,7 +18,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node's own addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reach {
+pub struct NodeAddresses {
     /// The listen address, which may be a wildcard.
     pub listen: SocketAddr,
     /// The primary address for peers.
@@ -27,7 +27,7 @@ pub struct Reach {
     pub advertised: Vec<SocketAddr>,
 }
 
-impl Reach {
+impl NodeAddresses {
     /// Derives the addresses from `config`. Retries name lookups, because the resolver may start after the node.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use riftmesh_base::{BlobHash, Term};
 use riftmesh_membership::Membership;
 use riftmesh_raft::RaftNode;
-use riftmesh_transport::link::{BoxFuture, Doorkeeper, Handler, Lane, Peer, Refused};
+use riftmesh_transport::link::{BoxFuture, Handler, JoinHandler, Lane, Peer, Refused};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -94,9 +94,9 @@ impl Handler for NodeHandler {
         self.blobs.local(&hash)
     }
 
-    fn door(&self) -> Option<&dyn Doorkeeper> {
+    fn join_handler(&self) -> Option<&dyn JoinHandler> {
         self.issuer
             .as_deref()
-            .map(|issuer| issuer as &dyn Doorkeeper)
+            .map(|issuer| issuer as &dyn JoinHandler)
     }
 }

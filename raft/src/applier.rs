@@ -105,7 +105,7 @@ impl Applier {
     }
 
     /// Returns the time since a timestamped entry was last applied, or since opening.
-    pub fn quiet(&self) -> Duration {
+    pub fn time_since_entry(&self) -> Duration {
         let stamped = self.0.stamped.lock();
         stamped.unwrap_or_else(PoisonError::into_inner).elapsed()
     }

@@ -47,7 +47,7 @@ pub enum Presence {
     /// The node is alive.
     Here,
     /// The node is suspect: it has not responded recently.
-    Doubted,
+    Suspect,
     /// The node has left, is down or is unknown to the mesh.
     Gone,
 }
@@ -59,7 +59,7 @@ const STUCK_AFTER: Millis = Millis(60_000);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AutopilotStep {
     /// There is nothing to do.
-    Rest,
+    Idle,
     /// No change is possible yet. The text says what autopilot is waiting for or what an operator must do.
     Wait(String),
     /// Execute this order. The text gives the reason.
@@ -68,9 +68,9 @@ pub enum AutopilotStep {
 
 /// Tracks how long each member has been unresponsive, as observed by the current leader.
 #[derive(Debug, Default)]
-pub struct Silences(ConditionTimers);
+pub struct SilenceTimers(ConditionTimers);
 
-impl Silences {
+impl SilenceTimers {
     /// Records which members are unresponsive in `status`.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         self.0.note(status, now, |member| !is_responsive(member));
@@ -86,11 +86,11 @@ pub fn next_step(
     policy: &AutopilotPolicy,
     status: &RaftStatus,
     nodes: &[VoterFact],
-    silences: &Silences,
+    silences: &SilenceTimers,
     now: Instant,
 ) -> AutopilotStep {
     if !status.leads() {
-        return AutopilotStep::Rest;
+        return AutopilotStep::Idle;
     }
     if status.joint || status.members_index > status.committed {
         return AutopilotStep::Wait("a change of the members is under way".to_owned());
@@ -132,7 +132,7 @@ impl<'a> Group<'a> {
     fn of(
         status: &'a RaftStatus,
         nodes: &'a [VoterFact],
-        silences: &Silences,
+        silences: &SilenceTimers,
         now: Instant,
     ) -> Self {
         let member = |member: &'a MemberStatus| {
@@ -240,7 +240,7 @@ impl<'a> Group<'a> {
     fn grow(&self, missing: usize) -> AutopilotStep {
         let chosen: Vec<_> = self.standby.iter().take(missing).collect();
         let Some(first) = chosen.first() else {
-            return AutopilotStep::Rest;
+            return AutopilotStep::Idle;
         };
         let next = chosen.iter().find(|fact| !self.is_ready(fact));
         let fact = next.unwrap_or(first);
@@ -281,7 +281,7 @@ impl<'a> Group<'a> {
     fn forget_learner(&self, long: Millis) -> AutopilotStep {
         let lost = |learner: &&Member| learner.gone.is_some_and(|gone| gone >= long);
         match self.learners.iter().find(lost) {
-            None => AutopilotStep::Rest,
+            None => AutopilotStep::Idle,
             Some(learner) => {
                 let (node, gone) = (learner.status.node, learner.gone.unwrap_or_default());
                 let reason = format!("learner {node} has been gone for {gone}");

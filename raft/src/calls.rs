@@ -1,4 +1,5 @@
-//! Sends one request to another voter and reads the response. Both sides identify their run; see [`crate::lives`].
+//! Sends one request to another voter and reads the response. Both sides identify their run; see
+//! [`crate::copy_detection`].
 
 use std::future::ready;
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use riftmesh_storage::StorageError;
 use riftmesh_transport::{CallError, Lane, Target};
 use tokio::time::Instant;
 
-use crate::lives::{Copied, OtherRun, RunId};
+use crate::copy_detection::{Copied, ResumeMismatch, RunId};
 use crate::network::{Network, WireError};
 use crate::wire::{Request, Response, is_of_older_build, write_request};
 
@@ -119,7 +120,7 @@ impl Network {
         }
         let other = match asked == known {
             true => self.switch_run(node, known, run).await,
-            false => Ok(known.map(|run| OtherRun::of(run, Vec::new()))),
+            false => Ok(known.map(|run| ResumeMismatch::of(run, Vec::new()))),
         };
         let reason = match other {
             Ok(None) => return Ok(()),
@@ -136,12 +137,12 @@ impl Network {
         node: u64,
         known: Option<RunId>,
         to: RunId,
-    ) -> Result<Option<OtherRun>, StorageError> {
+    ) -> Result<Option<ResumeMismatch>, StorageError> {
         let places = self.runs().places(node);
         if let Some(known) = known
             && let Some(place) = self.find(node, known, places.clone()).await
         {
-            return Ok(Some(OtherRun {
+            return Ok(Some(ResumeMismatch {
                 life: known,
                 is_there: true,
                 places: vec![place],
@@ -149,12 +150,12 @@ impl Network {
         }
         let now = self.runs().replace(node, known, to).await?;
         let other = now.filter(|now| !now.is_same_run(to));
-        Ok(other.map(|run| OtherRun::of(run, places)))
+        Ok(other.map(|run| ResumeMismatch::of(run, places)))
     }
 
     /// Handles a response saying that the voter accepts another run of this node. An earlier run of this directory is
     /// normal after a restart. Any other run means that the directory was copied.
-    async fn handle_other_run(&self, from: u64, other: OtherRun) -> Result<(), WireError> {
+    async fn handle_other_run(&self, from: u64, other: ResumeMismatch) -> Result<(), WireError> {
         let runs = self.runs();
         if !other.is_there && runs.is_in_history(other.life) {
             runs.note_accepted_by(from, other.life);
@@ -184,7 +185,7 @@ impl Network {
     pub async fn run_at(&self, node: u64, place: SocketAddr) -> Option<RunId> {
         let request = Request::WhichLife.within(self.epoch());
         let bytes = write_request(node, None, &request).into();
-        let target = Target::anybody_at(place);
+        let target = Target::any_node_at(place);
         let call = self
             .link()
             .call_repeatable(target, Lane::Raft, bytes, PROBE_TIMEOUT);

@@ -1,5 +1,5 @@
 //! Greets the other voters at startup and periodically afterwards, so that both sides can detect a copied data
-//! directory; see [`crate::lives`].
+//! directory; see [`crate::copy_detection`].
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::lives::{Copied, RunTracker};
+use crate::copy_detection::{Copied, RunTracker};
 use crate::node::{Inner, RaftNode};
 use crate::wire::{Request, Response};
 

@@ -4,7 +4,6 @@
 //! disk (`log_store`), the replicated state (`applier`) and the other voters (`network`). [`bootstrap`] decides how a
 //! cluster is first formed. This crate does not know what jobs mean.
 
-pub mod amnesia;
 mod append_ordering;
 mod applier;
 pub mod autopilot;
@@ -12,6 +11,7 @@ pub mod bootstrap;
 mod calls;
 mod clock;
 mod config;
+pub mod copy_detection;
 pub mod disk;
 mod durable_value;
 pub mod epoch;
@@ -19,9 +19,8 @@ pub mod error;
 mod fast_failover;
 mod greeting;
 pub mod inspect;
-pub mod lines;
-pub mod lives;
 mod log_store;
+pub mod lost_writes;
 pub mod members;
 mod membership_rules;
 mod membership_write;
@@ -32,18 +31,21 @@ mod proposer;
 mod quorum_liveness;
 mod reads;
 pub mod recovery;
-pub mod saved;
 mod serve;
 pub mod settings;
+pub mod snapshot_file;
 mod snapshot_inbox;
 mod status;
+pub mod stored_log;
 mod types;
 mod warm_connections;
 pub mod watch;
 mod watchdog;
 mod wire;
 
-pub use autopilot::{AutopilotPolicy, AutopilotStep, Presence, Silences, VoterFact, next_step};
+pub use autopilot::{
+    AutopilotPolicy, AutopilotStep, Presence, SilenceTimers, VoterFact, next_step,
+};
 pub use bootstrap::{BootstrapDecision, SeedFact, decide_bootstrap};
 pub use disk::{Disk, LogQueue};
 pub use error::{MemberError, OpenError, ProposeError, ReadError, RecoverError};

@@ -22,11 +22,11 @@ use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_transport::{CallError, Lane, SharedLink, Target};
 use tokio::time::Instant;
 
-use crate::amnesia::{Acknowledged, Acknowledgements};
 use crate::append_ordering::Append;
+use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::epoch::{self, Epoch};
-use crate::lives::RunTracker;
+use crate::lost_writes::{Acknowledged, Acknowledgements};
 use crate::quorum_liveness::QuorumLiveness;
 use crate::types::{Address, Payload, Snapshot, SnapshotBytes, TypeConfig, Vote};
 use crate::wire::{Request, Response, SnapshotPart};

@@ -14,24 +14,24 @@ use riftmesh_transport::SharedLink;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::amnesia::Amnesia;
 use crate::append_ordering::AppendOrder;
 use crate::applier::Applier;
 use crate::config;
+use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::error::{MemberError, OpenError, ProposeError, ReadError};
 use crate::fast_failover;
 use crate::greeting;
-use crate::lives::RunTracker;
 use crate::log_store::LogStore;
+use crate::lost_writes::LostWriteRecord;
 use crate::members::Members;
 use crate::mutants::{Mutant, is_planted};
 use crate::network::Network;
 use crate::proposer::Proposer;
 use crate::reads::{NoRound, ReadRounds};
-use crate::saved::{SavedFile, SavedOrigin};
 use crate::settings::{RaftSettings, RaftTimings};
+use crate::snapshot_file::{SnapshotFile, SnapshotOrigin};
 use crate::snapshot_inbox::SnapshotInbox;
 use crate::types::{Address, Core, LogId};
 use crate::warm_connections;
@@ -62,7 +62,7 @@ pub(crate) struct Inner {
     /// Runs blocking work.
     pub disk: Disk,
     pub epoch: Epoch,
-    pub amnesia: Amnesia,
+    pub amnesia: LostWriteRecord,
     pub proposer: Proposer,
     pub reads: ReadRounds,
     pub members: Members,
@@ -308,8 +308,8 @@ impl RaftNode {
 
     /// Returns the time since this node last applied a timestamped entry, or since it started. The state's cluster time
     /// only advances with entries, so add this to ages shown to users.
-    pub fn quiet(&self) -> Duration {
-        self.0.applier.quiet()
+    pub fn time_since_entry(&self) -> Duration {
+        self.0.applier.time_since_entry()
     }
 
     /// Subscribes to the applied index.
@@ -391,14 +391,14 @@ impl RaftNode {
     ///
     /// # Errors
     /// [`OpenError::Content`] if there is no snapshot, or a storage error.
-    pub async fn saved(&self) -> Result<SavedFile, OpenError> {
+    pub async fn saved(&self) -> Result<SnapshotFile, OpenError> {
         let applier = self.0.applier.clone();
         let loaded = tokio::task::spawn_blocking(move || applier.load())
             .await
             .map_err(|e| OpenError::Content(e.to_string()))?;
         let none = || OpenError::Content("there is no snapshot yet".to_owned());
-        Ok(SavedFile {
-            origin: SavedOrigin {
+        Ok(SnapshotFile {
+            origin: SnapshotOrigin {
                 cluster: self.read(|_, state| state.cluster()),
                 epoch: self.0.epoch.get(),
                 node: self.0.node,

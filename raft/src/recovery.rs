@@ -26,7 +26,7 @@ const SKIPPED: u64 = 1 << 32;
 
 /// A summary of a node's stored log and membership.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Holdings {
+pub struct StoreSummary {
     /// The cluster's epoch. [`epoch::name`] formats it for display.
     pub epoch: u64,
     /// The index of the last entry.
@@ -44,7 +44,7 @@ pub struct Holdings {
 ///
 /// # Errors
 /// [`RecoverError`].
-pub fn holdings(store: &RaftStore) -> Result<Holdings, RecoverError> {
+pub fn holdings(store: &RaftStore) -> Result<StoreSummary, RecoverError> {
     let replica = replay(store)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
     let head = store.log.head()?;
@@ -52,7 +52,7 @@ pub fn holdings(store: &RaftStore) -> Result<Holdings, RecoverError> {
     let committed = committed
         .transpose()
         .map_err(|e| content("commit mark", &e))?;
-    Ok(Holdings {
+    Ok(StoreSummary {
         epoch: store.epoch.get(),
         last: LogIndex(last.index),
         term: Term(last.leader_id.term),
@@ -74,7 +74,7 @@ pub fn recover(
     node: NodeId,
     address: String,
     random: u64,
-) -> Result<Holdings, RecoverError> {
+) -> Result<StoreSummary, RecoverError> {
     let before = holdings(store)?;
     let replica = replay(store)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
@@ -84,7 +84,7 @@ pub fn recover(
     // From here on the old members are refused, whatever happens.
     store.epoch.raise(epoch::next(before.epoch, random))?;
     begin_from(store, last, &image, node, address.clone())?;
-    Ok(Holdings {
+    Ok(StoreSummary {
         epoch: store.epoch.get(),
         voters: BTreeMap::from([(node, address)]),
         ..before

@@ -12,10 +12,10 @@ use openraft::raft::{AppendEntriesResponse, SnapshotResponse};
 use riftmesh_base::{NodeId, encode};
 use riftmesh_transport::Refused;
 
-use crate::amnesia::Acknowledged;
 use crate::append_ordering::{Append, Reached};
+use crate::copy_detection::{ResumeMismatch, RunHeader, RunMatch, judge};
 use crate::epoch::{self, Admission, admit};
-use crate::lives::{OtherRun, RunHeader, RunMatch, judge};
+use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
 use crate::snapshot_inbox::Taken;
 use crate::types::{Core, Snapshot, SnapshotMeta, TypeConfig, Vote};
@@ -82,7 +82,7 @@ impl RaftNode {
         &self,
         peer: NodeId,
         header: &RunHeader,
-    ) -> Result<Option<OtherRun>, Refused> {
+    ) -> Result<Option<ResumeMismatch>, Refused> {
         let (network, runs) = (&self.0.network, self.0.network.runs());
         if header.to.is_some_and(|meant| !runs.is_in_history(meant)) {
             // A single request must not stop this node, so it checks with the other voters itself.
@@ -92,7 +92,7 @@ impl RaftNode {
         }
         match judge(runs.of(peer.0), header) {
             RunMatch::Known => Ok(None),
-            RunMatch::Unrelated(known) => Ok(Some(OtherRun::of(known, runs.places(peer.0)))),
+            RunMatch::Unrelated(known) => Ok(Some(ResumeMismatch::of(known, runs.places(peer.0)))),
             RunMatch::Next(known) => {
                 let members = self.metrics().membership_config;
                 let address = members.membership().get_node(&peer.0);

@@ -9,10 +9,10 @@ use riftmesh_storage::{
     format, open_log,
 };
 
-use crate::amnesia::Amnesia;
+use crate::copy_detection::RunRecord;
 use crate::disk::Disk;
 use crate::epoch::Epoch;
-use crate::lives::LifeRecord;
+use crate::lost_writes::LostWriteRecord;
 
 /// Election timeouts and log limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,9 +77,9 @@ pub struct RaftStore {
     /// The epoch of the cluster it belongs to.
     pub epoch: Epoch,
     /// The record of lost acknowledged writes, if any were detected.
-    pub amnesia: Amnesia,
+    pub amnesia: LostWriteRecord,
     /// The run history used to detect copied directories.
-    pub lives: LifeRecord,
+    pub lives: RunRecord,
 }
 
 impl RaftStore {
@@ -94,8 +94,8 @@ impl RaftStore {
             snapshots: Arc::new(DiskSnapshots::open(&directory.join(format::SNAPSHOTS))?),
             disk: Disk::Threads,
             epoch: Epoch::open(directory)?,
-            amnesia: Amnesia::open(directory)?,
-            lives: LifeRecord::open(directory)?,
+            amnesia: LostWriteRecord::open(directory)?,
+            lives: RunRecord::open(directory)?,
         })
     }
 
@@ -106,8 +106,8 @@ impl RaftStore {
             snapshots: Arc::new(MemorySnapshots::default()),
             disk: Disk::Threads,
             epoch: Epoch::default(),
-            amnesia: Amnesia::default(),
-            lives: LifeRecord::default(),
+            amnesia: LostWriteRecord::default(),
+            lives: RunRecord::default(),
         }
     }
 }

@@ -73,7 +73,7 @@ impl RaftNode {
     }
 
     /// Returns the current term if this node is the leader, even without a confirmed quorum.
-    pub fn term_led(&self) -> Option<Term> {
+    pub fn leader_term(&self) -> Option<Term> {
         let metrics = self.0.core.metrics();
         let metrics = metrics.borrow_watched();
         let leads = metrics.state.is_leader();

@@ -8,8 +8,8 @@ use riftmesh_base::codec::decode_first;
 use riftmesh_base::{BlobHash, DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use crate::amnesia::Acknowledged;
-use crate::lives::{OtherRun, RunHeader, RunId};
+use crate::copy_detection::{ResumeMismatch, RunHeader, RunId};
+use crate::lost_writes::Acknowledged;
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
 
 /// A request with its target node id, so that a node that took over an address does not respond for the previous owner.
@@ -213,7 +213,7 @@ pub(crate) enum Response {
     /// The responder's run. If the request had a run header, the actual response follows.
     OfLife(RunId),
     /// The receiver accepts another run of the sender's node id. The request was not executed.
-    OtherLife(OtherRun),
+    OtherLife(ResumeMismatch),
     /// The response to [`Request::Greet`].
     Greeted,
 }

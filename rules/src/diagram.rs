@@ -16,7 +16,7 @@ const RESET: &str = "\x1b[0m";
 
 /// The colour mode of a diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ink {
+pub enum ColourMode {
     /// Text without escape codes.
     Plain,
     /// ANSI colours: one per player, empty cells dim.
@@ -84,7 +84,7 @@ impl Diagram {
     }
 
     /// Draws the player to move, the phase, the board, the scores and a list of mixed-colour stacks.
-    pub fn draw(&self, ink: Ink) -> String {
+    pub fn draw(&self, ink: ColourMode) -> String {
         let mut out = String::new();
         // Writing to a string does not fail.
         let written = self.write(&mut out, ink);
@@ -92,7 +92,7 @@ impl Diagram {
         out
     }
 
-    fn write(&self, out: &mut String, ink: Ink) -> std::fmt::Result {
+    fn write(&self, out: &mut String, ink: ColourMode) -> std::fmt::Result {
         writeln!(out, "{}", self.headline())?;
         out.push('\n');
         self.write_board(out, ink)?;
@@ -132,7 +132,7 @@ impl Diagram {
         line
     }
 
-    fn write_board(&self, out: &mut String, ink: Ink) -> std::fmt::Result {
+    fn write_board(&self, out: &mut String, ink: ColourMode) -> std::fmt::Result {
         let geometry = self.position.geometry();
         let hex = geometry.board().is_hex();
         for row in geometry.rows() {
@@ -148,14 +148,14 @@ impl Diagram {
         Ok(())
     }
 
-    fn row(&self, row: &Row, ink: Ink) -> String {
+    fn row(&self, row: &Row, ink: ColourMode) -> String {
         (row.start..row.start + row.length)
             .map(|cell| self.cell(cell as Cell, ink))
             .collect()
     }
 
     /// One cell, [`CELL_WIDTH`] columns wide.
-    fn cell(&self, cell: Cell, ink: Ink) -> String {
+    fn cell(&self, cell: Cell, ink: ColourMode) -> String {
         let (text, colour) = match self.position.content(cell) {
             CellContent::Empty => (cell.to_string(), "2"),
             CellContent::Marker(seat) => (format!("({seat})"), colour_of(seat)),
@@ -191,7 +191,7 @@ impl Diagram {
         }
     }
 
-    fn write_players(&self, out: &mut String, ink: Ink) -> std::fmt::Result {
+    fn write_players(&self, out: &mut String, ink: ColourMode) -> std::fmt::Result {
         let position = &self.position;
         let configuration = position.configuration();
         let (rings, cells) = (
@@ -272,10 +272,10 @@ pub fn differing_cells(one: &Position, other: &Position) -> Vec<Cell> {
         .collect()
 }
 
-fn painted(ink: Ink, colour: &str, text: &str) -> String {
+fn painted(ink: ColourMode, colour: &str, text: &str) -> String {
     match ink {
-        Ink::Plain => text.to_owned(),
-        Ink::Ansi => format!("\x1b[{colour}m{text}{RESET}"),
+        ColourMode::Plain => text.to_owned(),
+        ColourMode::Ansi => format!("\x1b[{colour}m{text}{RESET}"),
     }
 }
 

@@ -1,13 +1,13 @@
 //! Compares whole diagrams with expected text, to catch unintended changes.
 
-use riftmesh_rules::diagram::{Diagram, Ink, differing_cells};
+use riftmesh_rules::diagram::{ColourMode, Diagram, differing_cells};
 use riftmesh_rules::{Configuration, Position, RuleOptions, words};
 
 const SQUARES: &str = "RR1;square8;2;A;1;CC;21;a;1:1+:0:0;0;10,1,2/12,0,1;4:1,11:11,21:1112,60:222222222222;1/32,41;0-1/63";
 
 fn plain(text: &str) -> String {
     match Diagram::read(text) {
-        Ok(diagram) => diagram.draw(Ink::Plain),
+        Ok(diagram) => diagram.draw(ColourMode::Plain),
         Err(error) => panic!("{error}: {text}"),
     }
 }
@@ -47,7 +47,7 @@ numbers: empty cells  (1) marker  [1] territory  1:3 stack of 3 rings  1*3 with 
 fn hexagons_are_shifted() {
     let configuration: Configuration = "hex8_3p".parse().unwrap();
     let start = Position::start(configuration, RuleOptions::default());
-    assert_eq!(Diagram::of(&start).draw(Ink::Plain), HEXAGONS_DRAWN);
+    assert_eq!(Diagram::of(&start).draw(ColourMode::Plain), HEXAGONS_DRAWN);
 }
 
 const HEXAGONS_DRAWN: &str = "\
@@ -85,14 +85,14 @@ fn colours_change_no_text() {
             position.apply(action);
         }
         let diagram = Diagram::of(&position);
-        let plain = diagram.draw(Ink::Plain);
-        assert_eq!(without_escapes(&diagram.draw(Ink::Ansi)), plain);
+        let plain = diagram.draw(ColourMode::Plain);
+        assert_eq!(without_escapes(&diagram.draw(ColourMode::Ansi)), plain);
         let board = plain.lines().skip(2).take(position.geometry().size());
         assert!(board.clone().all(|line| line.len() <= 100), "{plain}");
         let read = Diagram::read(&position.canonical_text()).unwrap();
         let same = |line: &&str| !line.contains(configuration.to_string().as_str());
         assert!(
-            read.draw(Ink::Plain)
+            read.draw(ColourMode::Plain)
                 .lines()
                 .filter(same)
                 .eq(plain.lines().filter(same)),
@@ -143,7 +143,7 @@ fn documented_boards_match_the_output() {
         let (position, board) = block.split_once('\n').unwrap_or_default();
         let drawn = match position.parse::<Configuration>() {
             Ok(start) => {
-                Diagram::of(&Position::start(start, RuleOptions::default())).draw(Ink::Plain)
+                Diagram::of(&Position::start(start, RuleOptions::default())).draw(ColourMode::Plain)
             }
             Err(_) => plain(position.trim_matches('\'')),
         };

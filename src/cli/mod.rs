@@ -34,7 +34,7 @@ mod token;
 mod up;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use riftmesh_storage::caught::is_caught;
+use riftmesh_storage::panic_guard::is_panic_caught;
 
 use self::common::query::AskArgs;
 use crate::output::eprint_line;
@@ -151,7 +151,7 @@ pub fn main() -> Exit {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         // Caught panics are reported as errors later, so do not print them here.
-        if !is_caught() {
+        if !is_panic_caught() {
             print(panic);
         }
     }));

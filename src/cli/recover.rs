@@ -8,7 +8,7 @@ use clap::Args;
 use rand::RngExt;
 use riftmesh_base::{HostAddress, NodeId};
 use riftmesh_node::reach::own_address;
-use riftmesh_raft::recovery::{self, Holdings};
+use riftmesh_raft::recovery::{self, StoreSummary};
 use riftmesh_raft::{RaftStore, epoch};
 use riftmesh_storage::DataDir;
 use riftmesh_storage::inspect::StoppedNode;
@@ -45,7 +45,7 @@ pub struct RecoverArgs {
 struct RecoverAnswer {
     node: NodeId,
     done: bool,
-    holdings: Holdings,
+    holdings: StoreSummary,
 }
 
 /// Runs `recover`.
@@ -80,7 +80,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {
-    let Holdings {
+    let StoreSummary {
         epoch: begun,
         last,
         term,

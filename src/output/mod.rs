@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use comfy_table::{ContentArrangement, Table, presets};
 use riftmesh_api::answers::Envelope;
 use riftmesh_base::text::{is_printable, printable};
-use riftmesh_rules::diagram::Ink;
+use riftmesh_rules::diagram::ColourMode;
 use serde::Serialize;
 
 /// The first error from writing to stdout. Once it is set, further output is dropped.
@@ -166,19 +166,19 @@ pub fn is_ansi_terminal() -> bool {
     io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Returns [`Ink::Ansi`] if stdout supports colours and `NO_COLOR` is not set.
-pub fn ink() -> Ink {
+/// Returns [`ColourMode::Ansi`] if stdout supports colours and `NO_COLOR` is not set.
+pub fn ink() -> ColourMode {
     // An empty NO_COLOR counts as unset (https://no-color.org).
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     match is_ansi_terminal() && !unwanted {
-        true => Ink::Ansi,
-        false => Ink::Plain,
+        true => ColourMode::Ansi,
+        false => ColourMode::Plain,
     }
 }
 
 /// Colours `text` if [`ink`] allows it.
 pub fn paint(colour: Colour, text: &str) -> String {
-    if ink() == Ink::Plain {
+    if ink() == ColourMode::Plain {
         return text.to_owned();
     }
     let code = match colour {

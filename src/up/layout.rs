@@ -10,7 +10,7 @@ use riftmesh_base::{ConfigurationName, Seed};
 use riftmesh_learning::device::{Backend, DeviceChoice};
 use riftmesh_node::leader::settings::{LoopSettings, Preset};
 use riftmesh_node::leader::tuning::Tuning;
-use riftmesh_storage::format::is_content;
+use riftmesh_storage::format::is_user_file;
 use serde::{Deserialize, Serialize};
 
 use super::{UpOptions, ports};
@@ -174,7 +174,7 @@ fn read_marker(dir: &Path) -> anyhow::Result<Option<ClusterLayout>> {
                 .flatten()
                 .flatten()
                 .map(|entry| entry.file_name())
-                .find(|name| is_content(name) && name != "up.lock" && name != MARKER_TEMPORARY);
+                .find(|name| is_user_file(name) && name != "up.lock" && name != MARKER_TEMPORARY);
             if let Some(name) = foreign {
                 bail!(
                     "{} is not a riftmesh directory (it has {} and no {MARKER}); choose a new one with --dir",

@@ -21,7 +21,7 @@ use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::device::{Backend, DeviceChoice};
-use riftmesh_node::exit_evidence::Supervision;
+use riftmesh_node::exit_evidence::SupervisedNode;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_node::logging::LogSettings;
@@ -136,7 +136,7 @@ fn start(
             exe: exe.clone(),
             args: arguments(prepared, place),
             log: place.log(),
-            supervision: Supervision {
+            supervision: SupervisedNode {
                 dir: place.dir.clone(),
                 credential: Some(prepared.credential.clone()),
                 seeds: seeds.clone(),

@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_node::exit_evidence::Supervision;
+use riftmesh_node::exit_evidence::SupervisedNode;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
@@ -43,7 +43,7 @@ pub struct NodeCommandLine {
     /// The file that receives the node's stdout and stderr.
     pub log: PathBuf,
     /// Used to notify the node's peers if it crashes.
-    pub supervision: Supervision,
+    pub supervision: SupervisedNode,
 }
 
 /// A node process and its supervisor thread.

@@ -136,7 +136,7 @@ impl ArchiveBatch {
     }
 
     /// Returns the prefix that distinguishes batches from all other blobs.
-    pub const fn begins() -> &'static [u8] {
+    pub const fn magic() -> &'static [u8] {
         &MAGIC
     }
 

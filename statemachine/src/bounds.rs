@@ -28,7 +28,7 @@ pub const HOLDERS_MAX: usize = 64;
 /// The time that a worker has to confirm a cancellation. It covers one keep-alive and killing the process.
 pub const CANCEL_GRACE: Millis = Millis(60_000);
 /// The time that a preempted job has to write a checkpoint and release its lease.
-pub const YIELD_GRACE: Millis = Millis(60_000);
+pub const PREEMPTION_GRACE: Millis = Millis(60_000);
 /// The maximum number of job classes that are considered for a preemption, which bounds the cost per entry.
 pub const PREEMPTION_CLASSES_MAX: usize = 16;
 /// The number of recent attempts that are kept per job.

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{JobId, LogIndex, Token};
+use riftmesh_base::{FencingToken, JobId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::command::Origin;
-use crate::hold::JobCheckpoint;
 use crate::job::Grant;
 use crate::job::queue::Queue;
 use crate::level::BASE_LEVEL;
 use crate::outcome::Outcome;
+use crate::preemption::JobCheckpoint;
 use crate::reply::Reply;
 use crate::submission::JobOption;
 
@@ -53,7 +53,7 @@ pub(crate) enum StoredReply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredGrant {
     job: JobId,
-    token: Token,
+    token: FencingToken,
     attempt: u32,
     losses: u32,
 }

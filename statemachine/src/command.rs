@@ -3,14 +3,14 @@
 use std::fmt;
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, JobId, Millis, NodeId, SessionId, Token,
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::hold::JobCheckpoint;
 use crate::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::lock::LockVerb;
 use crate::note::{ModelReason, Note};
+use crate::preemption::JobCheckpoint;
 use crate::roster::NodeRecord;
 use crate::setting::SettingWrite;
 use crate::submission::Submission;
@@ -177,7 +177,7 @@ pub enum Body {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The work done so far, in games or steps.
         done: u64,
         /// The total work, in the same unit.
@@ -188,7 +188,7 @@ pub enum Body {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The results of the job.
         outputs: Vec<Output>,
     },
@@ -197,7 +197,7 @@ pub enum Body {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The job's error message.
         error: String,
         /// True if another attempt could help.
@@ -208,7 +208,7 @@ pub enum Body {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The cause of the loss.
         reason: Loss,
     },
@@ -328,7 +328,7 @@ pub enum Body {
         /// The running job.
         job: JobId,
         /// The fencing token of the job's lease.
-        token: Token,
+        token: FencingToken,
         /// The saved work from which another attempt can continue.
         checkpoint: JobCheckpoint,
     },
@@ -339,7 +339,7 @@ pub enum Body {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
     },
 }
 

@@ -4,7 +4,7 @@
 
 use std::fmt::{Display, Formatter, Result};
 
-use riftmesh_base::{BlobHash, NodeId, Token};
+use riftmesh_base::{BlobHash, FencingToken, NodeId};
 
 use crate::command::{Body, Command, Origin};
 use crate::effect::Effect;
@@ -13,8 +13,8 @@ use crate::models::{ModelState, Verdict};
 use crate::reply::Reply;
 
 /// Formats a token as `entry.ordinal`.
-pub(crate) fn token_position(token: Token) -> impl Display {
-    struct TokenPosition(Token);
+pub(crate) fn token_position(token: FencingToken) -> impl Display {
+    struct TokenPosition(FencingToken);
     impl Display for TokenPosition {
         fn fmt(&self, f: &mut Formatter<'_>) -> Result {
             write!(f, "{}.{}", self.0.0 >> 16, self.0.0 & 0xffff)

@@ -4,7 +4,7 @@
 //! workers and to inform a worker that its job was cancelled.
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, JobId, Millis, NodeId, SessionId, Token,
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -67,14 +67,14 @@ pub enum Effect {
         /// The session that holds the lease.
         session: SessionId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
     },
     /// A job lost its worker. `JobReady` or `JobDead` follows.
     JobLost {
         /// The job's id.
         job: JobId,
         /// The grant that ended.
-        token: Token,
+        token: FencingToken,
         /// The cause of the loss.
         reason: Loss,
     },
@@ -83,7 +83,7 @@ pub enum Effect {
         /// The job's id.
         job: JobId,
         /// The grant that ended.
-        token: Token,
+        token: FencingToken,
     },
     /// A job is done and its outputs are visible.
     JobDone {
@@ -97,7 +97,7 @@ pub enum Effect {
         /// The id of the worker's session.
         session: SessionId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
     },
     /// A job is cancelled.
     JobCancelled {
@@ -176,21 +176,21 @@ pub enum Effect {
         /// The lock's name.
         name: String,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
     },
     /// A lock was given back.
     LockReleased {
         /// The lock's name.
         name: String,
         /// The token that is no longer valid.
-        token: Token,
+        token: FencingToken,
     },
     /// A lock expired before it was released.
     LockExpired {
         /// The lock's name.
         name: String,
         /// The token that is no longer valid.
-        token: Token,
+        token: FencingToken,
     },
     /// A setting was written or deleted.
     SettingChanged {
@@ -223,7 +223,7 @@ pub enum Effect {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The hash of the checkpoint.
         blob: BlobHash,
     },
@@ -241,7 +241,7 @@ pub enum Effect {
         /// The id of the worker's session.
         session: SessionId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The cluster time at which the lease is revoked.
         until: Millis,
     },
@@ -260,7 +260,7 @@ pub enum Effect {
         /// The job's id.
         job: JobId,
         /// The grant that ended.
-        token: Token,
+        token: FencingToken,
     },
     /// The preceding changes to these jobs were ordered by an operator.
     JobsOrdered {
@@ -276,7 +276,7 @@ pub enum Effect {
         /// The job's id.
         job: JobId,
         /// The grant that ended.
-        token: Token,
+        token: FencingToken,
         /// The cause of the loss.
         reason: Loss,
     },

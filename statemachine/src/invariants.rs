@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::{
-    BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, NodeId, SessionId, Token,
+    BlobHash, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, NodeId, SessionId,
 };
 
 use crate::bounds::CANCEL_GRACE;
@@ -61,7 +61,7 @@ pub enum Violation {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The last entry.
         applied: LogIndex,
     },
@@ -71,7 +71,7 @@ pub enum Violation {
         /// The job's id.
         job: JobId,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
     },
     /// The queue's indexes do not match its jobs.
     #[error("the queue's indexes do not match its jobs")]
@@ -139,7 +139,7 @@ pub enum Violation {
         /// The lock's name.
         name: String,
         /// The holder's fencing token.
-        token: Token,
+        token: FencingToken,
     },
     /// The expiry index does not match the locks.
     #[error("the index of locks does not match its table")]
@@ -384,7 +384,7 @@ impl State {
 
     fn check_tokens(&self, found: &mut Vec<Violation>) {
         let mut seen = BTreeMap::new();
-        let end = Token::new(LogIndex(self.head.applied.0 + 1), 0);
+        let end = FencingToken::new(LogIndex(self.head.applied.0 + 1), 0);
         for record in self.queue.records() {
             let job = record.id;
             let Some(token) = record.last_token else {

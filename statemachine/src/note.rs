@@ -208,7 +208,7 @@ pub struct Regression {
 impl ModelReason {
     pub(crate) fn kind(&self) -> RejectReason {
         match self {
-            Self::Tested { .. } => RejectReason::Outplayed,
+            Self::Tested { .. } => RejectReason::FailedTest,
             Self::Overtaken { .. } => RejectReason::Overtaken,
             Self::PassedOver => RejectReason::PassedOver,
             Self::WeightsLost => RejectReason::WeightsLost,

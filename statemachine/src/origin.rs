@@ -64,7 +64,7 @@ impl Sequence {
     }
 
     /// Records that the entry at `index` exists, so that new commands can only be in later entries.
-    pub fn hear(&mut self, index: LogIndex) {
+    pub fn observe(&mut self, index: LogIndex) {
         self.last_seen = self.last_seen.max(index);
     }
 
@@ -89,7 +89,7 @@ mod tests {
         let mut sequence = Sequence::new(7, LogIndex(0));
         let mut last = 0;
         for (last_seen, earliest) in [(0, 1), (0, 1), (9, 10), (9, 10), (3, 10), (10, 11)] {
-            sequence.hear(LogIndex(last_seen));
+            sequence.observe(LogIndex(last_seen));
             let origin = sequence.advance();
             assert!(origin.seq > last, "{origin:?} after {last}");
             assert_eq!(origin.earliest(), Some(LogIndex(earliest)));

@@ -8,7 +8,6 @@ use riftmesh_base::{
 use serde::{Deserialize, Serialize};
 
 use crate::archive::ArchiveLink;
-use crate::hold::{JobCheckpoint, PreemptionRequest};
 pub use crate::job::groups::DeadJobs;
 use crate::job::{JobKind, JobPhase, Player, StoredJob};
 pub use crate::ledger::{LedgerTotals, SegmentEntry};
@@ -16,6 +15,7 @@ use crate::lock::LockRecord;
 pub use crate::models::overview::{ConfigurationCopy, RatingInput, RatingVersion, Ratings};
 pub use crate::models::rating::Rating;
 use crate::models::{Evidence, ModelEntry, ModelState, RejectReason, StoredModel};
+use crate::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::roster::table::Session;
 use crate::roster::{NodeEntry, SessionRecord};
 use crate::setting::{SettingChange, SettingRecord};
@@ -441,9 +441,9 @@ impl State {
     }
 
     /// Returns true if a `Promote` command would promote the candidate now.
-    pub fn is_favoured(&self, name: &ConfigurationName, model: BlobHash) -> bool {
+    pub fn passes_promotion_test(&self, name: &ConfigurationName, model: BlobHash) -> bool {
         let known = self.configurations.get(name);
-        known.is_some_and(|known| known.registry.is_favoured(model))
+        known.is_some_and(|known| known.registry.passes_promotion_test(model))
     }
 
     /// Returns a model of a configuration.
@@ -500,7 +500,7 @@ impl State {
     }
 
     /// Returns the `blobs` that the state references as a segment, weights, a manifest or a checkpoint. Archive batches
-    /// are not included; see [`ArchiveBatch::begins`](crate::archive::ArchiveBatch::begins).
+    /// are not included; see [`ArchiveBatch::magic`](crate::archive::ArchiveBatch::magic).
     pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
         let mut named: BTreeSet<_> = blobs.iter().copied().collect();
         let models = self.configurations.values();

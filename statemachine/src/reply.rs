@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, SessionId, Token};
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, SessionId};
 use serde::{Deserialize, Serialize};
 
-use crate::hold::JobCheckpoint;
 use crate::job::Grant;
 use crate::models::Verdict;
+use crate::preemption::JobCheckpoint;
 use crate::submission::{JobOption, time_limit};
 use crate::trust::JoinFault;
 
@@ -51,7 +51,7 @@ pub enum Reply {
     /// The lock is held.
     Locked {
         /// The fencing token. The protected resource must refuse lower tokens.
-        token: Token,
+        token: FencingToken,
         /// Cluster time until which it is held.
         until: Millis,
     },

@@ -248,12 +248,12 @@ impl Script {
             let (lost, returned) = (record.lost, record.returned);
             let row =
                 format!("{node}: {done} done, {failed} failed, {lost} lost, {returned} returned");
-            Some(match record.trouble() {
-                Some(trouble) => format!("{row}; {trouble}"),
+            Some(match record.describe_failures() {
+                Some(describe_failures) => format!("{row}; {describe_failures}"),
                 None => row,
             })
         });
-        let resting = self.state.resting_nodes().into_iter();
+        let resting = self.state.node_cooldowns().into_iter();
         let resting =
             resting.map(|rest| format!("{} is in cooldown for {} more", rest.node, rest.left));
         records.chain(resting).collect()

@@ -38,7 +38,7 @@ impl IdleWorker {
 
 /// Ready jobs that no worker could run, even when idle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stranded {
+pub struct UnschedulableJobs {
     /// The number of such jobs.
     pub jobs: usize,
     /// The job that ranks first among them.
@@ -47,7 +47,7 @@ pub struct Stranded {
 
 impl State {
     /// Returns the ready jobs for which no open session offers the device, memory, labels or slots, if there are any.
-    pub fn stranded(&self) -> Option<Stranded> {
+    pub fn stranded(&self) -> Option<UnschedulableJobs> {
         let fits = |class: &Class| {
             let mut sessions = self.nodes.sessions.values();
             sessions.any(|session| class.suits(session, &JobKind::ALL))
@@ -62,7 +62,7 @@ impl State {
             (jobs + ready.len(), first)
         });
         let (_, first) = *first?;
-        Some(Stranded { jobs, first })
+        Some(UnschedulableJobs { jobs, first })
     }
 
     /// Returns the first job that a claim by this worker would be granted.
@@ -75,7 +75,7 @@ impl State {
 
     /// Returns the positions in `waiting` of the first workers that are needed for the ready jobs. Workers in `called`
     /// have been woken but have not claimed yet, so their jobs are subtracted first.
-    pub fn workers_to_call<'a>(
+    pub fn workers_to_wake<'a>(
         &self,
         called: impl Iterator<Item = &'a IdleWorker>,
         waiting: impl Iterator<Item = &'a IdleWorker>,
@@ -137,7 +137,7 @@ mod tests {
         let (mut script, workers) = cluster();
         let mut called = |line: &str| {
             script.line(line).unwrap();
-            script.state().workers_to_call([].iter(), workers.iter())
+            script.state().workers_to_wake([].iter(), workers.iter())
         };
         assert!(called("tick").is_empty());
         assert_eq!(called("submit self-play hex8_2p"), [0]);
@@ -152,16 +152,16 @@ mod tests {
         let (mut script, workers) = cluster();
         script.line("submit self-play hex8_2p cuda").unwrap();
         let state = script.state();
-        assert_eq!(state.workers_to_call([].iter(), workers.iter()), [7]);
+        assert_eq!(state.workers_to_wake([].iter(), workers.iter()), [7]);
         assert!(
             state
-                .workers_to_call(workers[7..].iter(), workers[..7].iter())
+                .workers_to_wake(workers[7..].iter(), workers[..7].iter())
                 .is_empty()
         );
         script.line("submit self-play hex8_2p x=4").unwrap();
         let state = script.state();
         assert_eq!(
-            state.workers_to_call(workers[..1].iter(), workers[1..7].iter()),
+            state.workers_to_wake(workers[..1].iter(), workers[1..7].iter()),
             [0]
         );
     }

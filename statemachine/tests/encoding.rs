@@ -13,11 +13,10 @@ use std::fs;
 use std::path::Path;
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId,
-    SessionId, Token,
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
+    NodeId, SessionId,
 };
 use riftmesh_statemachine::command::{BatchError, Body, COMMAND_VERSION, Loss, Origin};
-use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player, RetryPolicy,
     SegmentRecord,
@@ -25,6 +24,7 @@ use riftmesh_statemachine::job::{
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::lock::{LockGuard, LockVerb};
 use riftmesh_statemachine::note::{ModelReason, Note};
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::rotation::{AuthorityChange, RotationPhase, RotationVerb};
@@ -41,8 +41,8 @@ fn configuration() -> ConfigurationName {
     "hex8_2p".parse().unwrap()
 }
 
-fn token() -> Token {
-    Token::new(LogIndex(70_000), 3)
+fn token() -> FencingToken {
+    FencingToken::new(LogIndex(70_000), 3)
 }
 
 fn model() -> ModelRecord {

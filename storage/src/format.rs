@@ -203,7 +203,7 @@ const SYSTEM_FILE_PREFIXES: [&str; 4] = [".Trash", ".nfs", ".fuse_hidden", "._"]
 
 /// Returns false for names that the operating system creates automatically. A directory that holds only such names
 /// counts as empty.
-pub fn is_content(name: &OsStr) -> bool {
+pub fn is_user_file(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let mut beginnings = SYSTEM_FILE_PREFIXES.iter();
     !SYSTEM_FILES.contains(&&*name) && !beginnings.any(|begin| name.starts_with(begin))
@@ -226,7 +226,7 @@ fn refuse_others(path: &Path, known: &[&str]) -> Result<(), StorageError> {
             .file_name();
         let name = name.to_string_lossy();
         // Left by a first start that was interrupted.
-        let ours = !is_content(OsStr::new(&*name))
+        let ours = !is_user_file(OsStr::new(&*name))
             || name == LOCK
             || name == UNFINISHED
             || known.contains(&&*name)

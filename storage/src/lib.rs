@@ -4,7 +4,6 @@
 //! This crate treats log entries, votes and snapshots as opaque bytes.
 
 pub mod blobs;
-pub mod caught;
 mod directory_swap;
 pub mod disk;
 pub mod durable;
@@ -14,6 +13,7 @@ pub mod format;
 pub mod inspect;
 pub mod log;
 pub mod memory_log;
+pub mod panic_guard;
 pub mod segments;
 pub mod sled_log;
 pub mod snapshots;

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use riftmesh_base::{BlobHash, ClusterId, JoinTokenId, Millis};
-use riftmesh_transport::{JoinToken, TokenSecret, knock};
+use riftmesh_transport::{JoinToken, TokenSecret, request_join};
 use serde_json::{Value, json};
 
 use crate::cluster::free_ports;
@@ -307,7 +307,7 @@ fn invalid_join_attempts_are_rejected() {
     let before = cluster.refused("malformed");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let voter = cluster.voters[0].address().parse().unwrap();
-    let knocking = knock(
+    let knocking = request_join(
         voter,
         token.cluster,
         token.authority,

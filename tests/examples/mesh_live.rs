@@ -95,7 +95,7 @@ async fn handshakes() -> Outcome {
         let dials: Vec<_> = some
             .iter()
             .map(|stranger| {
-                let to = Target::anybody_at(server.local_address());
+                let to = Target::any_node_at(server.local_address());
                 let stranger = Arc::clone(stranger);
                 tokio::spawn(async move { stranger.identify(to, DEADLINE).await })
             })

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::{
-    AutopilotPolicy, AutopilotStep, Presence, RaftStatus, Silences, VoterFact, next_step,
+    AutopilotPolicy, AutopilotStep, Presence, RaftStatus, SilenceTimers, VoterFact, next_step,
 };
 use tokio::time::{Instant, sleep};
 
@@ -29,7 +29,7 @@ const POLICY: AutopilotPolicy = AutopilotPolicy {
 impl Faults {
     /// Runs the autopilot on the current leader until the task is aborted.
     pub async fn autopilot(self: Arc<Self>) {
-        let mut silences = Silences::default();
+        let mut silences = SilenceTimers::default();
         loop {
             sleep(POLL_INTERVAL).await;
             let Some(leader) = self.voters().leader() else {

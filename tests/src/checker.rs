@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
-use riftmesh_raft::lines::{LogLine, VoteLine};
+use riftmesh_raft::stored_log::{StoredEntry, StoredVote};
 use riftmesh_raft::{RaftRole, RaftStatus};
 
 use crate::disk::LogView;
@@ -94,7 +94,7 @@ pub enum SafetyBreach {
         /// The term that the node reports.
         term: Term,
         /// The vote that would survive a crash.
-        durable: Option<VoteLine>,
+        durable: Option<StoredVote>,
     },
     /// A node violates `purged <= snapshot <= applied <= committed`.
     #[error("{node} has {what}")]
@@ -136,7 +136,7 @@ struct LastSeen {
     committed: u64,
     applied: u64,
     snapshot: u64,
-    vote: Option<VoteLine>,
+    vote: Option<StoredVote>,
     /// The last entry that was compared. While it is unchanged, so are all earlier entries.
     compared: Option<(u64, BlobHash)>,
 }
@@ -165,7 +165,7 @@ pub struct Checker {
     breaches: Vec<SafetyBreach>,
 }
 
-fn leader_id(line: &LogLine) -> LeaderId {
+fn leader_id(line: &StoredEntry) -> LeaderId {
     (line.term, line.leader)
 }
 
@@ -222,7 +222,7 @@ impl Checker {
             .compared
             .filter(|(index, hash)| lines.get(index).is_some_and(|line| line.hash == *hash));
         let from = unchanged.map_or(0, |(index, _)| index);
-        let mut before: Option<&LogLine> = None;
+        let mut before: Option<&StoredEntry> = None;
         for (&index, line) in lines.range(from..) {
             let follows = before.map(leader_id);
             before = Some(line);

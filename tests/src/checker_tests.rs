@@ -1,7 +1,7 @@
 //! Unit tests of the checker, on which every simulation depends.
 
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
-use riftmesh_raft::lines::{LogLine, VoteLine};
+use riftmesh_raft::stored_log::{StoredEntry, StoredVote};
 use riftmesh_raft::{RaftRole, RaftStatus};
 
 use crate::checker::{Checker, LeaderId, Observation, SafetyBreach};
@@ -11,7 +11,7 @@ use crate::disk::LogView;
 fn log(leaders: &[LeaderId]) -> LogView {
     let lines = (1..).zip(leaders).map(|(index, &(term, leader))| {
         let hash = BlobHash::of(format!("{index} {term} {leader}").as_bytes());
-        let line = LogLine {
+        let line = StoredEntry {
             index: LogIndex(index),
             term,
             leader,
@@ -24,7 +24,7 @@ fn log(leaders: &[LeaderId]) -> LogView {
     LogView {
         lines: lines.collect(),
         purged: 0,
-        vote: Some(VoteLine {
+        vote: Some(StoredVote {
             term: Term(9),
             node: NodeId(0),
             committed: true,

@@ -11,10 +11,10 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use riftmesh_base::Seed;
-use riftmesh_raft::amnesia::Amnesia;
+use riftmesh_raft::copy_detection::RunRecord;
 use riftmesh_raft::epoch::Epoch;
-use riftmesh_raft::lines::{LogLine, VoteLine, log_line, vote_line};
-use riftmesh_raft::lives::LifeRecord;
+use riftmesh_raft::lost_writes::LostWriteRecord;
+use riftmesh_raft::stored_log::{StoredEntry, StoredVote, decode_entry, decode_vote};
 use riftmesh_raft::{Disk, LogQueue, RaftStore};
 use riftmesh_storage::{
     Ack, LogEngine as _, LogOp, MemoryLog, MemorySnapshots, SnapshotSlot as _, StorageError,
@@ -30,11 +30,11 @@ const HEALTHY: RangeInclusive<Duration> = Duration::from_micros(300)..=Duration:
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogView {
     /// The entries by index.
-    pub lines: BTreeMap<u64, LogLine>,
+    pub lines: BTreeMap<u64, StoredEntry>,
     /// The last index that was purged, zero for none.
     pub purged: u64,
     /// The stored vote.
-    pub vote: Option<VoteLine>,
+    pub vote: Option<StoredVote>,
 }
 
 impl LogView {
@@ -43,14 +43,14 @@ impl LogView {
         match op {
             LogOp::Append { index, bytes } => {
                 self.lines
-                    .insert(*index, log_line(bytes).map_err(unreadable)?);
+                    .insert(*index, decode_entry(bytes).map_err(unreadable)?);
             }
             LogOp::TruncateFrom(from) => drop(self.lines.split_off(from)),
             LogOp::Purge(point) => {
                 self.lines = self.lines.split_off(&(point.index + 1));
                 self.purged = self.purged.max(point.index);
             }
-            LogOp::Vote(bytes) => self.vote = Some(vote_line(bytes).map_err(unreadable)?),
+            LogOp::Vote(bytes) => self.vote = Some(decode_vote(bytes).map_err(unreadable)?),
             LogOp::Committed(_) => {}
         }
         Ok(())
@@ -88,7 +88,7 @@ pub struct SimulatedDisk(Arc<Shared>);
 struct Shared {
     log: Arc<MemoryLog>,
     snapshots: Arc<MemorySnapshots>,
-    lives: LifeRecord,
+    lives: RunRecord,
     content: Mutex<Content>,
     wake: Notify,
 }
@@ -99,7 +99,7 @@ impl SimulatedDisk {
         Self(Arc::new(Shared {
             log: Arc::default(),
             snapshots: Arc::default(),
-            lives: LifeRecord::default(),
+            lives: RunRecord::default(),
             content: Mutex::new(Content {
                 generation: 0,
                 rng: StdRng::seed_from_u64(seed.0),
@@ -149,7 +149,7 @@ impl SimulatedDisk {
                 generation,
             })),
             epoch: Epoch::default(),
-            amnesia: Amnesia::default(),
+            amnesia: LostWriteRecord::default(),
             lives: self.0.lives.clone(),
         }
     }

@@ -124,8 +124,8 @@ impl Link for GatedLink {
         self.link.prepare(to, lane, deadline)
     }
 
-    fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
-        self.link.note_addresses(node, addresses);
+    fn set_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
+        self.link.set_addresses(node, addresses);
     }
 
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
@@ -136,8 +136,8 @@ impl Link for GatedLink {
         })
     }
 
-    fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
-        self.link.refusal_heard(of, within)
+    fn closed_port_reported(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
+        self.link.closed_port_reported(of, within)
     }
 
     fn attach(

@@ -2,10 +2,10 @@
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId, SessionId, Token};
+use riftmesh_base::{BlobHash, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{JobKind, JobSpec, Output, RetryPolicy, SegmentRecord, StoredJob};
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::terms::{JobRequest, Terms};
@@ -63,7 +63,7 @@ pub fn marker_of(record: &StoredJob) -> Option<u64> {
 }
 
 /// Returns the command that completes `job`. Its output is unique to the fencing token.
-pub fn completion(job: JobId, token: Token, holder: NodeId) -> Body {
+pub fn completion(job: JobId, token: FencingToken, holder: NodeId) -> Body {
     let outputs = vec![Output::Segment(segment(job, token, holder))];
     Body::Complete {
         job,
@@ -73,7 +73,7 @@ pub fn completion(job: JobId, token: Token, holder: NodeId) -> Body {
 }
 
 /// Returns the segment that `job` produces under `token`.
-pub fn segment(job: JobId, token: Token, holder: NodeId) -> SegmentRecord {
+pub fn segment(job: JobId, token: FencingToken, holder: NodeId) -> SegmentRecord {
     SegmentRecord {
         hash: BlobHash::of(format!("{job} under {token}").as_bytes()),
         bytes: 1_000,

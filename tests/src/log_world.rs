@@ -15,7 +15,7 @@ use riftmesh_statemachine::{Batch, Body, Command, Loss, Reply, State};
 
 use crate::client::{ClientStep, SimulatedClient};
 use crate::oracle::{Breach, Oracle};
-use crate::subject::{Flaw, SimulatedReplica};
+use crate::replica::{Flaw, SimulatedReplica};
 
 const TICK: Millis = Millis(20);
 const REPLICAS: u64 = 3;

@@ -2,7 +2,7 @@
 
 use crate::log_world::{LogPlan, WorldReport, run};
 use crate::oracle::Breach;
-use crate::subject::Flaw;
+use crate::replica::Flaw;
 
 /// The default number of seeds. `RIFTMESH_SEED=N` runs only seed N.
 const SEEDS: u64 = 100;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{BlobHash, JobId, LogIndex, NodeId, SessionId, Token};
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId, SessionId};
 use riftmesh_statemachine::job::{Grant, JobPhase, Output, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::{State, Violation};
@@ -47,7 +47,7 @@ pub enum Breach {
         /// The completed job.
         job: JobId,
         /// The fencing tokens of the completions.
-        tokens: Vec<Token>,
+        tokens: Vec<FencingToken>,
     },
     /// A completion was acknowledged, but the job's recorded result does not come from it.
     #[error("a stale completion was acknowledged: {job} under {token}")]
@@ -55,13 +55,13 @@ pub enum Breach {
         /// The completed job.
         job: JobId,
         /// The completion's fencing token.
-        token: Token,
+        token: FencingToken,
     },
     /// A fencing token was used for two grants.
     #[error("{token} was granted for {first} and for {second}")]
     TokenReused {
         /// The reused token.
-        token: Token,
+        token: FencingToken,
         /// The job of the first grant.
         first: JobId,
         /// The job of the second grant.
@@ -73,7 +73,7 @@ pub enum Breach {
         /// The granted job.
         job: JobId,
         /// The grant's fencing token.
-        token: Token,
+        token: FencingToken,
         /// The granting entry.
         index: LogIndex,
     },
@@ -83,9 +83,9 @@ pub enum Breach {
         /// The granted job.
         job: JobId,
         /// Granted by an earlier entry.
-        earlier: Token,
+        earlier: FencingToken,
         /// Granted by a later entry.
-        later: Token,
+        later: FencingToken,
     },
     /// A checkpoint was acknowledged, and a later grant of its job does not carry it or a later one.
     #[error("{job} was saved at {saved} and granted from {from:?}")]
@@ -156,12 +156,12 @@ pub enum Breach {
 pub struct Oracle {
     sent: BTreeSet<u64>,
     submitted: BTreeMap<JobId, u64>,
-    grants: BTreeMap<Token, (JobId, SessionId)>,
+    grants: BTreeMap<FencingToken, (JobId, SessionId)>,
     /// By job, the index of the granting entry and the token.
-    granted: BTreeMap<JobId, BTreeSet<(LogIndex, Token)>>,
-    completed: BTreeMap<JobId, BTreeSet<Token>>,
+    granted: BTreeMap<JobId, BTreeSet<(LogIndex, FencingToken)>>,
+    completed: BTreeMap<JobId, BTreeSet<FencingToken>>,
     /// The fencing token and the progress of each job's last acknowledged checkpoint.
-    saved: BTreeMap<JobId, (Token, u64)>,
+    saved: BTreeMap<JobId, (FencingToken, u64)>,
     /// The nodes that are known to be drained, each with the entry that drained it.
     drained: BTreeMap<NodeId, LogIndex>,
     /// Grants that carried a checkpoint.
@@ -234,12 +234,12 @@ impl Oracle {
     }
 
     /// Records an acknowledged completion.
-    pub fn completed(&mut self, job: JobId, token: Token) {
+    pub fn completed(&mut self, job: JobId, token: FencingToken) {
         self.completed.entry(job).or_default().insert(token);
     }
 
     /// Records an acknowledged checkpoint.
-    pub fn saved(&mut self, job: JobId, token: Token, done: u64) {
+    pub fn saved(&mut self, job: JobId, token: FencingToken, done: u64) {
         self.saved.insert(job, (token, done));
     }
 
@@ -384,7 +384,7 @@ impl Oracle {
 
     fn judge_tokens(&self, breaches: &mut Vec<Breach>) {
         for (&job, grants) in &self.granted {
-            let mut highest = Token(0);
+            let mut highest = FencingToken(0);
             for &(index, token) in grants {
                 // A repeated reply carries the old token under a later index.
                 let repeat = LogIndex(token.0 >> 16) < index;
@@ -412,7 +412,7 @@ impl Oracle {
 }
 
 /// True if the result of `job` is the one produced under `token`, or if the job is no longer in the state.
-fn is_made_under(state: &State, job: JobId, token: Token) -> bool {
+fn is_made_under(state: &State, job: JobId, token: FencingToken) -> bool {
     state.job_record(job).is_none_or(|record| {
         let same = |output: &Output| match output {
             Output::Segment(made) => made.hash == segment(job, token, made.holder).hash,

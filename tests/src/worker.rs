@@ -1,8 +1,8 @@
 //! A simulated worker, which claims, checkpoints, completes and releases jobs.
 
-use riftmesh_base::{JobId, LogIndex, Millis, NodeId, SessionId, Token};
-use riftmesh_statemachine::hold::JobCheckpoint;
+use riftmesh_base::{FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::{Body, Loss, Refusal, Reply};
 
 use crate::jobs;
@@ -25,7 +25,7 @@ pub struct Worker {
 #[derive(Debug, Clone)]
 struct Running {
     job: JobId,
-    token: Token,
+    token: FencingToken,
     finished_at: Millis,
     save_at: Millis,
     /// The progress at the last checkpoint.
@@ -176,7 +176,7 @@ impl Worker {
     fn saved(
         &mut self,
         now: Millis,
-        (job, token): (JobId, Token),
+        (job, token): (JobId, FencingToken),
         checkpoint: &JobCheckpoint,
         reply: &Reply,
         oracle: &mut Oracle,
@@ -196,7 +196,7 @@ impl Worker {
         }
     }
 
-    fn forget(&mut self, job: JobId, token: Token) {
+    fn forget(&mut self, job: JobId, token: FencingToken) {
         self.running
             .retain(|running| (running.job, running.token) != (job, token));
     }

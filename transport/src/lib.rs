@@ -27,12 +27,12 @@ pub use authority::ClusterAuthority;
 pub use identity::{CertificateFacts, CredentialError, NodeCredential, NodeName};
 pub use key::{KeyRequest, NodeKey};
 pub use link::{
-    Attachment, BoxFuture, CallError, Doorkeeper, Handler, Lane, Link, Peer, Refused, SharedLink,
+    Attachment, BoxFuture, CallError, Handler, JoinHandler, Lane, Link, Peer, Refused, SharedLink,
     Target,
 };
 pub use memory::{MemoryLink, MemoryNetwork};
-pub use quic::{BindError, OversizeCounts, QuicLink, QuicSettings, RelayCounts, knock};
-pub use rejected_peers::Refusals;
+pub use quic::{BindError, OversizeCounts, QuicLink, QuicSettings, RelayCounts, request_join};
+pub use rejected_peers::RejectedPeers;
 pub use riftmesh_base::traffic::PeerTraffic;
 pub use tls::PROTOCOL_VERSION;
 pub use token::{JoinToken, TokenError, TokenSecret};

@@ -28,7 +28,7 @@ pub struct Target {
 
 impl Target {
     /// Returns a target that accepts any node of the cluster at `address`.
-    pub fn anybody_at(address: SocketAddr) -> Self {
+    pub fn any_node_at(address: SocketAddr) -> Self {
         Self {
             node: None,
             address,
@@ -166,15 +166,19 @@ pub trait Handler: Send + Sync + 'static {
     fn blob(&self, from: Peer, hash: BlobHash) -> Option<std::path::PathBuf>;
 
     /// Returns the handler for join requests, or `None` if this node does not accept them.
-    fn door(&self) -> Option<&dyn Doorkeeper> {
+    fn join_handler(&self) -> Option<&dyn JoinHandler> {
         None
     }
 }
 
 /// Handles join requests from nodes that have no certificate yet. Callers are unauthenticated.
-pub trait Doorkeeper: Send + Sync + 'static {
+pub trait JoinHandler: Send + Sync + 'static {
     /// Handles one join request. The request and the response are each limited to `JOIN_BYTES_MAX`.
-    fn knocked(&self, from: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>>;
+    fn handle_join(
+        &self,
+        from: SocketAddr,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Refused>>;
 }
 
 /// A registration with a relay, which forwards packets to this node until this is dropped; see [`crate::relayed`].
@@ -299,7 +303,7 @@ pub trait Link: Send + Sync + 'static {
     ///
     /// This is not needed for a peer with a single address. It is needed for the local node if its advertised address
     /// differs from its listen address.
-    fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>);
+    fn set_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>);
 
     /// Probes the node's port and returns true if its machine responds with "port unreachable".
     ///
@@ -308,7 +312,7 @@ pub trait Link: Send + Sync + 'static {
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
 
     /// Like [`Link::port_refused`], but sends no probe and only watches for errors caused by other packets.
-    fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
+    fn closed_port_reported(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
 
     /// Registers with the node at `relay`, so that peers that cannot dial this node can reach it at the address from
     /// [`crate::relayed::through`]. Every node acts as a relay on request, within limits. A relay sees sender and

@@ -5,9 +5,9 @@ use std::sync::{Mutex, PoisonError};
 
 /// Counts rejected peers by reason. Reasons are static strings, which keeps the map small.
 #[derive(Debug, Default)]
-pub struct Refusals(Mutex<BTreeMap<&'static str, u64>>);
+pub struct RejectedPeers(Mutex<BTreeMap<&'static str, u64>>);
 
-impl Refusals {
+impl RejectedPeers {
     /// Counts one rejection.
     pub fn note(&self, reason: &'static str) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);

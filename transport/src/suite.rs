@@ -328,7 +328,7 @@ async fn the_wrong_node_is_noticed(rig: &impl Rig) {
 /// `identify` returns the id of the node at an address.
 async fn addresses_are_identified(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
-    let anyone = Target::anybody_at(bob.address);
+    let anyone = Target::any_node_at(bob.address);
     assert_eq!(alice.identify(anyone, DEADLINE).await, Ok(BOB));
     alice
         .call(anyone, Lane::Mesh, "hello".into(), DEADLINE)

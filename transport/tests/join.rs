@@ -14,8 +14,9 @@ mod cases {
     use riftmesh_base::time::wall_clock;
     use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
     use riftmesh_transport::{
-        BoxFuture, CallError, ClusterAuthority, CredentialError, Doorkeeper, Handler, KeyRequest,
-        Lane, Link, NodeCredential, NodeKey, Peer, QuicLink, QuicSettings, Refused, Target, knock,
+        BoxFuture, CallError, ClusterAuthority, CredentialError, Handler, JoinHandler, KeyRequest,
+        Lane, Link, NodeCredential, NodeKey, Peer, QuicLink, QuicSettings, Refused, Target,
+        request_join,
     };
 
     const CLUSTER: ClusterId = ClusterId([1; 16]);
@@ -37,13 +38,17 @@ mod cases {
         fn blob(&self, _: Peer, _: BlobHash) -> Option<std::path::PathBuf> {
             None
         }
-        fn door(&self) -> Option<&dyn Doorkeeper> {
+        fn join_handler(&self) -> Option<&dyn JoinHandler> {
             self.authority.is_some().then_some(self)
         }
     }
 
-    impl Doorkeeper for Voter {
-        fn knocked(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
+    impl JoinHandler for Voter {
+        fn handle_join(
+            &self,
+            _: SocketAddr,
+            request: Bytes,
+        ) -> BoxFuture<'_, Result<Bytes, Refused>> {
             self.join_requests.fetch_add(1, Ordering::SeqCst);
             Box::pin(async move {
                 let authority = self.authority.as_ref().unwrap();
@@ -70,12 +75,15 @@ mod cases {
     }
 
     impl Node {
-        fn start(credential: &NodeCredential, door: Option<&Arc<ClusterAuthority>>) -> Self {
+        fn start(
+            credential: &NodeCredential,
+            join_handler: Option<&Arc<ClusterAuthority>>,
+        ) -> Self {
             let address = (Ipv4Addr::LOCALHOST, 0).into();
             let link = QuicLink::bind(address, credential, QuicSettings::default()).unwrap();
             let join_requests = Arc::default();
             link.serve(Arc::new(Voter {
-                authority: door.cloned(),
+                authority: join_handler.cloned(),
                 join_requests: Arc::clone(&join_requests),
             }));
             Self {
@@ -84,12 +92,12 @@ mod cases {
             }
         }
 
-        async fn knock(&self, pin: BlobHash, request: Bytes) -> Result<Bytes, CallError> {
-            knock(self.link.local_address(), CLUSTER, pin, request, DEADLINE).await
+        async fn request_join(&self, pin: BlobHash, request: Bytes) -> Result<Bytes, CallError> {
+            request_join(self.link.local_address(), CLUSTER, pin, request, DEADLINE).await
         }
 
         async fn call(&self, to: &Self, lane: Lane) -> Result<Bytes, CallError> {
-            let target = Target::anybody_at(to.link.local_address());
+            let target = Target::any_node_at(to.link.local_address());
             self.link.call(target, lane, "hello".into(), DEADLINE).await
         }
     }
@@ -117,7 +125,9 @@ mod cases {
             KeyRequest::read(&request).unwrap().fingerprint(),
             key.fingerprint()
         );
-        let certificate = voter.knock(authority.fingerprint(), request.into()).await;
+        let certificate = voter
+            .request_join(authority.fingerprint(), request.into())
+            .await;
         let certificate = certificate.unwrap();
         let now = wall_clock();
         let given = key.certified(&certificate, authority.certificate(), now);
@@ -151,10 +161,10 @@ mod cases {
             (credential(&elsewhere, 1, Role::Voter), Some(&elsewhere)),
             (credential(&ours, 1, Role::Worker), Some(&ours)),
         ];
-        for (credential, door) in servers {
+        for (credential, join_handler) in servers {
             let is_elsewhere = credential.authority() != pin;
-            let node = Node::start(&credential, door);
-            let error = node.knock(pin, "secret".into()).await.unwrap_err();
+            let node = Node::start(&credential, join_handler);
+            let error = node.request_join(pin, "secret".into()).await.unwrap_err();
             assert!(matches!(error, CallError::Untrusted { .. }), "{error}");
             assert_eq!(
                 node.join_requests.load(Ordering::SeqCst),
@@ -167,13 +177,13 @@ mod cases {
         }
         // The fingerprint matches, but the cluster id does not.
         let node = Node::start(&credential(&elsewhere, 1, Role::Voter), Some(&elsewhere));
-        let error = node.knock(elsewhere.fingerprint(), "x".into()).await;
+        let error = node.request_join(elsewhere.fingerprint(), "x".into()).await;
         assert!(
             matches!(error, Err(CallError::Untrusted { .. })),
             "{error:?}"
         );
         let shut = Node::start(&credential(&ours, 1, Role::Voter), None);
-        let error = shut.knock(pin, "secret".into()).await.unwrap_err();
+        let error = shut.request_join(pin, "secret".into()).await.unwrap_err();
         assert!(error.to_string().contains("accepts no joins"), "{error}");
     }
 
@@ -199,9 +209,14 @@ mod cases {
         }
         let voter = Node::start(&credential(&authority, 1, Role::Voter), Some(&authority));
         let pin = authority.fingerprint();
-        let error = voter.knock(pin, "nonsense".into()).await.unwrap_err();
+        let error = voter
+            .request_join(pin, "nonsense".into())
+            .await
+            .unwrap_err();
         assert!(matches!(error, CallError::Refused(_)), "{error}");
-        let error = voter.knock(pin, vec![0; JOIN_BYTES_MAX + 1].into()).await;
+        let error = voter
+            .request_join(pin, vec![0; JOIN_BYTES_MAX + 1].into())
+            .await;
         assert!(error.is_err() && voter.join_requests.load(Ordering::SeqCst) == 1);
     }
 

@@ -238,7 +238,7 @@ mod cases {
                     Err(error) => error,
                 }
             });
-            let target = Target::anybody_at(address);
+            let target = Target::any_node_at(address);
             let error = link.call(target, Lane::Client, "secret".into(), DEADLINE);
             let error = error.await.unwrap_err();
             assert!(matches!(error, CallError::Untrusted { .. }), "{error}");

@@ -11,8 +11,8 @@ mod cases {
     use riftmesh_base::time::wall_clock;
     use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
     use riftmesh_transport::{
-        BoxFuture, CallError, ClusterAuthority, CredentialError, Doorkeeper, Handler, KeyRequest,
-        Lane, Link, NodeCredential, Peer, QuicLink, QuicSettings, Refused, Target, knock,
+        BoxFuture, CallError, ClusterAuthority, CredentialError, Handler, JoinHandler, KeyRequest,
+        Lane, Link, NodeCredential, Peer, QuicLink, QuicSettings, Refused, Target, request_join,
     };
 
     const CLUSTER: ClusterId = ClusterId([1; 16]);
@@ -30,13 +30,17 @@ mod cases {
         fn blob(&self, _: Peer, _: BlobHash) -> Option<std::path::PathBuf> {
             None
         }
-        fn door(&self) -> Option<&dyn Doorkeeper> {
+        fn join_handler(&self) -> Option<&dyn JoinHandler> {
             Some(self)
         }
     }
 
-    impl Doorkeeper for Echo {
-        fn knocked(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
+    impl JoinHandler for Echo {
+        fn handle_join(
+            &self,
+            _: SocketAddr,
+            request: Bytes,
+        ) -> BoxFuture<'_, Result<Bytes, Refused>> {
             Box::pin(async move { Ok(request) })
         }
     }
@@ -64,7 +68,7 @@ mod cases {
     }
 
     async fn call(from: &QuicLink, to: &QuicLink) -> Result<Bytes, CallError> {
-        let target = Target::anybody_at(to.local_address());
+        let target = Target::any_node_at(to.local_address());
         from.call(target, Lane::Client, "hello".into(), DEADLINE)
             .await
     }
@@ -129,7 +133,7 @@ mod cases {
         let voter = bind(&present);
         let shown = async |authority: &ClusterAuthority| {
             let (address, pin) = (voter.local_address(), authority.fingerprint());
-            knock(address, CLUSTER, pin, "let me in".into(), DEADLINE).await
+            request_join(address, CLUSTER, pin, "let me in".into(), DEADLINE).await
         };
         assert!(shown(&next).await.is_ok());
         assert!(

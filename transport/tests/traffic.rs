@@ -100,7 +100,7 @@ mod cases {
         let small = bob.traffic(carol.node()).unwrap();
         assert_eq!(small.calls_answered, 1);
         assert!((small.bytes_received as usize) < total, "{small:?}");
-        assert_eq!(bob.traffic_of_all().calls_answered, 6);
+        assert_eq!(bob.total_traffic().calls_answered, 6);
         let refused = OversizeCounts {
             refused: 1,
             ..OversizeCounts::default()

@@ -135,7 +135,7 @@ mod cases {
     }
 
     async fn call(from: &QuicLink, to: &QuicLink) -> Result<Bytes, CallError> {
-        let target = Target::anybody_at(to.local_address());
+        let target = Target::any_node_at(to.local_address());
         from.call(target, Lane::Client, "hello".into(), Duration::from_secs(5))
             .await
     }

@@ -32,7 +32,7 @@ pub struct AttemptAnswer {
     pub node: NodeId,
     /// The node's name, if it is still in the roster.
     pub name: Option<String>,
-    /// `running`, `done`, `failed`, `lost`, `returned`, `gave way` or `cancelled`.
+    /// `running`, `done`, `failed`, `lost`, `returned`, `preempted` or `cancelled`.
     pub outcome: String,
     /// The reason for the outcome, if there is one.
     pub reason: Option<String>,

@@ -18,10 +18,10 @@ use self::columns::Columns;
 use crate::codec::{CODEC_VERSION, Codec, SPECIALS};
 use crate::encode::{ENCODER_VERSION, PLANES};
 use crate::frame::{Frame, TAPS};
-use crate::gates::DataGate;
+use crate::game_validation::GameValidator;
 use crate::npz::{ArraySummary, NpzWriter};
 use crate::record::{GameRecord, RULES_VERSION};
-use crate::replay::{Reject, replay};
+use crate::replay::{GameDefect, replay};
 use crate::rows::{expected_values, rows_as_played};
 use crate::segment::{Segment, SegmentError};
 
@@ -54,7 +54,7 @@ pub struct ExportSummary {
     /// The size of the archive in bytes.
     pub bytes: u64,
     /// The number of rejected games and segments, by reason.
-    pub rejected: BTreeMap<Reject, u64>,
+    pub rejected: BTreeMap<GameDefect, u64>,
     /// A summary of each array in the archive.
     pub arrays: Vec<ArraySummary>,
 }
@@ -74,7 +74,7 @@ pub enum ExportError {
         /// The number of input segments.
         segments: usize,
         /// The number of rejected games and segments, by reason.
-        rejected: BTreeMap<Reject, u64>,
+        rejected: BTreeMap<GameDefect, u64>,
     },
     /// The games have more than [`EXPORT_ROWS_MAX`] rows.
     #[error(
@@ -130,7 +130,7 @@ struct Selection<'a> {
     segments: Vec<(&'a Path, Vec<bool>)>,
     games: usize,
     rows: usize,
-    rejected: BTreeMap<Reject, u64>,
+    rejected: BTreeMap<GameDefect, u64>,
 }
 
 /// Writes the games of `segments` to the archive `out`. The first valid segment sets the configuration; segments of
@@ -202,14 +202,14 @@ fn describe(configuration: Configuration, revision: &str) -> Description {
 
 /// Finds the games that pass validation.
 fn select<'a>(segments: &'a [PathBuf], stop: &AtomicBool) -> Result<Selection<'a>, ExportError> {
-    let mut gate = DataGate::new();
+    let mut gate = GameValidator::new();
     let mut configuration = None;
     let (mut selected, mut games, mut rows) = (Vec::new(), 0, 0);
     for path in segments {
         let segment = match Segment::read(path) {
             Ok(segment) => segment,
             Err(error) if error.is_damage() => {
-                gate.count(Reject::Damaged);
+                gate.count(GameDefect::Damaged);
                 continue;
             }
             Err(error) => return Err(error.into()),

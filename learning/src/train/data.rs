@@ -1,8 +1,8 @@
 //! Loads and validates the games of a training run.
 
 use crate::checkpoint::DataRange;
-use crate::gates::{DataGate, GateReport};
-use crate::replay::Reject;
+use crate::game_validation::{GameValidationReport, GameValidator};
+use crate::replay::GameDefect;
 use crate::segment::Segment;
 use crate::window::WindowGame;
 
@@ -13,7 +13,7 @@ pub(super) struct Data {
     pub training: Vec<WindowGame>,
     pub validation: Vec<WindowGame>,
     pub range: DataRange,
-    pub gate: GateReport,
+    pub gate: GameValidationReport,
 }
 
 /// Returns the number of steps that the row reuse limit allows. Without a parent, all rows count as new.
@@ -31,7 +31,7 @@ pub(super) fn planned_steps(job: &TrainJob, data: &Data) -> u64 {
 }
 
 pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
-    let mut gate = DataGate::new();
+    let mut gate = GameValidator::new();
     let mut segments = Vec::new();
     for path in &job.segments {
         match Segment::read(path) {
@@ -43,7 +43,7 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
                     segments.push(segment);
                 }
             }
-            Err(error) if error.is_damage() => gate.count(Reject::Damaged),
+            Err(error) if error.is_damage() => gate.count(GameDefect::Damaged),
             Err(error) => return Err(TrainError::Segment(error)),
         }
     }

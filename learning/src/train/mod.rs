@@ -17,12 +17,12 @@ use crate::checkpoint::{
 use crate::codec::CODEC_VERSION;
 use crate::device::Backend;
 use crate::encode::ENCODER_VERSION;
-use crate::evaluator::{check_fits, dims_of};
-use crate::gates::GateReport;
+use crate::evaluator::{check_compatible, dims_of};
+use crate::game_validation::GameValidationReport;
 use crate::loss::{HeadLosses, LossWeights};
 use crate::optimizer::{OptimizerSettings, OptimizerState};
-use crate::replay::Reject;
-use crate::resume::TrainPause;
+use crate::replay::GameDefect;
+use crate::resume::TrainResumeState;
 use crate::segment::SegmentError;
 use crate::weights::{NetShape, Weights};
 use crate::window::WindowSettings;
@@ -123,9 +123,9 @@ pub struct TrainOutcome {
     /// Losses over the last steps of training.
     pub training: HeadLosses,
     /// The results of checking the input games.
-    pub gate: GateReport,
+    pub gate: GameValidationReport,
     /// The state to resume from, if the caller stopped the run.
-    pub pause: Option<TrainPause>,
+    pub pause: Option<TrainResumeState>,
 }
 
 impl TrainOutcome {
@@ -150,57 +150,57 @@ pub enum TrainError {
         /// The number of input segments.
         segments: usize,
         /// The number of rejected games and segments, by reason.
-        rejected: BTreeMap<Reject, u64>,
+        rejected: BTreeMap<GameDefect, u64>,
     },
     /// The loss is not finite; the data or the settings are at fault.
     #[error("the loss is not finite at step {0}; lower the learning rate")]
     Diverged(u64),
     /// The saved state is from a run that differs in the named property. The job can start from the beginning.
     #[error("the saved state is from another run: its {0} differs")]
-    OtherRun(&'static str),
+    ResumeMismatch(&'static str),
 }
 
-/// The instruction that a [`TrainFollower`] gives before each step.
+/// The instruction that a [`TrainObserver`] gives before each step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TrainWish {
+pub enum TrainControl {
     /// Take the step.
-    GoOn,
-    /// Pass the current state to [`TrainFollower::save`], then take the step.
+    Continue,
+    /// Pass the current state to [`TrainObserver::save`], then take the step.
     Save,
     /// Stop the run.
     Stop,
 }
 
 /// Observes a training run and can save or stop it between steps.
-pub trait TrainFollower {
+pub trait TrainObserver {
     /// Called periodically with the run's progress.
     fn progress(&mut self, progress: TrainProgress);
     /// Called before every step to decide whether to continue, save or stop.
-    fn wish(&mut self) -> TrainWish;
+    fn control(&mut self) -> TrainControl;
     /// Receives the state from which another attempt of the same job can resume.
-    fn save(&mut self, pause: TrainPause);
+    fn save(&mut self, pause: TrainResumeState);
 }
 
-/// Adapts a progress callback and a stop flag to [`TrainFollower`].
+/// Adapts a progress callback and a stop flag to [`TrainObserver`].
 struct CallbackObserver<'a> {
     progress: &'a mut dyn FnMut(TrainProgress),
     stop: &'a AtomicBool,
 }
 
-impl TrainFollower for CallbackObserver<'_> {
+impl TrainObserver for CallbackObserver<'_> {
     fn progress(&mut self, progress: TrainProgress) {
         (self.progress)(progress);
     }
 
-    fn wish(&mut self) -> TrainWish {
+    fn control(&mut self) -> TrainControl {
         match self.stop.load(Ordering::Relaxed) {
-            true => TrainWish::Stop,
-            false => TrainWish::GoOn,
+            true => TrainControl::Stop,
+            false => TrainControl::Continue,
         }
     }
 
     /// Never called, because this type never requests a save.
-    fn save(&mut self, _pause: TrainPause) {}
+    fn save(&mut self, _pause: TrainResumeState) {}
 }
 
 /// Trains until the row reuse or step limit is reached, the validation loss stops improving, or `stop` is set. Writes
@@ -214,7 +214,7 @@ pub fn train(
     progress: &mut dyn FnMut(TrainProgress),
     stop: &AtomicBool,
 ) -> Result<TrainOutcome, TrainError> {
-    train_on(job, None, backend, &mut CallbackObserver { progress, stop })
+    train_resumable(job, None, backend, &mut CallbackObserver { progress, stop })
 }
 
 /// Like [`train`], but controlled by `observer` and resumed from `pause` if given. On the CPU the outcome is identical
@@ -222,14 +222,14 @@ pub fn train(
 ///
 /// # Errors
 /// [`TrainError`].
-pub fn train_on(
+pub fn train_resumable(
     job: &TrainJob,
-    pause: Option<TrainPause>,
+    pause: Option<TrainResumeState>,
     backend: Backend,
-    observer: &mut dyn TrainFollower,
+    observer: &mut dyn TrainObserver,
 ) -> Result<TrainOutcome, TrainError> {
     if let Some(parent) = &job.parent {
-        check_fits(parent, job.configuration)?;
+        check_compatible(parent, job.configuration)?;
         if parent.manifest.shape != job.shape {
             return Err(TrainError::Parent(CheckpointError::Mismatch {
                 found: format!("a network of the shape {}", parent.manifest.shape),

@@ -13,13 +13,13 @@ use crate::frame::Frame;
 use crate::gradient::{GradientEngine, engine};
 use crate::loss::HeadLosses;
 use crate::optimizer::OptimizerState;
-use crate::resume::{ResumeMetadata, TrainPause};
+use crate::resume::{ResumeMetadata, TrainResumeState};
 use crate::rows::TrainingRow;
 use crate::weights::Weights;
 use crate::window::RowStream;
 
 use super::data::Data;
-use super::{TrainError, TrainFollower, TrainJob, TrainOutcome, TrainProgress, TrainWish};
+use super::{TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress};
 
 /// The maximum number of warm-up steps when continuing from a trained network.
 const PARENT_WARMUP_STEPS: u64 = 50;
@@ -86,9 +86,9 @@ impl<'a> Run<'a> {
     }
 
     /// Restores the saved state of an earlier attempt of this job.
-    pub fn resume(&mut self, pause: TrainPause, data: DataRange) -> Result<(), TrainError> {
+    pub fn resume(&mut self, pause: TrainResumeState, data: DataRange) -> Result<(), TrainError> {
         let own = self.notes(data);
-        let TrainPause {
+        let TrainResumeState {
             average,
             best,
             optimizer,
@@ -102,7 +102,7 @@ impl<'a> Run<'a> {
             ("shape", self.average.values.len() == average.len()),
         ];
         if let Some((what, _)) = agreement.into_iter().find(|(_, agrees)| !agrees) {
-            return Err(TrainError::OtherRun(what));
+            return Err(TrainError::ResumeMismatch(what));
         }
         // The row order depends on the optimiser's step count at the start. Use the saved count, because only one of
         // the two attempts may have had the parent's optimiser state.
@@ -138,8 +138,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn pause(&self, data: DataRange) -> TrainPause {
-        TrainPause {
+    fn pause(&self, data: DataRange) -> TrainResumeState {
+        TrainResumeState {
             average: self.average.values.clone(),
             best: self.best_average.clone(),
             optimizer: self.optimizer.clone(),
@@ -152,7 +152,7 @@ impl<'a> Run<'a> {
         mut self,
         steps: u64,
         data: &Data,
-        observer: &mut dyn TrainFollower,
+        observer: &mut dyn TrainObserver,
     ) -> Result<TrainOutcome, TrainError> {
         let (backend, engine, from) = (self.backend, self.engine.name(), self.taken());
         tracing::info!(%backend, engine, steps, from, "training starts");
@@ -179,14 +179,14 @@ impl<'a> Run<'a> {
         &mut self,
         steps: u64,
         data: DataRange,
-        observer: &mut dyn TrainFollower,
+        observer: &mut dyn TrainObserver,
     ) -> Result<bool, TrainError> {
         const REPORT_EVERY: u64 = 20;
         for step in self.taken() + 1..=steps {
-            match observer.wish() {
-                TrainWish::GoOn => {}
-                TrainWish::Save => observer.save(self.pause(data)),
-                TrainWish::Stop => return Ok(true),
+            match observer.control() {
+                TrainControl::Continue => {}
+                TrainControl::Save => observer.save(self.pause(data)),
+                TrainControl::Stop => return Ok(true),
             }
             let losses = self.step()?;
             self.recent.push(losses);

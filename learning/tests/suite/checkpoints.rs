@@ -5,7 +5,7 @@ use riftmesh_learning::NetShape;
 use riftmesh_learning::checkpoint::{
     Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes, weights_from_bytes,
 };
-use riftmesh_learning::evaluator::check_fits;
+use riftmesh_learning::evaluator::check_compatible;
 use riftmesh_learning::optimizer::OptimizerState;
 use riftmesh_learning::train::untrained;
 use riftmesh_rules::Board;
@@ -28,8 +28,8 @@ fn write_then_read_round_trips() {
     let read = Checkpoint::read(&manifest, &weights).unwrap();
     assert_eq!(read, checkpoint());
     assert_eq!(read.weights_bytes(), checkpoint().weights_bytes());
-    assert!(check_fits(&read, hex8()).is_ok());
-    let other = check_fits(&read, configuration(Board::Square8, 2)).unwrap_err();
+    assert!(check_compatible(&read, hex8()).is_ok());
+    let other = check_compatible(&read, configuration(Board::Square8, 2)).unwrap_err();
     let said = "the network is for hex8_2p, this is square8_2p";
     assert_eq!(other.to_string(), said);
 }

@@ -16,7 +16,7 @@ use riftmesh_learning::frame::Frame;
 use riftmesh_learning::infer::{Inference, PositionInput};
 use riftmesh_learning::npz::NpzWriter;
 use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::replay::Reject;
+use riftmesh_learning::replay::GameDefect;
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{CpuNet, NetShape};
 use riftmesh_rules::{Board, Configuration, Position, RuleOptions, notation};
@@ -149,9 +149,9 @@ fn only_valid_games_are_exported() {
     let out = folder.path().join("games.npz");
     let summary = write(&[good.clone(), damaged.clone(), other, good], &out).unwrap();
     let expected = [
-        Reject::Damaged,
-        Reject::WrongConfiguration,
-        Reject::Duplicate,
+        GameDefect::Damaged,
+        GameDefect::WrongConfiguration,
+        GameDefect::Duplicate,
     ];
     assert_eq!(
         summary.rejected,

@@ -11,13 +11,15 @@ use riftmesh_learning::arena::{MatchPlayer, MatchSettings, Seating, play_match};
 use riftmesh_learning::engine::Play;
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::frame::Frame;
-use riftmesh_learning::gates::DataGate;
+use riftmesh_learning::game_validation::GameValidator;
 use riftmesh_learning::infer;
 use riftmesh_learning::load::LoadMeter;
 use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::replay::{Reject, replay};
+use riftmesh_learning::replay::{GameDefect, replay};
 use riftmesh_learning::rows::rows;
-use riftmesh_learning::selfplay::{SelfPlayProgress, play_again, play_on_threads, play_rest};
+use riftmesh_learning::selfplay::{
+    SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
+};
 use riftmesh_learning::shared::share;
 use riftmesh_learning::window::{RowStream, WindowGame};
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
@@ -39,7 +41,7 @@ fn self_play_is_reproducible_to_the_bit() {
     together.sort_by_key(|game| game.number);
     assert_eq!(games(&alone), together);
     let stop = AtomicBool::new(false);
-    let again = |stop| play_again(&alone, 2, &mut evaluator(hex8(), 1), stop);
+    let again = |stop| play_single_game(&alone, 2, &mut evaluator(hex8(), 1), stop);
     assert_eq!(again(&stop).as_ref(), Some(&together[2]));
     assert_eq!(again(&AtomicBool::new(true)), None);
 }
@@ -86,7 +88,7 @@ fn every_engine_plays() {
             simulations: 12,
         };
         let game = games(&spec).remove(0);
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         gate.admit_game(&spec.header(), hex8(), &game).unwrap();
         let searches = engine >= Engine::Mcts;
         let rows = if searches { game.decisions.len() } else { 0 };
@@ -111,7 +113,7 @@ fn stopped_self_play_resumes() {
             stop.store(done.games >= stop_after, Ordering::Relaxed);
         };
         let mut evaluator = evaluator(hex8(), 1);
-        let done = play_rest(
+        let done = play_remaining(
             &spec,
             earlier,
             &mut evaluator,
@@ -146,7 +148,7 @@ fn recorded_games_replay() {
         let mut job = job(configuration(board, players), 2, 4, 7);
         job.settings.full_share = 0.5;
         job.settings.swap = players == 2;
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         for game in games(&job) {
             let replayed = gate
                 .admit_game(&job.header(), job.configuration, &game)
@@ -193,31 +195,31 @@ fn invalid_records_get_specific_reasons() {
     let illegal = u32::MAX;
     assert_eq!(
         verdict(&|game| game.decisions[3].chosen = illegal),
-        Some(Reject::IllegalMove)
+        Some(GameDefect::IllegalMove)
     );
     assert_eq!(
         verdict(&|game| game.winner = 1 - game.winner),
-        Some(Reject::WinnerDiffers)
+        Some(GameDefect::WinnerDiffers)
     );
-    assert_eq!(verdict(&|game| game.end ^= 1), Some(Reject::EndDiffers));
+    assert_eq!(verdict(&|game| game.end ^= 1), Some(GameDefect::EndDiffers));
     assert_eq!(
         verdict(&|game| game.moves.truncate(4)),
-        Some(Reject::MovesDiffer)
+        Some(GameDefect::MovesDiffer)
     );
     assert_eq!(
         verdict(&|game| game.decisions[0].policy[0].1 += 0.01),
-        Some(Reject::PolicySum)
+        Some(GameDefect::PolicySum)
     );
     assert_eq!(
         verdict(&|game| game.decisions[0].policy[0].1 = f32::NAN),
-        Some(Reject::NotANumber)
+        Some(GameDefect::NotANumber)
     );
     assert_eq!(
         verdict(&|game| game.decisions[0].values[0] = f32::INFINITY),
-        Some(Reject::NotANumber)
+        Some(GameDefect::NotANumber)
     );
     let foreign = |game: &mut GameRecord| game.decisions[0].policy.push((illegal, 0.0));
-    assert_eq!(verdict(&foreign), Some(Reject::PolicyIllegal));
+    assert_eq!(verdict(&foreign), Some(GameDefect::PolicyIllegal));
     let cut = |game: &mut GameRecord| {
         let replayed = replay(job.configuration, RuleOptions::default(), game).unwrap();
         assert!(replayed.decisions.len() > 2);
@@ -225,7 +227,7 @@ fn invalid_records_get_specific_reasons() {
     };
     assert!(matches!(
         verdict(&cut),
-        Some(Reject::MovesDiffer | Reject::Unfinished)
+        Some(GameDefect::MovesDiffer | GameDefect::Unfinished)
     ));
 }
 
@@ -233,27 +235,27 @@ fn invalid_records_get_specific_reasons() {
 fn duplicates_and_incompatible_segments_are_rejected() {
     let job = job(hex8(), 1, 4, 13);
     let game = games(&job).remove(0);
-    let mut gate = DataGate::new();
+    let mut gate = GameValidator::new();
     let mut header = job.header();
     assert!(gate.admit_segment(&header, hex8()).is_ok());
     assert!(gate.admit_game(&header, hex8(), &game).is_ok());
     assert_eq!(
         gate.admit_game(&header, hex8(), &game).err(),
-        Some(Reject::Duplicate)
+        Some(GameDefect::Duplicate)
     );
     let square = configuration(Board::Square8, 2);
     assert_eq!(
         gate.admit_segment(&header, square),
-        Err(Reject::WrongConfiguration)
+        Err(GameDefect::WrongConfiguration)
     );
     header.codec += 1;
     assert_eq!(
         gate.admit_segment(&header, hex8()),
-        Err(Reject::CodecVersion)
+        Err(GameDefect::CodecVersion)
     );
-    assert_eq!(gate.rejected[&Reject::Duplicate], 1);
+    assert_eq!(gate.rejected[&GameDefect::Duplicate], 1);
     let report = gate.report(2);
-    assert_eq!(report.samples[&Reject::Duplicate], (job.job, 0));
+    assert_eq!(report.samples[&GameDefect::Duplicate], (job.job, 0));
 }
 
 /// The order of rows depends on the seed alone.

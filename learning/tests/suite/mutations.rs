@@ -13,11 +13,11 @@ use riftmesh_learning::checkpoint::{
     Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes,
 };
 use riftmesh_learning::decision::Decision;
-use riftmesh_learning::evaluator::check_fits;
-use riftmesh_learning::gates::DataGate;
+use riftmesh_learning::evaluator::check_compatible;
+use riftmesh_learning::game_validation::GameValidator;
 use riftmesh_learning::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::replay::Reject;
+use riftmesh_learning::replay::GameDefect;
 use riftmesh_learning::segment::{Segment, SegmentError};
 use riftmesh_learning::selfplay::SelfPlayJob;
 use riftmesh_learning::train::{
@@ -116,7 +116,7 @@ fn corrupt_segments_do_not_affect_training() {
     let beside = outcome(&training(files)).unwrap();
     assert_eq!(
         beside.gate.rejected,
-        BTreeMap::from([(Reject::Damaged, bad)])
+        BTreeMap::from([(GameDefect::Damaged, bad)])
     );
     assert_eq!(beside.checkpoint, alone.checkpoint);
 }
@@ -141,7 +141,7 @@ fn mutated_games_are_checked_by_replay() {
         let Some(game) = forged(original, &mut rng) else {
             continue;
         };
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         match gate.admit_game(&job.header(), hex8(), &game) {
             Ok(_) => {
                 passed += 1;
@@ -209,7 +209,7 @@ fn corrupt_models_are_rejected_or_play_legally() {
                 "copy {number}"
             );
             let player = NetEvaluator::from_checkpoint(&model, hex8(), Backend::Cpu);
-            assert_eq!(player.is_ok(), check_fits(&model, hex8()).is_ok());
+            assert_eq!(player.is_ok(), check_compatible(&model, hex8()).is_ok());
             player
         });
         let outcome = match loaded {

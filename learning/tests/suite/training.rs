@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use riftmesh_base::Seed;
 use riftmesh_learning::checkpoint::{Checkpoint, optimizer_from_bytes};
 use riftmesh_learning::optimizer::OptimizerSettings;
-use riftmesh_learning::resume::TrainPause;
+use riftmesh_learning::resume::TrainResumeState;
 use riftmesh_learning::train::{
-    TrainError, TrainFollower, TrainJob, TrainOutcome, TrainProgress, TrainSettings, TrainWish,
-    train, train_on, untrained,
+    TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
+    train, train_resumable, untrained,
 };
 use riftmesh_learning::window::WindowSettings;
 use riftmesh_learning::{Backend, NetShape};
@@ -101,21 +101,21 @@ fn training_is_reproducible_and_resumes() {
 struct SaveOnce {
     after: u64,
     asked: u64,
-    saved: Option<TrainPause>,
+    saved: Option<TrainResumeState>,
 }
 
-impl TrainFollower for SaveOnce {
+impl TrainObserver for SaveOnce {
     fn progress(&mut self, _progress: TrainProgress) {}
 
-    fn wish(&mut self) -> TrainWish {
+    fn control(&mut self) -> TrainControl {
         self.asked += 1;
         match self.asked > self.after && self.saved.is_none() {
-            true => TrainWish::Save,
-            false => TrainWish::GoOn,
+            true => TrainControl::Save,
+            false => TrainControl::Continue,
         }
     }
 
-    fn save(&mut self, pause: TrainPause) {
+    fn save(&mut self, pause: TrainResumeState) {
         self.saved = Some(pause);
     }
 }
@@ -139,22 +139,22 @@ fn resumed_run_matches_uninterrupted_run() {
     assert_eq!((part.steps, pause.steps()), (20, 20));
     let bytes = pause.to_bytes();
     let parameters = part.checkpoint.weights.values.len();
-    let pause = TrainPause::from_bytes(&bytes, parameters).unwrap();
+    let pause = TrainResumeState::from_bytes(&bytes, parameters).unwrap();
     let mut saving = SaveOnce {
         after: 9,
         asked: 0,
         saved: None,
     };
-    let saved = train_on(&spec, None, Backend::Cpu, &mut saving).unwrap();
+    let saved = train_resumable(&spec, None, Backend::Cpu, &mut saving).unwrap();
     assert_eq!(saved.checkpoint, whole.checkpoint);
     assert_eq!(saved.pause, None);
     let save = saving.saved.clone().unwrap();
     assert_eq!(save.steps(), 9);
-    let rest = train_on(&spec, Some(save), Backend::Cpu, &mut saving).unwrap();
+    let rest = train_resumable(&spec, Some(save), Backend::Cpu, &mut saving).unwrap();
     assert_eq!(rest.checkpoint, whole.checkpoint);
 
     let mut resume =
-        |spec: &TrainJob| train_on(spec, Some(pause.clone()), Backend::Cpu, &mut saving);
+        |spec: &TrainJob| train_resumable(spec, Some(pause.clone()), Backend::Cpu, &mut saving);
     let rest = resume(&spec).unwrap();
     assert_eq!(rest.checkpoint, whole.checkpoint);
     assert_eq!(rest.optimizer, whole.optimizer);
@@ -162,11 +162,14 @@ fn resumed_run_matches_uninterrupted_run() {
 
     spec.segments
         .push(segment(&job(hex8(), 1, 2, 5), folder.path(), "t"));
-    assert!(matches!(resume(&spec), Err(TrainError::OtherRun("data"))));
+    assert!(matches!(
+        resume(&spec),
+        Err(TrainError::ResumeMismatch("data"))
+    ));
     for cut in [0, 7, bytes.len() / 2, bytes.len() - 1] {
-        assert!(TrainPause::from_bytes(&bytes[..cut], parameters).is_err());
+        assert!(TrainResumeState::from_bytes(&bytes[..cut], parameters).is_err());
     }
-    assert!(TrainPause::from_bytes(&bytes, parameters + 1).is_err());
+    assert!(TrainResumeState::from_bytes(&bytes, parameters + 1).is_err());
 }
 
 /// After early stopping, the result is the network with the lowest validation loss.

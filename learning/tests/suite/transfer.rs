@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
 use riftmesh_learning::decision::Decision;
-use riftmesh_learning::evaluator::check_fits;
+use riftmesh_learning::evaluator::check_compatible;
 use riftmesh_learning::train::{TrainJob, TrainSettings, train, untrained};
 use riftmesh_learning::transfer::{TransferError, transfer};
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape};
@@ -29,7 +29,7 @@ fn new_slots_start_from_the_mean() {
     for players in [3, 4] {
         let to = configuration(Board::Hex8, players);
         let child = transfer(&parent, to, "test").unwrap();
-        assert!(check_fits(&child, to).is_ok());
+        assert!(check_compatible(&child, to).is_ok());
         assert_eq!(child.manifest.parent, Some(parent.manifest.weights));
         let bias = child.weights.tensor("value.out.bias");
         assert_eq!(&bias[..2], &[0.5, -0.5], "known slots keep theirs");

@@ -32,7 +32,7 @@ impl Agent {
         }
         self.seeking = true;
         for seed in self.foreign_seeds() {
-            self.exchange(Target::anybody_at(seed));
+            self.exchange(Target::any_node_at(seed));
         }
         if tries > 0 {
             for peer in self
@@ -66,7 +66,7 @@ impl Agent {
         let mut seeds = self.foreign_seeds();
         seeds.retain(|seed| !known.contains(seed));
         let seed = seeds.into_iter().choose(&mut self.rng);
-        let seed = seed.map(Target::anybody_at);
+        let seed = seed.map(Target::any_node_at);
         let gone = self.random_down();
         if let Some(to) = member {
             self.compare(to);

@@ -72,7 +72,7 @@ impl Agent {
         let ours = self.settings.pause_tolerance;
         if theirs != ours && self.other_tolerance != Some(theirs) {
             self.other_tolerance = Some(theirs);
-            let event = MeshEvent::OtherTolerance { node, theirs, ours };
+            let event = MeshEvent::ToleranceMismatch { node, theirs, ours };
             self.effects.push(MeshEffect::Notify(event));
         }
     }

@@ -31,7 +31,7 @@ use riftmesh_base::{Millis, NodeId, Seed, decode, encode};
 use self::closed_ports::PortReports;
 use self::neighbour::WATCH_EVERY;
 pub(crate) use self::refute::max_plausible_generation;
-pub use self::view_update::Acquaintances;
+pub use self::view_update::KnownMembers;
 use self::view_update::LastDigest;
 use crate::bodies::Bodies;
 use crate::config::MembershipSettings;

@@ -50,7 +50,7 @@ impl Agent {
             .collect();
         members.shuffle(&mut self.rng);
         let mut candidates: Vec<Target> = Vec::new();
-        let seeds = self.foreign_seeds().into_iter().map(Target::anybody_at);
+        let seeds = self.foreign_seeds().into_iter().map(Target::any_node_at);
         let mut met: Vec<_> = self.saved_peers().collect();
         met.shuffle(&mut self.rng);
         let all = seeds.take(CANDIDATES_MAX / 2).chain(members).chain(met);

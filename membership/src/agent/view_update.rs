@@ -23,14 +23,14 @@ type DigestKey = (u64, u64, NodeIdentity, bool);
 #[derive(Debug, Default)]
 pub(super) struct LastDigest(Option<(DigestKey, BlobHash)>);
 
-/// A list of members and their announcements for preloading agents; see [`Agent::acquaint`].
+/// A list of members and their announcements for preloading agents; see [`Agent::preload_members`].
 #[derive(Debug, Default)]
-pub struct Acquaintances {
+pub struct KnownMembers {
     identities: Vec<Arc<NodeIdentity>>,
     announced: Vec<Arc<Announcement>>,
 }
 
-impl<'a> FromIterator<&'a Agent> for Acquaintances {
+impl<'a> FromIterator<&'a Agent> for KnownMembers {
     fn from_iter<T: IntoIterator<Item = &'a Agent>>(agents: T) -> Self {
         let (identities, announced) = agents
             .into_iter()
@@ -70,7 +70,7 @@ impl Agent {
 
     /// Adds members and their announcements without gossiping about them. Lets simulations start from a converged mesh
     /// that would take too long to form.
-    pub fn acquaint(&mut self, now: Millis, with: &Acquaintances) -> Vec<MeshEffect> {
+    pub fn preload_members(&mut self, now: Millis, with: &KnownMembers) -> Vec<MeshEffect> {
         let own = self.identity().node;
         let others = with
             .identities

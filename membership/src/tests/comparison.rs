@@ -36,7 +36,7 @@ fn views_are_exchanged_only_if_digests_differ() {
         digest: one.digest(),
     });
     let comparison = MeshEffect::Exchange {
-        to: Target::anybody_at(two.identity().address),
+        to: Target::any_node_at(two.identity().address),
         body: body.into(),
     };
     let answer = answered(&mut two, &one, &[comparison]);

@@ -50,13 +50,13 @@ fn kind(event: &MeshEvent) -> &'static str {
             crate::NodeState::Down => "down",
             crate::NodeState::Left => "left",
         },
-        MeshEvent::Described { .. } => "described",
-        MeshEvent::Learned { .. } => "learned",
+        MeshEvent::MetadataChanged { .. } => "described",
+        MeshEvent::BodyChanged { .. } => "learned",
         MeshEvent::Forgotten { .. } => "forgotten",
         MeshEvent::Joined => "joined",
         MeshEvent::Alone => "alone",
         MeshEvent::Unreached => "unreached",
-        MeshEvent::OtherTolerance { .. } => "other tolerance",
+        MeshEvent::ToleranceMismatch { .. } => "other tolerance",
     }
 }
 
@@ -79,10 +79,10 @@ fn differences(
             });
         }
         if was.and_then(|was| was.metadata.as_ref()) != now.metadata.as_ref() {
-            expect(MeshEvent::Described { node });
+            expect(MeshEvent::MetadataChanged { node });
         }
         if was.and_then(|was| was.body.as_ref()) != now.body.as_ref() {
-            expect(MeshEvent::Learned { node });
+            expect(MeshEvent::BodyChanged { node });
         }
     }
     for node in before.keys().filter(|node| !after.contains_key(node)) {

@@ -7,7 +7,7 @@ use riftmesh_base::{Millis, NodeId, decode, encode};
 
 use super::{agent, identity_of};
 use crate::message::{MeshReply, MeshRequest, WholeView};
-use crate::{Acquaintances, Agent, Input, MeshEffect, NodeState, TimerId};
+use crate::{Agent, Input, KnownMembers, MeshEffect, NodeState, TimerId};
 
 /// Returns a view that reports the given nodes in this incarnation and state.
 fn view_reporting(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
@@ -54,9 +54,9 @@ fn deliver_requests(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEf
 fn notified_suspect_refutes_in_its_response() {
     let (mut one, mut two) = (agent(1), agent(2));
     let crowd: Vec<_> = (3..200).map(agent).collect();
-    let all: Acquaintances = crowd.iter().chain([&one, &two]).collect();
-    one.acquaint(Millis(0), &all);
-    two.acquaint(Millis(0), &all);
+    let all: KnownMembers = crowd.iter().chain([&one, &two]).collect();
+    one.preload_members(Millis(0), &all);
+    two.preload_members(Millis(0), &all);
     // Only a random subset of members notifies a suspect, so repeat until this agent does.
     let notified = (0..500).find_map(|incarnation| {
         one.step(
@@ -87,7 +87,7 @@ fn notified_suspect_refutes_in_its_response() {
 fn many_suspects_cost_no_more_comparisons_than_one() {
     let mut agent = agent(1);
     let crowd: Vec<_> = (2..=60).map(super::agent).collect();
-    agent.acquaint(Millis(0), &crowd.iter().collect());
+    agent.preload_members(Millis(0), &crowd.iter().collect());
     let mut timers: BTreeMap<(u64, TimerId), TimerId> = BTreeMap::new();
     let mut comparisons = 0;
     for now in 1..14_000 {

@@ -9,7 +9,7 @@ use anyhow::ensure;
 use futures::future::join_all;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{BlobHash, ClusterId, ConfigurationName, NodeId, Seed, SystemClock};
-use riftmesh_raft::saved::SavedFile;
+use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_raft::{RaftNode, RaftSettings, RaftStore, RaftTimings};
 use riftmesh_statemachine::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Player};
 use riftmesh_statemachine::note::Note;
@@ -27,7 +27,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const TOGETHER: usize = 200;
 
 /// Returns the state as a snapshot that a cluster can be restored from.
-pub fn saved() -> anyhow::Result<SavedFile> {
+pub fn saved() -> anyhow::Result<SnapshotFile> {
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
         let (node, address) = (NodeId(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));

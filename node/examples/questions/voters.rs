@@ -11,7 +11,7 @@ use riftmesh_api::client::Asker;
 use riftmesh_base::NodeId;
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::time::wall_clock;
-use riftmesh_raft::saved::SavedFile;
+use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_raft::{RaftStore, recovery};
 use riftmesh_storage::DataDir;
 use riftmesh_transport::ClusterAuthority;
@@ -30,7 +30,7 @@ pub struct Voters {
 
 impl Voters {
     /// Starts three processes of `program` below `folder`. The first is restored from `saved`, and the others join it.
-    pub fn start(program: &Path, folder: &Path, saved: &SavedFile) -> anyhow::Result<Self> {
+    pub fn start(program: &Path, folder: &Path, saved: &SnapshotFile) -> anyhow::Result<Self> {
         let credential = folder.join("credential");
         ClusterAuthority::create(CLUSTER, wall_clock())?.write(&credential)?;
         let mut voters = Self {

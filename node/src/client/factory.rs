@@ -80,7 +80,7 @@ impl VoterDirectory for Directory {
         }
         if targets.is_empty() {
             let seeds = self.seeds.addresses().into_iter();
-            targets.extend(seeds.map(Target::anybody_at));
+            targets.extend(seeds.map(Target::any_node_at));
         }
         targets
     }

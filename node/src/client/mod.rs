@@ -77,8 +77,8 @@ impl NodeClient {
 
     /// Marks all later proposals as newer than the entry at `index`, so that the state machine can tell them from
     /// retries whose deduplication record it has evicted.
-    pub async fn hear(&self, index: LogIndex) {
-        self.sequence.lock().await.hear(index);
+    pub async fn observe(&self, index: LogIndex) {
+        self.sequence.lock().await.observe(index);
     }
 
     /// Proposes a command. It is applied at most once, however often it is retried.
@@ -103,7 +103,7 @@ impl NodeClient {
                     return Err(CallFailure::Unknown(format!("unexpected answer {other:?}")));
                 }
             };
-            sequence.hear(index);
+            sequence.observe(index);
             match (reply, request) {
                 // The client is not in the deduplication table, and its last seen index is too old. No attempt was
                 // lost, so the command was not applied. Retry with a new sequence number and the current index.

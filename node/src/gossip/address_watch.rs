@@ -10,13 +10,13 @@ use nix::sys::socket::SockaddrStorage;
 use riftmesh_base::limits::SESSION_TTL;
 use tokio::time::{Instant, interval};
 
-use crate::reach::Reach;
+use crate::reach::NodeAddresses;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
-pub fn of(reach: &Reach) -> Vec<SocketAddr> {
+pub fn of(reach: &NodeAddresses) -> Vec<SocketAddr> {
     match reach.listen.ip().is_unspecified() {
         true => [&[reach.address], &reach.advertised[..]].concat(),
         false => vec![reach.listen],

@@ -48,7 +48,7 @@ impl MetricsHandler {
             members: MeshState::ALL.into_iter().map(count).collect(),
             devices: self.devices.jobs(),
             bytes_sent: self.link.bytes_sent(),
-            traffic: self.link.traffic_of_all(),
+            traffic: self.link.total_traffic(),
             oversize: self.link.oversize(),
         }
         .text()

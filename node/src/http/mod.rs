@@ -37,7 +37,7 @@ use super::queries::JOBS_LISTED_MAX;
 use riftmesh_api::answers::{Envelope, MatchRequest, MemberRequest, PingRequest, Query, ReadWish};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::history::HistoryQuery;
-use riftmesh_api::model_bundle::PARCEL_BYTES_MAX;
+use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
@@ -216,7 +216,7 @@ fn router(node: HttpHandlers) -> Router {
             "/v1/models",
             query_route(Query::Models)
                 .post(import_model)
-                .layer(DefaultBodyLimit::max(PARCEL_BYTES_MAX)),
+                .layer(DefaultBodyLimit::max(BUNDLE_BYTES_MAX)),
         )
         .route("/v1/progress", query_route(Query::Progress))
         .route("/v1/jobs", get(jobs))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
 use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
-use riftmesh_learning::evaluator::check_fits;
+use riftmesh_learning::evaluator::check_compatible;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;
@@ -17,7 +17,7 @@ use crate::client::NodeClient;
 use riftmesh_api::answers::{
     Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadMode, ReadWish,
 };
-use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, pack, unpack};
+use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
 
 /// The timeout for registering a model once its files are stored.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
@@ -86,9 +86,9 @@ impl ModelHandler {
         let found: Envelope<ModelAnswer> =
             serde_json::from_str(&found).map_err(|error| away(error.to_string()))?;
         let (of, record) = (found.answer.configuration, found.answer.entry.record);
-        if record.bytes > PARCEL_BYTES_MAX as u64 {
+        if record.bytes > BUNDLE_BYTES_MAX as u64 {
             return Err(AnswerError::Invalid(format!(
-                "the network has {} bytes, and no more than {PARCEL_BYTES_MAX} are handed out",
+                "the network has {} bytes, and no more than {BUNDLE_BYTES_MAX} are handed out",
                 record.bytes
             )));
         }
@@ -97,7 +97,7 @@ impl ModelHandler {
         let blobs = Arc::clone(&self.blobs);
         let read = tokio::task::spawn_blocking(move || {
             // Limit the read, because the recorded size comes from an untrusted worker.
-            let read = |blob| blobs.read(blob, PARCEL_BYTES_MAX as u64);
+            let read = |blob| blobs.read(blob, BUNDLE_BYTES_MAX as u64);
             let files = read(&record.manifest).zip(read(&record.hash));
             let (manifest, weights) = files.ok_or("its files are damaged or too large")?;
             Ok::<_, String>(pack(&manifest, &weights))
@@ -138,7 +138,7 @@ fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
         Checkpoint::from_bytes(manifest, weights).map_err(|error| invalid(error.to_string()))?;
     let configuration = Configuration::try_from(&checkpoint.manifest.configuration)
         .map_err(|error| invalid(error.to_string()))?;
-    check_fits(&checkpoint, configuration).map_err(|error| invalid(error.to_string()))?;
+    check_compatible(&checkpoint, configuration).map_err(|error| invalid(error.to_string()))?;
     Ok(checkpoint.manifest)
 }
 

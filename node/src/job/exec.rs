@@ -11,9 +11,9 @@ use riftmesh_learning::device::panic_text;
 
 use super::fault::MachineFault;
 use super::run;
-use super::run::{Left, Pause};
+use super::run::{RemainingWork, ResumePoint};
 use super::save::{PAUSE, write_pause};
-use super::wire::{Assignment, ChildLine, Made, SAVE_LINE, Saved};
+use super::wire::{Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
 
 /// Jobs run at low priority, so that heartbeats and interactive programs go first.
 const NICE: i32 = 10;
@@ -105,13 +105,17 @@ fn raise_oom_score() -> std::io::Result<()> {
 /// Returns the final message to the node. Writes a checkpoint only if training was interrupted.
 fn last_line(outcome: run::JobOutcome, out: &Path) -> anyhow::Result<ChildLine> {
     let saved = match (outcome.left, &outcome.made) {
-        (Left::Nothing, _) => return Ok(ChildLine::Done { made: outcome.made }),
-        (Left::Rest(Pause::Games(done)), Made::Segment { file, .. }) => Some(Saved {
-            file: file.clone(),
-            done,
-        }),
-        (Left::Rest(Pause::Training(pause)), _) => Some(write_pause(&pause, out.join(PAUSE))?),
-        (Left::Rest(Pause::Games(_)) | Left::All, _) => None,
+        (RemainingWork::Nothing, _) => return Ok(ChildLine::Done { made: outcome.made }),
+        (RemainingWork::Rest(ResumePoint::Games(done)), JobOutput::Segment { file, .. }) => {
+            Some(Saved {
+                file: file.clone(),
+                done,
+            })
+        }
+        (RemainingWork::Rest(ResumePoint::Training(pause)), _) => {
+            Some(write_pause(&pause, out.join(PAUSE))?)
+        }
+        (RemainingWork::Rest(ResumePoint::Games(_)) | RemainingWork::All, _) => None,
     };
     Ok(ChildLine::Stopped { saved })
 }
@@ -162,8 +166,8 @@ fn work(
 struct ToNode;
 
 impl run::JobListener for ToNode {
-    fn advance(&mut self, advance: run::Advance) {
-        let run::Advance { done, total, .. } = advance;
+    fn advance(&mut self, advance: run::ProgressReport) {
+        let run::ProgressReport { done, total, .. } = advance;
         say(&ChildLine::Progress { done, total });
     }
 

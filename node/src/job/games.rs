@@ -7,22 +7,25 @@ use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
 use riftmesh_learning::checkpoint::Checkpoint;
 use riftmesh_learning::device::Backend;
-use riftmesh_learning::evaluator::{CountingEvaluator, NetEvaluator, check_fits};
+use riftmesh_learning::evaluator::{CountingEvaluator, NetEvaluator, check_compatible};
 use riftmesh_learning::frame::Frame;
+use riftmesh_learning::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::infer::{self, Inference};
-use riftmesh_learning::load::{EvaluatorFigures, LoadMeter};
+use riftmesh_learning::load::{EvaluatorStats, LoadMeter};
 use riftmesh_learning::record::GameRecord;
 use riftmesh_learning::segment::{Segment, SegmentError, SegmentWriter};
 use riftmesh_learning::selfplay::{
-    SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_rest, spread_for_gpu,
+    SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_remaining,
+    spread_for_gpu,
 };
-use riftmesh_learning::shared::{requests_together, share};
-use riftmesh_learning::teacher::HeuristicEvaluator;
+use riftmesh_learning::shared::{requests_per_batch, share};
 
-use super::replay_check::{PlayedAgain, Sample};
-use super::run::{JobContext, JobError, JobOutcome, Left, Pause, Progress, permanent, say};
-use super::wire::{Assignment, Made};
-use riftmesh_api::payload::Beginner;
+use super::replay_check::{ReplayCheck, Sample};
+use super::run::{
+    JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent, say,
+};
+use super::wire::{Assignment, JobOutput};
+use riftmesh_api::payload::InitialPlayer;
 
 /// The maximum number of pending evaluations per search: one for each action that the root still considers.
 const LEAVES_MAX: usize = 16;
@@ -57,7 +60,7 @@ impl JobContext<'_> {
             settings,
         };
         if let Some(player) = player {
-            check_fits(player, self.configuration).map_err(permanent)?;
+            check_compatible(player, self.configuration).map_err(permanent)?;
         }
         let earlier = self.earlier_games(&job);
         let (before, mut sample) = (earlier.len(), Sample::new(&earlier));
@@ -81,11 +84,11 @@ impl JobContext<'_> {
         let summary = writer.finish().context("segment")?;
         let rows = u32::try_from(summary.rows).map_err(permanent)?;
         let left = match u64::from(summary.games) {
-            all if all == settings.games => Left::Nothing,
-            0 => Left::All,
-            part => Left::Rest(Pause::Games(part)),
+            all if all == settings.games => RemainingWork::Nothing,
+            0 => RemainingWork::All,
+            part => RemainingWork::Rest(ResumePoint::Games(part)),
         };
-        let made = Made::Segment {
+        let made = JobOutput::Segment {
             file,
             games: summary.games,
             rows,
@@ -126,7 +129,7 @@ impl JobContext<'_> {
         job: &SelfPlayJob,
         sample: &Sample,
         progress: &mut Progress<'_>,
-    ) -> PlayedAgain {
+    ) -> ReplayCheck {
         let evaluator = || -> Box<dyn CountingEvaluator> {
             match player {
                 None => Box::new(HeuristicEvaluator::default()),
@@ -138,7 +141,7 @@ impl JobContext<'_> {
             }
         };
         match (player, self.backend) {
-            (Some(_), Backend::Cuda(_)) => PlayedAgain::default(),
+            (Some(_), Backend::Cuda(_)) => ReplayCheck::default(),
             (None, _) | (_, Backend::Cpu) => {
                 let stop = progress.stop;
                 sample.play(job, evaluator, &mut || progress.working(), stop)
@@ -169,15 +172,15 @@ impl JobContext<'_> {
     /// Returns the assigned model, or the `beginner` if there is none. `None` means the heuristic evaluator.
     pub(super) fn player(
         &self,
-        beginner: Beginner,
+        beginner: InitialPlayer,
         shape: NetShape,
         run_seed: Seed,
     ) -> Result<Option<Checkpoint>, JobError> {
         match (&self.assignment.champion, beginner) {
             (Some(model), _) => self.checkpoint(model).map(Some),
             // All jobs of a run use the same untrained network.
-            (None, Beginner::Untrained) => Ok(Some(self.untrained(shape, run_seed, 0))),
-            (None, Beginner::Heuristic) => Ok(None),
+            (None, InitialPlayer::Untrained) => Ok(Some(self.untrained(shape, run_seed, 0))),
+            (None, InitialPlayer::Heuristic) => Ok(None),
         }
     }
 }
@@ -186,7 +189,7 @@ impl JobContext<'_> {
 fn report_progress(
     progress: &mut Progress<'_>,
     done: SelfPlayProgress,
-    device: Option<EvaluatorFigures>,
+    device: Option<EvaluatorStats>,
 ) {
     let (games, planned, rows) = (done.games, done.games_planned, done.rows as f64);
     match device {
@@ -211,7 +214,7 @@ impl Games<'_> {
         evaluator: &mut dyn CountingEvaluator,
     ) -> Result<SelfPlayProgress, SegmentError> {
         let (finished, report) = (self.finished, self.report);
-        play_rest(job, self.earlier, evaluator, finished, report, self.stop)
+        play_remaining(job, self.earlier, evaluator, finished, report, self.stop)
     }
 
     /// Plays the games on several threads that share the network returned by `load`.
@@ -223,7 +226,7 @@ impl Games<'_> {
     ) -> Result<SelfPlayProgress, SegmentError> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let (job, threads) = spread_for_gpu(job, cores);
-        let batch = requests_together(threads) * job.settings.concurrent * LEAVES_MAX;
+        let batch = requests_per_batch(threads) * job.settings.concurrent * LEAVES_MAX;
         let load = || {
             let mut net = load();
             net.warm_up(batch);

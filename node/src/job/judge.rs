@@ -12,8 +12,10 @@ use riftmesh_learning::stats::MatchScore;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
 
-use super::run::{CONCURRENT, JobContext, JobError, JobOutcome, Left, Progress, permanent};
-use super::wire::Made;
+use super::run::{
+    CONCURRENT, JobContext, JobError, JobOutcome, Progress, RemainingWork, permanent,
+};
+use super::wire::JobOutput;
 
 /// The number of games per untrained network. Their strength varies widely with the seed: on square8 with 16
 /// simulations, one candidate won 46, 55, 57 and 89 of 100 games against four of them. So a match uses many.
@@ -92,14 +94,14 @@ impl JobContext<'_> {
             let score = self.play_round(pairing, &settings, &mut report, stop)?;
             played = played.with(score);
         }
-        let made = Made::Match {
+        let made = JobOutput::Match {
             wins: played.wins,
             losses: played.losses,
         };
         // Matches are short, so a partial result is not worth a checkpoint.
         let left = match played.games() < games {
-            true => Left::All,
-            false => Left::Nothing,
+            true => RemainingWork::All,
+            false => RemainingWork::Nothing,
         };
         Ok(JobOutcome { made, left })
     }
@@ -211,14 +213,14 @@ mod tests {
             save_every: None,
         };
         let mut reports = Vec::new();
-        let mut say = |advance: crate::job::run::Advance| {
+        let mut say = |advance: crate::job::run::ProgressReport| {
             reports.push((advance.done, advance.figures[0].1));
         };
         let outcome = run(&assignment, &mut say, &AtomicBool::new(false)).unwrap();
-        let Made::Match { wins, losses } = outcome.made else {
+        let JobOutput::Match { wins, losses } = outcome.made else {
             panic!("{outcome:?}");
         };
-        assert!(matches!(outcome.left, Left::Nothing));
+        assert!(matches!(outcome.left, RemainingWork::Nothing));
         reports.push((u64::from(wins + losses), wins.into()));
         reports
     }

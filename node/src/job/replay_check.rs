@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use riftmesh_base::{BlobHash, encode};
 use riftmesh_learning::evaluator::CountingEvaluator;
 use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::selfplay::{SelfPlayJob, play_again};
+use riftmesh_learning::selfplay::{SelfPlayJob, play_single_game};
 use serde::{Deserialize, Serialize};
 
 /// One in this many games is replayed.
@@ -15,7 +15,7 @@ const ONE_IN: u64 = 100;
 
 /// The result of replaying a sample of games.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct PlayedAgain {
+pub struct ReplayCheck {
     /// The number of games replayed.
     pub games: u32,
     /// The number of games that differed from the original.
@@ -57,10 +57,10 @@ impl Sample {
         evaluator: impl Fn() -> Box<dyn CountingEvaluator>,
         played: &mut dyn FnMut(),
         stop: &AtomicBool,
-    ) -> PlayedAgain {
-        let mut done = PlayedAgain::default();
+    ) -> ReplayCheck {
+        let mut done = ReplayCheck::default();
         for (number, first) in &self.games {
-            let Some(game) = play_again(job, *number, evaluator().as_mut(), stop) else {
+            let Some(game) = play_single_game(job, *number, evaluator().as_mut(), stop) else {
                 break;
             };
             done.games += 1;
@@ -78,8 +78,8 @@ fn hash(game: &GameRecord) -> BlobHash {
 #[cfg(test)]
 mod tests {
     use riftmesh_base::{JobId, Seed};
+    use riftmesh_learning::heuristic_evaluator::HeuristicEvaluator;
     use riftmesh_learning::selfplay::SelfPlaySettings;
-    use riftmesh_learning::teacher::HeuristicEvaluator;
     use riftmesh_search::SearchSettings;
 
     use super::*;
@@ -102,14 +102,14 @@ mod tests {
         let go = AtomicBool::new(false);
         let drawn = |number: &u64| job.seed.derive("again", *number).0.is_multiple_of(ONE_IN);
         let numbers: Vec<u64> = (0..).filter(drawn).take(3).collect();
-        let play = |number| play_again(&job, number, evaluator().as_mut(), &go).unwrap();
+        let play = |number| play_single_game(&job, number, evaluator().as_mut(), &go).unwrap();
         let mut games: Vec<_> = numbers.into_iter().map(play).collect();
         let mut sample = Sample::new(&games[2..]);
         games[1].end ^= 1;
         games.iter().for_each(|game| sample.see(&job, game));
         let again = |stop| sample.play(&job, evaluator, &mut || {}, stop);
         let (games, differed) = (2, 1);
-        assert_eq!(again(&go), PlayedAgain { games, differed });
-        assert_eq!(again(&AtomicBool::new(true)), PlayedAgain::default());
+        assert_eq!(again(&go), ReplayCheck { games, differed });
+        assert_eq!(again(&AtomicBool::new(true)), ReplayCheck::default());
     }
 }

@@ -12,7 +12,7 @@ use riftmesh_learning::checkpoint::Checkpoint;
 use riftmesh_learning::device::{Backend, DeviceChoice};
 use riftmesh_learning::engine::Play;
 use riftmesh_learning::evaluator::NetEvaluator;
-use riftmesh_learning::resume::TrainPause;
+use riftmesh_learning::resume::TrainResumeState;
 use riftmesh_learning::selfplay::{SelfPlaySettings, opening_temperature};
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::weights::NetShape;
@@ -21,7 +21,7 @@ use riftmesh_rules::Configuration;
 use super::fault::MachineFault;
 use super::judge::Pairing;
 use super::training::TrainTuning;
-use super::wire::{Assignment, Made, Saved};
+use super::wire::{Assignment, JobOutput, Saved};
 use riftmesh_api::payload::Payload;
 
 /// Games in play at a time: one batch of the evaluator.
@@ -71,7 +71,7 @@ pub(super) fn permanent(error: impl Into<anyhow::Error>) -> JobError {
 /// The device that the node has chosen for the job.
 fn device(name: &str) -> Result<Backend, JobError> {
     let found =
-        || Ok::<_, anyhow::Error>(Backend::resolve(name.parse::<DeviceChoice>()?)?.try_out()?);
+        || Ok::<_, anyhow::Error>(Backend::resolve(name.parse::<DeviceChoice>()?)?.self_test()?);
     found().map_err(|error| JobError {
         error,
         cause: FailureCause::Machine(MachineFault::NoDevice),
@@ -80,7 +80,7 @@ fn device(name: &str) -> Result<Backend, JobError> {
 
 /// A progress report, in games or training steps.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Advance {
+pub struct ProgressReport {
     /// The games or steps completed.
     pub done: u64,
     /// The games or steps planned.
@@ -92,7 +92,7 @@ pub struct Advance {
 /// Receives the events of a running job.
 pub trait JobListener {
     /// Called with each progress report.
-    fn advance(&mut self, advance: Advance);
+    fn advance(&mut self, advance: ProgressReport);
     /// Called after the job has written a checkpoint.
     fn saved(&mut self, saved: Saved);
     /// Called as a heartbeat when there is no progress to report.
@@ -100,8 +100,8 @@ pub trait JobListener {
 }
 
 /// For jobs that are not asked to save; see [`Assignment::save_every`].
-impl<F: FnMut(Advance)> JobListener for F {
-    fn advance(&mut self, advance: Advance) {
+impl<F: FnMut(ProgressReport)> JobListener for F {
+    fn advance(&mut self, advance: ProgressReport) {
         self(advance);
     }
 
@@ -140,7 +140,7 @@ impl Progress<'_> {
             self.last_heartbeat = Instant::now();
             self.last_report = Some(self.last_heartbeat);
             let figures = figures.to_vec();
-            self.listener.advance(Advance {
+            self.listener.advance(ProgressReport {
                 done,
                 total,
                 figures,
@@ -161,29 +161,29 @@ pub(super) struct JobContext<'a> {
 #[derive(Debug)]
 pub struct JobOutcome {
     /// The output, which is partial if the job was stopped.
-    pub made: Made,
+    pub made: JobOutput,
     /// The work that remains.
-    pub left: Left,
+    pub left: RemainingWork,
 }
 
 /// The work that remains after a run.
 #[derive(Debug)]
-pub enum Left {
+pub enum RemainingWork {
     /// The job is complete.
     Nothing,
     /// Another attempt can resume from this point.
-    Rest(Pause),
+    Rest(ResumePoint),
     /// Another attempt must start from scratch.
     All,
 }
 
 /// The point at which a job was stopped.
 #[derive(Debug)]
-pub enum Pause {
+pub enum ResumePoint {
     /// The output segment holds this many finished games.
     Games(u64),
     /// A training run between two steps.
-    Training(Box<TrainPause>),
+    Training(Box<TrainResumeState>),
 }
 
 /// Runs an assignment. When `stop` is set, returns soon with the partial output: finished games, the current network,

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_learning::checkpoint::write_whole;
-use riftmesh_learning::resume::TrainPause;
-use riftmesh_learning::train::{TrainFollower, TrainProgress, TrainWish};
+use riftmesh_learning::checkpoint::write_atomically;
+use riftmesh_learning::resume::TrainResumeState;
+use riftmesh_learning::train::{TrainControl, TrainObserver, TrainProgress};
 
 use super::run::Progress;
 use super::wire::{Assignment, Saved};
@@ -47,7 +47,7 @@ impl<'a, 'b> Saver<'a, 'b> {
     }
 }
 
-impl TrainFollower for Saver<'_, '_> {
+impl TrainObserver for Saver<'_, '_> {
     fn progress(&mut self, progress: TrainProgress) {
         let figures = progress.losses.named();
         let figures = figures.map(|(name, loss)| (name, f64::from(loss)));
@@ -55,21 +55,21 @@ impl TrainFollower for Saver<'_, '_> {
             .report(progress.steps, progress.steps_planned, figures);
     }
 
-    fn wish(&mut self) -> TrainWish {
+    fn control(&mut self) -> TrainControl {
         if self.progress.stop.load(Ordering::Relaxed) {
-            return TrainWish::Stop;
+            return TrainControl::Stop;
         }
         match self.every {
-            Some(every) if self.last.elapsed() >= every => TrainWish::Save,
+            Some(every) if self.last.elapsed() >= every => TrainControl::Save,
             _ => {
                 // Twenty steps of a large network can take longer than the stall timeout.
                 self.progress.working();
-                TrainWish::GoOn
+                TrainControl::Continue
             }
         }
     }
 
-    fn save(&mut self, pause: TrainPause) {
+    fn save(&mut self, pause: TrainResumeState) {
         self.last = Instant::now();
         self.written += 1;
         let file = self.folder.join(SAVES[self.written % SAVES.len()]);
@@ -81,8 +81,8 @@ impl TrainFollower for Saver<'_, '_> {
 }
 
 /// Writes a training checkpoint to `file`.
-pub fn write_pause(pause: &TrainPause, file: PathBuf) -> anyhow::Result<Saved> {
-    write_whole(&file, &pause.to_bytes()).context("checkpoint")?;
+pub fn write_pause(pause: &TrainResumeState, file: PathBuf) -> anyhow::Result<Saved> {
+    write_atomically(&file, &pause.to_bytes()).context("checkpoint")?;
     let done = pause.steps();
     Ok(Saved { file, done })
 }

@@ -5,20 +5,21 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_base::BlobHash;
-use riftmesh_learning::checkpoint::{Checkpoint, optimizer_from_bytes, write_whole};
+use riftmesh_learning::checkpoint::{Checkpoint, optimizer_from_bytes, write_atomically};
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::optimizer::{OptimizerSettings, OptimizerState};
-use riftmesh_learning::resume::TrainPause;
-use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_on};
+use riftmesh_learning::resume::TrainResumeState;
+use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resumable};
 use riftmesh_learning::weights::Layout;
 use riftmesh_learning::window::WindowSettings;
 
 use super::run::{
-    JobContext, JobError, JobOutcome, Left, Pause, Progress, REVISION, permanent, say,
+    JobContext, JobError, JobOutcome, Progress, REVISION, RemainingWork, ResumePoint, permanent,
+    say,
 };
 use super::save::Saver;
-use super::wire::Made;
-use riftmesh_api::payload::TrainOrder;
+use super::wire::JobOutput;
+use riftmesh_api::payload::TrainParameters;
 
 /// The number of recent optimiser states that a worker keeps.
 const OPTIMIZERS_KEPT: usize = 8;
@@ -33,7 +34,7 @@ pub struct TrainTuning {
 }
 
 impl TrainTuning {
-    fn settings(&self, order: &TrainOrder) -> TrainSettings {
+    fn settings(&self, order: &TrainParameters) -> TrainSettings {
         let usual = OptimizerSettings::of(order.shape);
         TrainSettings {
             batch: order.batch as usize,
@@ -56,7 +57,7 @@ impl TrainTuning {
 impl JobContext<'_> {
     pub(super) fn train(
         &self,
-        order: &TrainOrder,
+        order: &TrainParameters,
         progress: &mut Progress<'_>,
     ) -> Result<JobOutcome, JobError> {
         let named = order.segments.len();
@@ -88,13 +89,13 @@ impl JobContext<'_> {
             revision: REVISION.to_owned(),
         };
         let pause = self.paused_training(&job);
-        let mut earlier = pause.as_ref().map_or(0, TrainPause::steps);
+        let mut earlier = pause.as_ref().map_or(0, TrainResumeState::steps);
         let mut follower = Saver::new(progress, self.assignment);
-        let outcome = match train_on(&job, pause, self.backend, &mut follower) {
-            Err(error @ TrainError::OtherRun(_)) => {
+        let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
+            Err(error @ TrainError::ResumeMismatch(_)) => {
                 say(&format!("{error}; it begins anew"));
                 earlier = 0;
-                train_on(&job, None, self.backend, &mut follower)
+                train_resumable(&job, None, self.backend, &mut follower)
             }
             outcome => outcome,
         };
@@ -115,7 +116,7 @@ impl JobContext<'_> {
             outcome.checkpoint.manifest.weights,
             &outcome.optimizer_bytes(),
         )?;
-        let made = Made::Model {
+        let made = JobOutput::Model {
             weights,
             manifest,
             steps: outcome.checkpoint.manifest.steps,
@@ -124,20 +125,20 @@ impl JobContext<'_> {
             gate: outcome.gate,
         };
         let left = match outcome.pause.take() {
-            None => Left::Nothing,
-            Some(pause) if pause.steps() == 0 => Left::All,
-            Some(pause) => Left::Rest(Pause::Training(Box::new(pause))),
+            None => RemainingWork::Nothing,
+            Some(pause) if pause.steps() == 0 => RemainingWork::All,
+            Some(pause) => RemainingWork::Rest(ResumePoint::Training(Box::new(pause))),
         };
         Ok(JobOutcome { made, left })
     }
 
     /// Loads the checkpoint of an earlier attempt, if there is one.
-    fn paused_training(&self, job: &TrainJob) -> Option<TrainPause> {
+    fn paused_training(&self, job: &TrainJob) -> Option<TrainResumeState> {
         let path = self.assignment.resume.as_ref()?;
         let parameters = Layout::new(dims_of(job.shape, job.configuration)).len();
         let pause = fs::read(path)
             .map_err(anyhow::Error::from)
-            .and_then(|bytes| Ok(TrainPause::from_bytes(&bytes, parameters)?));
+            .and_then(|bytes| Ok(TrainResumeState::from_bytes(&bytes, parameters)?));
         pause
             .map_err(|error| {
                 say(&format!(
@@ -161,7 +162,7 @@ impl JobContext<'_> {
     fn keep_optimizer(&self, model: BlobHash, bytes: &[u8]) -> Result<(), JobError> {
         let dir = &self.assignment.optimizers;
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        write_whole(&self.optimizer_path(model), bytes).context("optimiser state")?;
+        write_atomically(&self.optimizer_path(model), bytes).context("optimiser state")?;
         Ok(forget_old(dir).with_context(|| format!("cannot tidy {}", dir.display()))?)
     }
 
@@ -190,11 +191,11 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::atomic::AtomicBool;
 
-    use riftmesh_api::payload::{Beginner, Payload};
+    use riftmesh_api::payload::{InitialPlayer, Payload};
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
 
     use super::*;
-    use crate::job::run::{Advance, FailureCause, run};
+    use crate::job::run::{FailureCause, ProgressReport, run};
     use crate::job::wire::Assignment;
 
     fn assignment(out: &Path, payload: Payload) -> Assignment {
@@ -215,8 +216,12 @@ mod tests {
         }
     }
 
-    fn made(assignment: &Assignment) -> Result<Made, JobError> {
-        let outcome = run(assignment, &mut |_: Advance| {}, &AtomicBool::new(false));
+    fn made(assignment: &Assignment) -> Result<JobOutput, JobError> {
+        let outcome = run(
+            assignment,
+            &mut |_: ProgressReport| {},
+            &AtomicBool::new(false),
+        );
         outcome.map(|outcome| outcome.made)
     }
 
@@ -225,7 +230,7 @@ mod tests {
     fn training_skips_lost_segments() {
         let folder = tempfile::tempdir().unwrap();
         let games = Payload::Selfplay {
-            beginner: Beginner::Heuristic,
+            beginner: InitialPlayer::Heuristic,
             seed: Seed(7),
             games: 8,
             simulations: 4,
@@ -235,7 +240,8 @@ mod tests {
             temperature: None,
             progress_percent: 0,
         };
-        let Made::Segment { file, .. } = made(&assignment(folder.path(), games)).unwrap() else {
+        let JobOutput::Segment { file, .. } = made(&assignment(folder.path(), games)).unwrap()
+        else {
             panic!("no games");
         };
         let [kept, lost, also] =
@@ -243,7 +249,7 @@ mod tests {
         let train = |missing: &[BlobHash]| {
             let mut segments = vec![kept];
             segments.extend(missing);
-            let order = TrainOrder {
+            let order = TrainParameters {
                 seed: Seed(7),
                 shape: NetShape::Tiny,
                 parent: None,
@@ -257,7 +263,7 @@ mod tests {
             assignment.missing.extend(missing);
             made(&assignment)
         };
-        let Made::Model {
+        let JobOutput::Model {
             missing, manifest, ..
         } = train(&[lost]).unwrap()
         else {

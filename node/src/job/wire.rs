@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
-use riftmesh_learning::gates::GateReport;
-use riftmesh_learning::load::EvaluatorFigures;
+use riftmesh_learning::game_validation::GameValidationReport;
+use riftmesh_learning::load::EvaluatorStats;
 use serde::{Deserialize, Serialize};
 
 use super::fault::MachineFault;
-use super::replay_check::PlayedAgain;
+use super::replay_check::ReplayCheck;
 use riftmesh_api::payload::Payload;
 
 /// Asks the child to write a checkpoint, send [`ChildLine::Stopped`] and exit.
@@ -66,7 +66,7 @@ pub enum ChildLine {
     /// The job is done; the child exits with 0 next.
     Done {
         /// The job's output.
-        made: Made,
+        made: JobOutput,
     },
     /// The job has written a checkpoint and keeps running.
     Saved {
@@ -102,7 +102,7 @@ pub struct Saved {
 /// A job's output. Paths are inside [`Assignment::out`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "made")]
-pub enum Made {
+pub enum JobOutput {
     /// A replay segment.
     Segment {
         /// The segment file.
@@ -116,10 +116,10 @@ pub enum Made {
         earlier: u32,
         /// Device utilization, or `None` if no network was evaluated.
         #[serde(default)]
-        evaluator: Option<EvaluatorFigures>,
+        evaluator: Option<EvaluatorStats>,
         /// The result of the determinism check.
         #[serde(default)]
-        again: PlayedAgain,
+        again: ReplayCheck,
     },
     /// A trained network.
     Model {
@@ -137,7 +137,7 @@ pub enum Made {
         missing: usize,
         /// The games that data validation rejected or flagged, by reason.
         #[serde(default)]
-        gate: GateReport,
+        gate: GameValidationReport,
     },
     /// A match result, from the candidate's side.
     Match {

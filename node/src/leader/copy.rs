@@ -68,7 +68,7 @@ impl LoopCopy {
         let is_available = |node: &NodeId| keepers.contains(node) && !gone.contains(node);
         let segments = segments(state, name, settings.window(rows), is_available);
         let candidates = state.candidates(name).map(|model| model.record.hash);
-        let favoured = candidates.filter(|model| state.is_favoured(name, *model));
+        let favoured = candidates.filter(|model| state.passes_promotion_test(name, *model));
         let deaths = JobKind::ALL.map(|kind| {
             let deaths = state.deaths_in_a_row(name, kind);
             (kind, u32::try_from(deaths).unwrap_or(u32::MAX))

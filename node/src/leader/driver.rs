@@ -145,7 +145,7 @@ impl Scheduler {
 
     /// Returns the maintenance commands that are due, and the time until the next check.
     fn maintenance(&mut self) -> (Vec<Body>, Duration) {
-        let quiet = self.raft.quiet();
+        let time_since_entry = self.raft.time_since_entry();
         self.raft.read(|_, state| {
             let mut bodies = Vec::new();
             if state.cluster().is_none() {
@@ -156,7 +156,7 @@ impl Scheduler {
             bodies.extend(raise_to_base_level(state));
             // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
-            let due = due.map(|due| due.duration().saturating_sub(quiet));
+            let due = due.map(|due| due.duration().saturating_sub(time_since_entry));
             bodies.extend(due.filter(Duration::is_zero).map(|_| Body::Tick));
             bodies.extend(next_phase(state));
             bodies.extend(roster::evict_absent_workers(state, wall_clock()));

@@ -55,8 +55,8 @@ fn model(
             ..Evidence::default()
         },
     };
-    let is_favoured = copy.favoured.contains(&hash);
-    let beaten_champion = champion.filter(|_| is_favoured);
+    let passes_promotion_test = copy.favoured.contains(&hash);
+    let beaten_champion = champion.filter(|_| passes_promotion_test);
     // Only the champion and candidates need baseline results, and each lookup scans all pairs.
     let is_candidate = entry.state == ModelState::Candidate;
     let is_measured = is_candidate || champion == Some(hash);
@@ -80,7 +80,7 @@ fn model(
         lineage,
         evidence,
         bare_match,
-        is_favoured,
+        passes_promotion_test,
         baselines: baselines.collect(),
         regression: beaten_champion.and_then(|champion| {
             regression(hash, champion, settings.match_simulations, &copy.pairs)

@@ -26,7 +26,7 @@ impl Leadership {
     /// Returns the current term if this node leads with a quorum and has applied all entries committed in earlier
     /// terms.
     pub async fn term(&mut self) -> Option<Term> {
-        let term = self.raft.term_led().filter(|_| self.raft.leads());
+        let term = self.raft.leader_term().filter(|_| self.raft.leads());
         if term.is_some() && term != self.confirmed {
             self.raft.linearizable(CONFIRM_TIMEOUT).await.ok()?;
         }

@@ -13,7 +13,7 @@ use super::jobs::{PlannedJob, match_payload};
 use super::settings::LoopSettings;
 use crate::leader::promotion::baseline::BaselineStatus;
 use crate::leader::promotion::lineage::{Ancestry, Lineage};
-use riftmesh_api::payload::{Payload, TrainOrder};
+use riftmesh_api::payload::{Payload, TrainParameters};
 
 /// Matches that decide a promotion run first.
 const PRIORITY_MATCH: u8 = 150;
@@ -86,7 +86,7 @@ pub struct ModelFact {
     /// True if the model has played against random without search.
     pub bare_match: bool,
     /// True if the model has beaten the champion.
-    pub is_favoured: bool,
+    pub passes_promotion_test: bool,
     /// The model's status for each baseline requirement.
     pub baselines: Vec<BaselineStatus>,
     /// The scores, if the model beats the champion but does clearly worse against a baseline.
@@ -101,7 +101,7 @@ impl ModelFact {
 
     /// True if more games against the champion are needed for a verdict.
     fn is_contested(&self) -> bool {
-        self.is_candidate && !self.is_favoured
+        self.is_candidate && !self.passes_promotion_test
     }
 
     /// True if a promotion match has been submitted or played.
@@ -185,7 +185,7 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     let parent = parent(facts, settings.shape);
     // An older parent has not seen the rows that later networks were trained on.
     let unseen = rows_since(facts, parent);
-    let order = TrainOrder {
+    let order = TrainParameters {
         seed: settings.seed,
         shape: settings.shape,
         parent: parent.map(|model| model.hash),
@@ -256,7 +256,7 @@ pub fn is_binding(facts: &LoopFacts, at: usize) -> bool {
 /// Returns baseline matches for the champion, and for a candidate that has beaten it.
 fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     let mut models = facts.models.iter();
-    let winner = models.find(|model| model.is_candidate && model.is_favoured);
+    let winner = models.find(|model| model.is_candidate && model.passes_promotion_test);
     let mut jobs = Vec::new();
     for (at, baseline) in settings.baselines.iter().enumerate() {
         let winner = winner.filter(|_| is_binding(facts, at));

@@ -32,7 +32,7 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
         },
         evidence: Evidence::default(),
         bare_match: true,
-        is_favoured: false,
+        passes_promotion_test: false,
         baselines: vec![BaselineStatus::Missed; 2],
         regression: None,
     }
@@ -245,7 +245,7 @@ fn training_continues_from_the_latest_unrejected_network() {
     assert_eq!(order(&plan(&facts, &settings())).parent, None);
 }
 
-fn order(jobs: &[PlannedJob]) -> TrainOrder {
+fn order(jobs: &[PlannedJob]) -> TrainParameters {
     let train = jobs
         .iter()
         .find(|job| job.spec.kind == JobKind::Train)
@@ -384,7 +384,7 @@ fn consecutive_dead_jobs_cause_backoff() {
 fn candidate_must_meet_the_baselines_that_the_champion_clears() {
     use BaselineStatus::{Clear, Missed, Open, Reached};
     let winner = |baselines: [BaselineStatus; 2]| ModelFact {
-        is_favoured: true,
+        passes_promotion_test: true,
         baselines: baselines.to_vec(),
         ..model(2, true)
     };
@@ -421,7 +421,7 @@ fn regressed_candidate_is_rejected() {
     let mut facts = facts(0);
     facts.champion = Some(hash(1));
     let winner = ModelFact {
-        is_favoured: true,
+        passes_promotion_test: true,
         regression: Some(Box::new(Regression {
             opponent: Player::Random,
             score: (20, 40),
@@ -441,7 +441,7 @@ fn regressed_candidate_is_rejected() {
 fn no_baseline_is_binding_without_a_champion() {
     let mut facts = facts(0);
     let first = ModelFact {
-        is_favoured: true,
+        passes_promotion_test: true,
         ..model(1, true)
     };
     facts.models = vec![first.clone()];

@@ -7,7 +7,7 @@ use riftmesh_statemachine::job::DeviceNeed;
 use serde::{Deserialize, Serialize};
 
 use crate::leader::promotion::baseline::BaselineRequirement;
-use riftmesh_api::payload::Beginner;
+use riftmesh_api::payload::InitialPlayer;
 
 /// The parameters of one configuration's learning loop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct LoopSettings {
     /// The device that the loop's jobs require.
     pub device: DeviceNeed,
     /// The self-play player until there is a champion.
-    pub beginner: Beginner,
+    pub beginner: InitialPlayer,
     /// Games of one self-play job.
     pub games_per_job: u32,
     /// Simulations per decision in self-play.
@@ -83,7 +83,7 @@ impl LoopSettings {
             seed,
             shape: NetShape::Tiny,
             device: DeviceNeed::Any,
-            beginner: Beginner::Heuristic,
+            beginner: InitialPlayer::Heuristic,
             games_per_job: 32,
             selfplay_simulations: 16,
             match_simulations: 16,
@@ -106,7 +106,7 @@ impl LoopSettings {
         match preset {
             Preset::Tiny => tiny,
             Preset::Scratch => Self {
-                beginner: Beginner::Untrained,
+                beginner: InitialPlayer::Untrained,
                 ..tiny
             },
             // One job has enough games to keep a GPU busy, at about 70 rows each on hex8. The untrained network plays
@@ -114,7 +114,7 @@ impl LoopSettings {
             Preset::Gpu => Self {
                 shape: NetShape::Parity,
                 device: DeviceNeed::Cuda,
-                beginner: Beginner::Untrained,
+                beginner: InitialPlayer::Untrained,
                 games_per_job: 2_048,
                 selfplay_simulations: 64,
                 match_simulations: 64,
@@ -130,7 +130,7 @@ impl LoopSettings {
                 ..tiny
             },
             Preset::Smoke => Self {
-                beginner: Beginner::Untrained,
+                beginner: InitialPlayer::Untrained,
                 games_per_job: 2,
                 selfplay_simulations: 4,
                 match_simulations: 2,

@@ -8,7 +8,7 @@ use riftmesh_base::text::printable;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::{AutopilotReport, RaftStatus};
-use riftmesh_statemachine::attempt::RestingNode;
+use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
 use riftmesh_statemachine::roster::Role;
@@ -263,7 +263,7 @@ impl ClusterView<'_> {
         let rests = |member: &MemberAnswer| {
             let mut resting = facts.resting.iter();
             let is_kept_idle =
-                |rest: &RestingNode| rest.node == member.node && rest.left > Millis(0);
+                |rest: &NodeCooldown| rest.node == member.node && rest.left > Millis(0);
             member.resting.is_some() || resting.any(is_kept_idle)
         };
         let works = |member: &&MemberAnswer| {

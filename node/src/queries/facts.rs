@@ -7,12 +7,12 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ConfigurationName, Millis, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::attempt::RestingNode;
+use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{
     ConfigurationView, DeadJobs, JobFilter, RatingVersion, Ratings, RosterRow, StateSummary,
 };
-use riftmesh_statemachine::waiting::Stranded;
+use riftmesh_statemachine::waiting::UnschedulableJobs;
 
 use crate::leader::tuning::Tuning;
 use crate::trust::Expiries;
@@ -34,9 +34,9 @@ pub struct StateFacts {
     /// Dead jobs with no later success of the same kind.
     pub dead: Vec<DeadJobs>,
     /// Ready jobs that no worker could run.
-    pub stranded: Option<Stranded>,
+    pub stranded: Option<UnschedulableJobs>,
     /// Nodes in cooldown after failed or lost jobs.
-    pub resting: Vec<RestingNode>,
+    pub resting: Vec<NodeCooldown>,
     /// Certificate expiry times, including this node's.
     pub expiries: Vec<(NodeId, Millis)>,
     /// A warning if the certificate authority expires soon.
@@ -49,20 +49,20 @@ impl StateFacts {
     /// Copies the facts. Slow if the ratings have to be refitted.
     pub fn gather(raft: &RaftNode, ratings: &RatingCache, expires: Expiries) -> Self {
         let own = (raft.node(), expires.certificate);
-        let quiet = Millis::from(raft.quiet());
+        let time_since_entry = Millis::from(raft.time_since_entry());
         let mut facts = raft.read(|_, state| {
             let expiries = state.certificates();
             let expiries = expiries.map(|known| (known.node, known.expires));
             Self {
                 summary: state.summary(),
-                now: state.now() + quiet,
+                now: state.now() + time_since_entry,
                 roster: state.roster(),
                 configurations: Vec::new(),
                 running: newest(state, JobPhase::Leased, None, 64),
                 matches: newest(state, JobPhase::Done, Some(JobKind::Evaluate), 16),
                 dead: state.dead_jobs(),
                 stranded: state.stranded(),
-                resting: state.resting_nodes(),
+                resting: state.node_cooldowns(),
                 expiries: expiries.chain([own]).collect(),
                 authority: expires.authority_warning(wall_clock()),
                 learning: Tuning::of(state).err(),

@@ -71,7 +71,7 @@ pub fn work(state: &State, node: NodeId) -> Option<WorkAnswer> {
         failed: record.failed,
         lost: record.lost,
         returned: record.returned,
-        trouble: record.trouble(),
-        rests_for_ms: state.resting_node(node).map(|rest| rest.left.0),
+        trouble: record.describe_failures(),
+        rests_for_ms: state.node_cooldown(node).map(|rest| rest.left.0),
     })
 }

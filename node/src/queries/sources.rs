@@ -125,7 +125,7 @@ impl Sources {
 
     fn members(&self) -> Vec<MemberAnswer> {
         let (roster, now) = self.raft.read(|_, state| (state.roster(), state.now()));
-        let now = now + Millis::from(self.raft.quiet());
+        let now = now + Millis::from(self.raft.time_since_entry());
         let mut members = cluster_view::members(&roster, &self.seen(), now);
         self.raft.read(|_, state| {
             for member in &mut members {
@@ -244,11 +244,11 @@ impl Sources {
 
     /// Returns the queue view. Adds the time since the last entry, because cluster time advances only with entries.
     fn queue(&self) -> QueueView {
-        let quiet = Millis::from(self.raft.quiet());
+        let time_since_entry = Millis::from(self.raft.time_since_entry());
         let mut queue = self.raft.read(|_, state| state.queue_view());
-        queue.now += quiet;
+        queue.now += time_since_entry;
         if let Some((_, age)) = &mut queue.longest_ready {
-            *age += quiet;
+            *age += time_since_entry;
         }
         queue
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use riftmesh_base::{JobId, NodeId, Token};
+use riftmesh_base::{FencingToken, JobId, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::job::{JobPhase, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
@@ -32,7 +32,7 @@ pub struct StallWatch(Mutex<BTreeMap<JobId, Seen>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Seen {
-    token: Token,
+    token: FencingToken,
     node: NodeId,
     progress: (u64, u64),
     at: Instant,
@@ -110,7 +110,7 @@ mod tests {
         let look = |jobs: &[(u64, u64, u64)]| {
             let jobs = jobs.iter().map(|(job, token, done)| {
                 let seen = Seen {
-                    token: Token(*token),
+                    token: FencingToken(*token),
                     node: NodeId(1),
                     progress: (*done, 9),
                     at: Instant::now(),

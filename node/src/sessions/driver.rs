@@ -53,7 +53,7 @@ impl KeepAlives {
 
     /// Runs `act` on the current term's watch, which starts empty. Returns `None` if this node does not lead.
     fn with_watch<T>(&self, act: impl FnOnce(&mut SessionWatch, &dyn Clock) -> T) -> Option<T> {
-        let term = self.raft.term_led();
+        let term = self.raft.leader_term();
         let clock = &*self.clock;
         let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
         if watch.as_ref().map(|(known, _)| *known) != term {

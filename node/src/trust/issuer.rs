@@ -15,7 +15,7 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::trust::{JoinFault, Spend, TrustVerb};
 use riftmesh_transport::link::BoxFuture;
-use riftmesh_transport::{Doorkeeper, KeyRequest, Peer, Refusals, Refused};
+use riftmesh_transport::{JoinHandler, KeyRequest, Peer, Refused, RejectedPeers};
 
 use super::ring::AuthorityRing;
 use crate::client::NodeClient;
@@ -33,7 +33,7 @@ pub struct Issuer {
     pub raft: RaftNode,
     pub client: Arc<NodeClient>,
     /// Counts rejected requests.
-    pub refusals: Arc<Refusals>,
+    pub refusals: Arc<RejectedPeers>,
 }
 
 /// A certificate and that of its authority, as DER.
@@ -72,7 +72,7 @@ impl Issuer {
             key: key.fingerprint(),
             at,
         };
-        self.judge(|state| state.judge_spend(&spend)).await?;
+        self.judge(|state| state.check_join(&spend)).await?;
         self.commit(TrustVerb::SpendToken(spend)).await?;
         self.certify(&key, request.node, Role::Worker, at)
     }
@@ -83,7 +83,7 @@ impl Issuer {
         let renewed = async {
             let key = read_key(request)?;
             let (fingerprint, at) = (key.fingerprint(), wall_clock());
-            self.judge(|state| state.judge_renewal(node, fingerprint))
+            self.judge(|state| state.check_renewal(node, fingerprint))
                 .await?;
             self.commit(TrustVerb::RenewCertificate {
                 node,
@@ -200,8 +200,12 @@ fn read_key(request: &[u8]) -> Result<KeyRequest, NotIssued> {
     KeyRequest::read(request).map_err(|error| NotIssued::Rejected("malformed", error.to_string()))
 }
 
-impl Doorkeeper for Issuer {
-    fn knocked(&self, from: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
+impl JoinHandler for Issuer {
+    fn handle_join(
+        &self,
+        from: SocketAddr,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Refused>> {
         Box::pin(async move {
             let reply = self.answer(from, &request).await;
             Ok(riftmesh_base::encode(&reply).into())

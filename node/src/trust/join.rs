@@ -11,7 +11,7 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, NodeId, Role};
 use riftmesh_storage::DataDir;
 use riftmesh_transport::{
-    CallError, ClusterAuthority, CredentialError, JoinToken, NodeCredential, NodeKey, knock,
+    CallError, ClusterAuthority, CredentialError, JoinToken, NodeCredential, NodeKey, request_join,
 };
 use tokio::time::{Instant, sleep};
 
@@ -292,7 +292,7 @@ async fn ask(
         let mut reasons: Vec<_> = missing.map(|reason| format!("  {reason}")).collect();
         let (is_complete, mut untrusted) = (reasons.is_empty(), 0);
         for seed in &addresses {
-            let answer = knock(
+            let answer = request_join(
                 *seed,
                 token.cluster,
                 token.authority,

@@ -10,7 +10,7 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_transport::link::BoxFuture;
-use riftmesh_transport::{NodeCredential, QuicLink, Refusals};
+use riftmesh_transport::{NodeCredential, QuicLink, RejectedPeers};
 use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
@@ -85,7 +85,7 @@ pub struct CertificateKeeper {
     /// Held while an operator's request starts a rotation.
     pub(super) beginning: Mutex<()>,
     /// Counts rejected join and renewal requests.
-    refusals: Arc<Refusals>,
+    refusals: Arc<RejectedPeers>,
     wall: WallClock,
 }
 
@@ -143,7 +143,7 @@ impl CertificateKeeper {
     }
 
     /// Returns the shared counters of rejected requests.
-    pub fn refusals(&self) -> Arc<Refusals> {
+    pub fn refusals(&self) -> Arc<RejectedPeers> {
         Arc::clone(&self.refusals)
     }
 

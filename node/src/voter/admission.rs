@@ -89,7 +89,7 @@ pub fn error_bytes_max(state: &State) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId, SessionId, Token};
+    use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
     use riftmesh_statemachine::command::{Batch, Command};
     use riftmesh_statemachine::job::{JobSpec, ModelRecord};
     use riftmesh_statemachine::lock::LockGuard;
@@ -100,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    const TOKEN: Token = Token(1 << 16);
+    const TOKEN: FencingToken = FencingToken(1 << 16);
 
     fn is_admitted(mut body: Body) -> bool {
         admit(&mut body, || NOTE_BYTES_MAX).is_ok()

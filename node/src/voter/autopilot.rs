@@ -7,7 +7,7 @@ use std::time::Duration;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::{
     AutopilotPolicy, AutopilotReport, AutopilotStep, MemberOrder, MemberProgress, Presence,
-    RaftNode, RaftRole, RaftStatus, Silences, VoterFact, next_step,
+    RaftNode, RaftRole, RaftStatus, SilenceTimers, VoterFact, next_step,
 };
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::roster::Role;
@@ -57,7 +57,7 @@ impl Autopilot {
     async fn rounds(&self) {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut silences = Silences::default();
+        let mut silences = SilenceTimers::default();
         loop {
             checks.tick().await;
             let status = self.raft.status();
@@ -66,7 +66,7 @@ impl Autopilot {
         }
     }
 
-    async fn look(&self, status: &RaftStatus, silences: &Silences) {
+    async fn look(&self, status: &RaftStatus, silences: &SilenceTimers) {
         let leads = status.role == RaftRole::Leader;
         let policy = match self.raft.read(|_, state| policy(state)) {
             Ok(Some(policy)) => policy,
@@ -82,7 +82,7 @@ impl Autopilot {
                 .and_then(|bodies| bodies.body.zone);
         }
         match next_step(&policy, status, &facts, silences, Instant::now()) {
-            AutopilotStep::Rest => self.update_report(true, None, leads),
+            AutopilotStep::Idle => self.update_report(true, None, leads),
             AutopilotStep::Wait(reason) => self.update_report(true, Some(reason), leads),
             AutopilotStep::Order(order, reason) => self.carry_out(order, reason, status).await,
         }
@@ -165,7 +165,7 @@ fn fact(node: NodeId, roster: &[RosterVoter], mesh: &[MeshMember]) -> VoterFact 
         zone: None,
         presence: match seen.map(|member| member.state) {
             Some(MeshState::Up) => Presence::Here,
-            Some(MeshState::Suspect) => Presence::Doubted,
+            Some(MeshState::Suspect) => Presence::Suspect,
             Some(MeshState::Down | MeshState::Left) | None => Presence::Gone,
         },
         willing: is_fit && direct.is_some(),

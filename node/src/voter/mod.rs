@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_base::{
-    BlobHash, Clock, ConfigurationName, JobId, LogIndex, Millis, NodeId, SessionId, Token,
+    BlobHash, Clock, ConfigurationName, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId,
 };
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::State;
@@ -221,7 +221,7 @@ impl VoterService {
     /// A new leader may already exist and not know of this ack. It expires a silent session one TTL plus the grace
     /// period after its election, which came after this leader's last quorum ack. That ack is at most an election
     /// timeout old, which is less than the grace period, so no job runs twice.
-    async fn keep_alive(&self, session: SessionId, held: Vec<(JobId, Token)>) -> Response {
+    async fn keep_alive(&self, session: SessionId, held: Vec<(JobId, FencingToken)>) -> Response {
         // Record it even without a quorum, so that the session survives if the quorum returns.
         self.keep_alives.heard(session);
         if !self.raft.leads() {
@@ -229,7 +229,7 @@ impl VoterService {
         }
         let look = |_: LogIndex, state: &State| {
             let open = state.session(session).is_some();
-            let over = |(job, token): &(JobId, Token)| {
+            let over = |(job, token): &(JobId, FencingToken)| {
                 let lease = state.job_record(*job).map(|record| &record.state);
                 !matches!(lease, Some(JobState::Leased(lease)) if lease.token == *token)
             };

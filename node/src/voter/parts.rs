@@ -201,7 +201,7 @@ impl Parts {
             failed.send_replace(Some(format!("consensus has died: {reason}")));
         });
         self.work
-            .spawn(note_addresses(raft.clone(), self.membership.clone()));
+            .spawn(set_addresses(raft.clone(), self.membership.clone()));
         self.work.spawn(stay_confirmed(raft.clone()));
         let (failed, raft, link, known) = (
             self.failed.clone(),
@@ -239,7 +239,7 @@ impl Parts {
 }
 
 /// Passes addresses from gossip to Raft, because those in the log may be outdated.
-async fn note_addresses(raft: RaftNode, membership: Membership) {
+async fn set_addresses(raft: RaftNode, membership: Membership) {
     let mut views = membership.subscribe();
     while views.changed().await.is_ok() {
         let view = views.borrow_and_update().clone();

@@ -39,7 +39,7 @@ use crate::gossip::{MemberMetadata, MeshMember, MeshView};
 use crate::http::QueryService;
 use crate::protocol::{Request, Response};
 use crate::queries::QueryHandler;
-use crate::reach::Reach;
+use crate::reach::NodeAddresses;
 use crate::trust::Expiries;
 use riftmesh_api::answers::{Envelope, Query, ReadWish, is_confirmed};
 use riftmesh_api::client::CallFailure;
@@ -158,7 +158,7 @@ impl Handler for Voter {
 impl VoterDirectory for NodeConfig {
     fn voters(&self) -> Vec<Target> {
         let seeds = self.seeds.addresses().into_iter();
-        seeds.map(Target::anybody_at).collect()
+        seeds.map(Target::any_node_at).collect()
     }
 }
 
@@ -226,7 +226,7 @@ impl Machines {
         ));
         let client = NodeClient::new(shared.clone(), Arc::new(config(i)), None, i);
         answers.client.get_or_init(|| Arc::new(client));
-        let reach = Reach {
+        let reach = NodeAddresses {
             listen: address(i),
             address: address(i),
             advertised: Vec::new(),

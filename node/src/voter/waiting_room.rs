@@ -114,7 +114,7 @@ impl WaitingRoom {
         }
         let woken = workers.woken.values().map(|(worker, _)| worker);
         let calls = self.raft.read(|_, state| {
-            state.workers_to_call(woken, waiting.iter().map(|(_, other)| &other.worker))
+            state.workers_to_wake(woken, waiting.iter().map(|(_, other)| &other.worker))
         });
         let calls: BTreeSet<u64> = calls.into_iter().map(|at| *waiting[at].0).collect();
         for place in calls {

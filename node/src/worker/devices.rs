@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use riftmesh_base::Token;
+use riftmesh_base::FencingToken;
 use riftmesh_statemachine::job::{DeviceNeed, Needs};
 
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
@@ -21,7 +21,7 @@ pub struct WorkerDevices(Mutex<Vec<DeviceState>>);
 struct DeviceState {
     name: String,
     /// Keyed by fencing token, because a job can be granted again before its previous process has exited.
-    jobs: BTreeMap<Token, Needs>,
+    jobs: BTreeMap<FencingToken, Needs>,
     cooldown: Option<Cooldown>,
 }
 
@@ -40,7 +40,7 @@ struct Cooldown {
 pub struct BoundDevice {
     devices: Arc<WorkerDevices>,
     index: usize,
-    token: Token,
+    token: FencingToken,
     name: String,
     since: Instant,
 }
@@ -73,7 +73,7 @@ impl WorkerDevices {
 
     /// Binds a job to the least loaded device. Prefers devices without a cooldown, then fewer jobs that require CUDA,
     /// then fewer used slots.
-    pub fn bind(self: &Arc<Self>, token: Token, needs: Needs, now: Instant) -> BoundDevice {
+    pub fn bind(self: &Arc<Self>, token: FencingToken, needs: Needs, now: Instant) -> BoundDevice {
         let mut states = self.states();
         let load = |state: &DeviceState| {
             let jobs = || state.jobs.values();
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn jobs_are_spread_over_the_devices() {
         let (devices, now) = (two(), Instant::now());
-        let bind = |job, device| devices.bind(Token(job), needs(device), now);
+        let bind = |job, device| devices.bind(FencingToken(job), needs(device), now);
         let any: Vec<_> = (0..4).map(|job| bind(job, DeviceNeed::Any)).collect();
         let names: Vec<_> = any.iter().map(BoundDevice::name).collect();
         assert_eq!(names, ["cuda:0", "cuda:1", "cuda:0", "cuda:1"]);
@@ -242,7 +242,8 @@ mod tests {
         assert!(devices.jobs().iter().all(|(_, jobs)| *jobs == 0));
         let cpu = Arc::new(WorkerDevices::new(&[]));
         assert_eq!(
-            cpu.bind(Token(1), needs(DeviceNeed::Any), now).name(),
+            cpu.bind(FencingToken(1), needs(DeviceNeed::Any), now)
+                .name(),
             "cpu"
         );
     }
@@ -252,7 +253,7 @@ mod tests {
     fn failed_device_enters_cooldown() {
         const FIRST: Duration = Duration::from_secs(60);
         let (devices, now) = (two(), Instant::now());
-        let bind = |now| devices.bind(Token(1), needs(DeviceNeed::Any), now);
+        let bind = |now| devices.bind(FencingToken(1), needs(DeviceNeed::Any), now);
         let fail = |device: &BoundDevice, now| device.fail(MachineFault::NoDevice, "gone", now);
         let first = bind(now);
         assert_eq!(fail(&first, now), FIRST);
@@ -282,13 +283,13 @@ mod tests {
     fn success_of_an_older_job_keeps_the_cooldown() {
         let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now());
         let later = now + Duration::from_secs(1);
-        let older = devices.bind(Token(1), needs(DeviceNeed::Any), now);
-        let newer = devices.bind(Token(2), needs(DeviceNeed::Any), later);
+        let older = devices.bind(FencingToken(1), needs(DeviceNeed::Any), now);
+        let newer = devices.bind(FencingToken(2), needs(DeviceNeed::Any), later);
         newer.fail(MachineFault::CannotStart, "too many processes", later);
         older.worked();
         assert!(!devices.any_available(later));
         devices
-            .bind(Token(3), needs(DeviceNeed::Any), later)
+            .bind(FencingToken(3), needs(DeviceNeed::Any), later)
             .worked();
         assert!(devices.any_available(later));
     }
@@ -298,7 +299,7 @@ mod tests {
     fn long_cooldown_reason_is_truncated() {
         let devices = Arc::new(WorkerDevices::new(&[]));
         let now = Instant::now();
-        let job = devices.bind(Token(1), needs(DeviceNeed::Any), now);
+        let job = devices.bind(FencingToken(1), needs(DeviceNeed::Any), now);
         job.fail(MachineFault::NoSpace, &"é".repeat(500), now);
         assert!(devices.cooldown_reason(now).unwrap().len() <= COOLDOWN_REASON_BYTES_MAX);
     }

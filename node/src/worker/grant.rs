@@ -54,7 +54,7 @@ impl GrantRunner {
     /// directory is removed.
     pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) {
         let (job, token) = (granted.grant.job, granted.grant.token);
-        self.client.hear(token.index()).await;
+        self.client.observe(token.index()).await;
         let scratch = self.work_dir.join(format!("{job}-{token}"));
         let executed = self.execute(&granted, &scratch, &mut signal).await;
         let end = executed.unwrap_or_else(|error| {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_TTL};
-use riftmesh_base::{JobId, Millis, SessionId, Token};
+use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::reply::{GrantedJob, Refusal, Reply};
@@ -85,7 +85,7 @@ pub struct WorkerAgent {
 
 /// A job that the session holds.
 struct Held {
-    token: Token,
+    token: FencingToken,
     slots: u16,
     signal: watch::Sender<GrantSignal>,
 }
@@ -97,7 +97,7 @@ struct Session {
     /// When the last acknowledged keep-alive was *sent*.
     acked: Instant,
     held: BTreeMap<JobId, Held>,
-    jobs: JoinSet<(JobId, Token)>,
+    jobs: JoinSet<(JobId, FencingToken)>,
 }
 
 /// The reason why a session ended.
@@ -335,7 +335,7 @@ impl WorkerAgent {
 
 impl Session {
     /// Removes a finished grant, unless the job has since been granted here again with a new token.
-    fn ended(&mut self, job: JobId, token: Token) {
+    fn ended(&mut self, job: JobId, token: FencingToken) {
         if self.held.get(&job).is_some_and(|held| held.token == token) {
             self.held.remove(&job);
         }

@@ -6,8 +6,8 @@ use anyhow::Context;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_learning::segment::Segment;
-use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::preemption::JobCheckpoint;
 
 use super::GrantedJob;
 use super::grant::GrantRunner;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::JOIN_VARIABLE;
 use crate::job::fault::MachineFault;
-use crate::job::wire::{Assignment, ChildLine, Made, SAVE_LINE, Saved};
+use crate::job::wire::{Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
 
 /// The length limit for a line of the child's stdout.
 const LINE_BYTES_MAX: u64 = 64 << 10;
@@ -51,7 +51,7 @@ impl JobProgram {
 #[derive(Debug)]
 pub enum ChildEnd {
     /// The job completed.
-    Done(Made),
+    Done(JobOutput),
     /// The process reported a failure or exited without a result.
     Failed {
         error: String,

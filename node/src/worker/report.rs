@@ -4,13 +4,13 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{Grant, MatchRecord, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
 use super::grant::GrantRunner;
 use crate::client::deadlines;
-use crate::job::wire::{Assignment, Made};
+use crate::job::wire::{Assignment, JobOutput};
 
 /// The outcome of a grant.
 pub enum GrantEnd {
@@ -37,10 +37,10 @@ impl GrantRunner {
     pub(super) async fn store(
         &self,
         assignment: &Assignment,
-        made: Made,
+        made: JobOutput,
     ) -> anyhow::Result<Output> {
         match made {
-            Made::Segment {
+            JobOutput::Segment {
                 file, games, rows, ..
             } => {
                 let (hash, bytes) = self.blobs.keep(file).await?;
@@ -53,7 +53,7 @@ impl GrantRunner {
                     holder: self.node,
                 }))
             }
-            Made::Model {
+            JobOutput::Model {
                 weights,
                 manifest,
                 steps,
@@ -75,7 +75,7 @@ impl GrantRunner {
                     holder: self.node,
                 }))
             }
-            Made::Match { wins, losses } => {
+            JobOutput::Match { wins, losses } => {
                 let Payload::Evaluate {
                     candidate,
                     opponent,
@@ -215,10 +215,10 @@ pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
 }
 
 /// Logs a finished job's device utilization and check results.
-pub fn report(grant: &Grant, made: &Made) {
+pub fn report(grant: &Grant, made: &JobOutput) {
     let job = grant.job;
     match made {
-        Made::Segment {
+        JobOutput::Segment {
             evaluator, again, ..
         } => {
             if let Some(device) = evaluator {
@@ -240,13 +240,13 @@ pub fn report(grant: &Grant, made: &Made) {
                 );
             }
         }
-        Made::Model { gate, missing, .. } if !gate.is_clean() => {
+        JobOutput::Model { gate, missing, .. } if !gate.is_clean() => {
             tracing::warn!(%job, %gate, missing_segments = missing, "the training data failed validation checks");
         }
-        Made::Model { gate, missing, .. } => {
+        JobOutput::Model { gate, missing, .. } => {
             tracing::info!(%job, %gate, missing_segments = missing, "trained");
         }
-        Made::Match { .. } => {}
+        JobOutput::Match { .. } => {}
     }
 }
 
@@ -262,7 +262,7 @@ pub fn truncate(mut error: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::{JobId, Token};
+    use riftmesh_base::{FencingToken, JobId};
     use riftmesh_statemachine::job::{JobKind, JobSpec};
 
     use super::*;
@@ -271,13 +271,13 @@ mod tests {
     fn released_job_uses_no_attempt() {
         let grant = Grant {
             job: JobId(7),
-            token: Token(3),
+            token: FencingToken(3),
             attempt: 1,
             losses: 0,
             spec: JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}"),
         };
         let end = GrantEnd::Release(Loss::Process, "no such device".to_owned());
-        let (job, token, reason) = (JobId(7), Token(3), Loss::Process);
+        let (job, token, reason) = (JobId(7), FencingToken(3), Loss::Process);
         let result = final_command(&grant, end);
         assert_eq!(result, Body::Release { job, token, reason });
     }

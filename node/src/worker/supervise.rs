@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::{BlobHash, Millis, NodeId};
-use riftmesh_statemachine::bounds::YIELD_GRACE;
+use riftmesh_statemachine::bounds::PREEMPTION_GRACE;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::Reply;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -25,7 +25,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Unchanged progress is resent at this interval, because the reply signals preemption.
 const PROGRESS_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
-const SAVE_MAX: Duration = Duration::from_secs(YIELD_GRACE.0 / 1_000 * 3 / 4);
+const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);
 
 /// The reason why supervision ended. Except for `Ended`, the process is still running.
 pub enum SupervisionEnd {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use riftmesh_api::payload::{Payload, TrainOrder};
+use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, LogIndex, NetShape, NodeId, Seed};
 use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player};
 use riftmesh_statemachine::roster::Role;
@@ -174,13 +174,13 @@ impl Fixture {
             program,
             work_dir: self.folder.path().join("work"),
             optimizers: self.folder.path().join("optimizers"),
-            device: self.devices.bind(Token(3), spec.needs, now),
+            device: self.devices.bind(FencingToken(3), spec.needs, now),
             silence: Millis(300),
         };
         let granted = GrantedJob {
             grant: Grant {
                 job: JobId(7),
-                token: Token(3),
+                token: FencingToken(3),
                 attempt: 1,
                 losses: 0,
                 spec,
@@ -228,7 +228,7 @@ async fn job_output_is_reported() {
         losses: 1,
     };
     let outputs = vec![Output::Match(made)];
-    let (job, token) = (JobId(7), Token(3));
+    let (job, token) = (JobId(7), FencingToken(3));
     let done = Body::Complete {
         job,
         token,
@@ -312,7 +312,7 @@ async fn a_job_ends_at_its_time_limit() {
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
     let limit = Millis::from_secs(2);
     let proposed = fixture.run_with(&a_match(), shell, Some(limit)).await;
-    let (job, token) = (JobId(7), Token(3));
+    let (job, token) = (JobId(7), FencingToken(3));
     assert_eq!(proposed, Body::TimedOut { job, token });
     assert!(!fixture.is_in_cooldown());
 }
@@ -362,7 +362,7 @@ async fn trainer_registers_as_a_segment_holder() {
     });
     let server = fixture.network.link(GIVER, address(GIVER));
     server.serve(Arc::new(BlobServer(store)));
-    let training = Payload::Train(TrainOrder {
+    let training = Payload::Train(TrainParameters {
         seed: Seed(7),
         shape: NetShape::Tiny,
         parent: None,

@@ -16,9 +16,9 @@ use tokio::sync::Barrier;
 use tokio::time::timeout;
 
 use crate::append_ordering::Append;
+use crate::copy_detection::{RunRecord, RunTracker};
 use crate::disk::Disk;
 use crate::epoch::Epoch;
-use crate::lives::{LifeRecord, RunTracker};
 use crate::network::{Answer, Network};
 use crate::tests::cluster::{SOON, address};
 use crate::tests::malformed_requests::{answer, append, id, member, message};
@@ -98,7 +98,7 @@ async fn leader_results_for(
     let both = Barrier::new(2);
     follower.serve(Arc::new(InPairs { both, second }));
     let leader = network.link(NodeId(1), address(1));
-    let lives = Arc::new(RunTracker::new(NodeId(1), LifeRecord::default()));
+    let lives = Arc::new(RunTracker::new(NodeId(1), RunRecord::default()));
     lives.enter();
     let mut factory = Network::new(leader, Disk::Threads, Epoch::default(), SOON, lives);
     let mut client = factory

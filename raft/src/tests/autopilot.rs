@@ -8,7 +8,9 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 use tokio::time::Instant;
 
-use crate::autopilot::{AutopilotPolicy, AutopilotStep, Presence, Silences, VoterFact, next_step};
+use crate::autopilot::{
+    AutopilotPolicy, AutopilotStep, Presence, SilenceTimers, VoterFact, next_step,
+};
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::consensus::{MemberStatus, RaftRole, RaftStatus};
 
@@ -32,7 +34,7 @@ struct World {
     draining: Vec<u64>,
     began: Instant,
     elapsed: Duration,
-    silences: std::rc::Rc<std::cell::RefCell<Silences>>,
+    silences: std::rc::Rc<std::cell::RefCell<SilenceTimers>>,
 }
 
 impl World {
@@ -125,7 +127,7 @@ impl World {
     fn order(&self, policy: &AutopilotPolicy) -> Option<MemberOrder> {
         match self.step(policy) {
             AutopilotStep::Order(order, _) => Some(order),
-            AutopilotStep::Rest | AutopilotStep::Wait(_) => None,
+            AutopilotStep::Idle | AutopilotStep::Wait(_) => None,
         }
     }
 
@@ -211,7 +213,7 @@ fn wanted(voters: u16) -> AutopilotPolicy {
 #[test]
 fn a_lost_voter_is_replaced() {
     let mut world = World::new(3, 1);
-    assert_eq!(world.step(&POLICY), AutopilotStep::Rest);
+    assert_eq!(world.step(&POLICY), AutopilotStep::Idle);
     world.gone = vec![3];
     assert_eq!(world.order(&POLICY), None);
     world.pass(Duration::from_secs(299));
@@ -219,7 +221,7 @@ fn a_lost_voter_is_replaced() {
     world.pass(Duration::from_secs(1));
     assert_eq!(world.settle(&POLICY), [learn(4), replace(3, 4), remove(3)]);
     assert_eq!(world.voters, [1, 2, 4]);
-    assert_eq!(world.step(&POLICY), AutopilotStep::Rest);
+    assert_eq!(world.step(&POLICY), AutopilotStep::Idle);
 }
 
 /// A standby node that is alive in the mesh but unreachable from the leader does not block the next one.
@@ -246,20 +248,20 @@ fn replacement_needs_mesh_and_leader_to_agree() {
     world.step(&POLICY);
     world.pass(HOUR);
     let mut facts = world.facts();
-    facts[2].presence = Presence::Doubted;
+    facts[2].presence = Presence::Suspect;
     let step = world.step_of(&POLICY, &world.status(), &facts);
-    assert_eq!(step, AutopilotStep::Rest);
+    assert_eq!(step, AutopilotStep::Idle);
     let mut status = world.status();
     status.members[2].contact_age = Some(Millis(20));
     let step = world.step_of(&POLICY, &status, &world.facts());
-    assert_eq!(step, AutopilotStep::Rest);
+    assert_eq!(step, AutopilotStep::Idle);
     assert_eq!(world.order(&POLICY), None, "it answered a moment ago");
     world.pass(HOUR);
     assert!(world.order(&POLICY).is_some());
     let mut status = world.status();
     status.term = Term(4);
     let step = world.step_of(&POLICY, &status, &world.facts());
-    assert_eq!(step, AutopilotStep::Rest);
+    assert_eq!(step, AutopilotStep::Idle);
 }
 
 /// Autopilot does nothing during a membership change, on a follower or without a quorum, and waits for a lagging
@@ -283,8 +285,8 @@ fn one_change_at_a_time() {
         panic!()
     };
     assert!(words.contains("caught up"), "{words}");
-    assert_eq!(step(|s| s.has_quorum = false), AutopilotStep::Rest);
-    assert_eq!(step(|s| s.role = RaftRole::Follower), AutopilotStep::Rest);
+    assert_eq!(step(|s| s.has_quorum = false), AutopilotStep::Idle);
+    assert_eq!(step(|s| s.role = RaftRole::Follower), AutopilotStep::Idle);
 }
 
 /// Without a standby node, a group of three keeps reporting its lost voter, and a group of five removes it after three
@@ -317,8 +319,8 @@ fn lost_voter_without_standby_is_removed_late_or_never() {
 #[test]
 fn a_group_grows_by_two() {
     let mut world = World::new(1, 1);
-    assert_eq!(world.step(&wanted(3)), AutopilotStep::Rest);
-    assert_eq!(World::new(1, 4).step(&POLICY), AutopilotStep::Rest);
+    assert_eq!(world.step(&wanted(3)), AutopilotStep::Idle);
+    assert_eq!(World::new(1, 4).step(&POLICY), AutopilotStep::Idle);
     world.nodes.extend([(3, Some("b")), (4, Some("c"))]);
     let orders = world.settle(&wanted(3));
     assert_eq!(orders, [learn(3), learn(4), vote(3), vote(4)]);
@@ -326,7 +328,7 @@ fn a_group_grows_by_two() {
 
     let mut drained = World::new(3, 2);
     drained.draining = vec![5];
-    assert_eq!(drained.step(&wanted(5)), AutopilotStep::Rest);
+    assert_eq!(drained.step(&wanted(5)), AutopilotStep::Idle);
 }
 
 /// A standby learner that is gone is removed so that the log can be purged. Surplus voters stay while they are healthy.
@@ -334,7 +336,7 @@ fn a_group_grows_by_two() {
 fn surplus_members_are_removed_only_when_gone() {
     let mut world = World::new(4, 1);
     world.learners = vec![5];
-    assert_eq!(world.step(&POLICY), AutopilotStep::Rest);
+    assert_eq!(world.step(&POLICY), AutopilotStep::Idle);
     world.gone = vec![4, 5];
     world.step(&POLICY);
     world.pass(HOUR);

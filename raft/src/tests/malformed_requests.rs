@@ -17,7 +17,7 @@ use riftmesh_transport::Refused;
 use riftmesh_transport::memory::MemoryNetwork;
 use tokio::time::timeout;
 
-use crate::amnesia::Acknowledged;
+use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
 use crate::settings::{RaftSettings, RaftStore, RaftTimings};
 use crate::tests::cluster::{Group, address, submit};

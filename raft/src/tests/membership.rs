@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::Membership;
 use openraft::async_runtime::WatchReceiver as _;
-use riftmesh_base::{LogIndex, Millis, NodeId, Token};
+use riftmesh_base::{FencingToken, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::{Body, Command, Reply};
@@ -358,7 +358,7 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
 }
 
 /// Acquires a free lock and returns its fencing token.
-async fn locked(group: &Group, name: &str) -> Token {
+async fn locked(group: &Group, name: &str) -> FencingToken {
     let lock = LockVerb::Acquire {
         name: name.to_owned(),
         owner: "tester".to_owned(),

@@ -4,7 +4,7 @@
 //! An input's first line names the parser, and the parser reads the rest: `position`, `move` (a line with the position,
 //! then the move), `record`, `contract`, `configuration`. Shared by `cargo test` and by libFuzzer.
 
-use riftmesh_rules::diagram::{Diagram, Ink};
+use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::{Configuration, Position, RuleOptions, contract, notation, record, words};
 
 /// Longer inputs are ignored.
@@ -47,7 +47,7 @@ fn read(text: &str) -> Option<Position> {
 /// An accepted position round-trips and is playable.
 fn position(text: &str) {
     if let Ok(diagram) = Diagram::read(text) {
-        assert!(!diagram.draw(Ink::Plain).is_empty());
+        assert!(!diagram.draw(ColourMode::Plain).is_empty());
     }
     let Some(mut position) = read(text) else {
         return;

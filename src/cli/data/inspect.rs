@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use riftmesh_learning::gates::{DataGate, GameFlag};
+use riftmesh_learning::game_validation::{GameFlag, GameValidator};
 use riftmesh_learning::record::SegmentHeader;
-use riftmesh_learning::replay::Reject;
+use riftmesh_learning::replay::GameDefect;
 use riftmesh_learning::segment::Segment;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
@@ -30,13 +30,13 @@ struct Inspection {
     /// The number of games that are valid under the rules.
     accepted: u64,
     wins: Vec<u64>,
-    rejected: BTreeMap<Reject, u64>,
+    rejected: BTreeMap<GameDefect, u64>,
     flagged: BTreeMap<GameFlag, u64>,
 }
 
 impl Inspection {
     fn check(&mut self, segment: &Segment, configuration: Configuration) {
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         if gate.admit_segment(&segment.header, configuration).is_ok() {
             for game in &segment.games {
                 // The gate counts the result.
@@ -149,7 +149,7 @@ fn inspect(path: &Path) -> Inspection {
     found
 }
 
-pub fn print_rejected(rejected: &BTreeMap<Reject, u64>) {
+pub fn print_rejected(rejected: &BTreeMap<GameDefect, u64>) {
     for (reason, count) in rejected {
         print_line(&format!("  refused  {count} as {reason}"));
     }

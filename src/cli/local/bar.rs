@@ -3,13 +3,13 @@
 use std::sync::Mutex;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use riftmesh_node::job::run::Advance;
+use riftmesh_node::job::run::ProgressReport;
 
 /// A progress bar for one or more concurrent jobs.
 pub struct Bar {
     bar: ProgressBar,
     /// The latest progress of each job.
-    parts: Mutex<Vec<Advance>>,
+    parts: Mutex<Vec<ProgressReport>>,
 }
 
 impl Bar {
@@ -21,7 +21,7 @@ impl Bar {
         let template =
             format!("{{bar:30}} {{pos}}/{{len}} {unit}, {{per_sec}}, {{eta}} left  {{msg}}");
         let style = ProgressStyle::with_template(&template)?;
-        let none = Advance {
+        let none = ProgressReport {
             done: 0,
             total: 0,
             figures: Vec::new(),
@@ -33,7 +33,7 @@ impl Bar {
     }
 
     /// Records the progress of job `number`.
-    pub fn advance(&self, number: usize, advance: Advance) {
+    pub fn advance(&self, number: usize, advance: ProgressReport) {
         // Poisoning is harmless, because each value is replaced as a whole.
         let mut parts = self
             .parts
@@ -56,7 +56,7 @@ impl Bar {
 }
 
 /// Formats the combined metrics of all jobs: counts are summed and means are averaged.
-fn figures(parts: &[Advance]) -> String {
+fn figures(parts: &[ProgressReport]) -> String {
     let mut texts = Vec::new();
     let started: Vec<_> = parts.iter().filter(|part| part.total > 0).collect();
     let names = started.first().map_or(&[][..], |part| &part.figures);
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn counts_are_summed_and_means_averaged() {
-        let part = |rows, batch| Advance {
+        let part = |rows, batch| ProgressReport {
             done: 1,
             total: 4,
             figures: vec![("rows", rows), ("batch", batch)],

@@ -9,7 +9,7 @@ use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::stats::MatchScore;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_node::job::judge::seating;
-use riftmesh_node::job::wire::Made;
+use riftmesh_node::job::wire::JobOutput;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::Player;
 use serde::Serialize;
@@ -160,7 +160,7 @@ impl<'a> MatchContext<'a> {
             .runner
             .run_all("games", self.args.games.into(), &jobs, None)?;
         match made[..] {
-            [Made::Match { wins, losses }] => Ok((job, MatchScore { wins, losses })),
+            [JobOutput::Match { wins, losses }] => Ok((job, MatchScore { wins, losses })),
             _ => anyhow::bail!("the match job returned no match result"),
         }
     }

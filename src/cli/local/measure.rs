@@ -9,7 +9,7 @@ use anyhow::Context;
 use clap::Args;
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::device::{Backend, DeviceChoice, Precision};
-use riftmesh_learning::measure::{MeasuredNet, matrix_product};
+use riftmesh_learning::measure::{NetBenchmark, matrix_product};
 use riftmesh_learning::{NetShape, selfplay};
 use riftmesh_node::hardware;
 use riftmesh_node::job::run::{CONCURRENT, REVISION};
@@ -219,7 +219,7 @@ impl Bench {
         peak: f64,
     ) -> anyhow::Result<Vec<Figure>> {
         let configuration = Configuration::try_from(name)?;
-        let subject = MeasuredNet::new(configuration, shape, self.backend, POSITIONS);
+        let subject = NetBenchmark::new(configuration, shape, self.backend, POSITIONS);
         let figure = |what, batch: usize, numbers: Vec<(&'static str, f64)>| Figure {
             what,
             configuration: Some(name.clone()),

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_base::{BlobHash, JobId, Seed};
 use riftmesh_learning::checkpoint::Manifest;
-use riftmesh_node::job::run::{JobOutcome, Left, Pause};
+use riftmesh_node::job::run::{JobOutcome, RemainingWork, ResumePoint};
 use riftmesh_node::job::save::{PAUSE, latest_pause, write_pause};
-use riftmesh_node::job::wire::Made;
+use riftmesh_node::job::wire::JobOutput;
 
 use crate::cli::common::model_files::ModelFiles;
 use crate::interrupt::uninterruptible;
@@ -80,11 +80,11 @@ impl TrainingOutputDir {
     ///
     /// # Errors
     /// Fails if a write fails. The folder is then unchanged, and the run can resume from its last checkpoint.
-    pub fn store_outcome(&self, outcome: JobOutcome) -> anyhow::Result<Made> {
+    pub fn store_outcome(&self, outcome: JobOutcome) -> anyhow::Result<JobOutput> {
         let mut made = outcome.made;
         let is_finished = match outcome.left {
-            Left::Nothing => true,
-            Left::Rest(Pause::Training(pause)) => {
+            RemainingWork::Nothing => true,
+            RemainingWork::Rest(ResumePoint::Training(pause)) => {
                 write_pause(&pause, self.work_dir.join(PAUSE))?;
                 if self.check(false).is_err() {
                     return Ok(made);
@@ -92,10 +92,10 @@ impl TrainingOutputDir {
                 false
             }
             // No training step was taken.
-            Left::Rest(Pause::Games(_)) | Left::All => return Ok(made),
+            RemainingWork::Rest(ResumePoint::Games(_)) | RemainingWork::All => return Ok(made),
         };
         move_network(&self.work_dir, &self.out)?;
-        if let Made::Model {
+        if let JobOutput::Model {
             weights, manifest, ..
         } = &mut made
         {

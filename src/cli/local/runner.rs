@@ -13,7 +13,7 @@ use riftmesh_learning::Backend;
 use riftmesh_learning::checkpoint::Manifest;
 use riftmesh_node::job::run;
 use riftmesh_node::job::training::TrainTuning;
-use riftmesh_node::job::wire::{Assignment, Made};
+use riftmesh_node::job::wire::{Assignment, JobOutput};
 
 use super::LocalArgs;
 use super::bar::Bar;
@@ -173,7 +173,7 @@ impl<'a> LocalRunner<'a> {
         champion: Option<BlobHash>,
         out: &Path,
         listener: &mut dyn run::JobListener,
-    ) -> anyhow::Result<Made> {
+    ) -> anyhow::Result<JobOutput> {
         let seed = payload.job_seed(job);
         let (place, resume) = match &payload {
             Payload::Selfplay { .. } => (None, latest_games(out)),
@@ -221,14 +221,14 @@ impl<'a> LocalRunner<'a> {
         total: u64,
         jobs: &[(JobId, Payload, PathBuf)],
         champion: Option<BlobHash>,
-    ) -> anyhow::Result<Vec<Made>> {
+    ) -> anyhow::Result<Vec<JobOutput>> {
         let bar = Bar::new(unit, total, jobs.len())?;
         let results: Vec<_> = std::thread::scope(|scope| {
             let start = |(number, (job, payload, out)): (usize, &(JobId, Payload, PathBuf))| {
                 let (bar, payload, out) = (&bar, payload.clone(), out.clone());
                 let job = *job;
                 scope.spawn(move || {
-                    let mut listener = |advance: run::Advance| bar.advance(number, advance);
+                    let mut listener = |advance: run::ProgressReport| bar.advance(number, advance);
                     self.run(job, payload, champion, &out, &mut listener)
                 })
             };
@@ -257,7 +257,7 @@ fn latest_games(out: &Path) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_api::payload::{Beginner, TrainOrder};
+    use riftmesh_api::payload::{InitialPlayer, TrainParameters};
     use riftmesh_base::EngineMix;
     use riftmesh_learning::segment::{Segment, SegmentWriter};
     use riftmesh_learning::{DeviceChoice, NetShape};
@@ -289,7 +289,7 @@ mod tests {
 
     fn games(runner: &LocalRunner<'_>, out: &Path) -> (PathBuf, u32) {
         let payload = Payload::Selfplay {
-            beginner: Beginner::Heuristic,
+            beginner: InitialPlayer::Heuristic,
             seed: runner.seed(),
             games: 5,
             simulations: 2,
@@ -300,9 +300,9 @@ mod tests {
             progress_percent: 0,
         };
         let job = runner.job(&payload, 0, None);
-        let mut listener = |_: run::Advance| {};
+        let mut listener = |_: run::ProgressReport| {};
         match runner.run(job, payload, None, out, &mut listener).unwrap() {
-            Made::Segment { file, earlier, .. } => (file, earlier),
+            JobOutput::Segment { file, earlier, .. } => (file, earlier),
             other => panic!("{other:?}"),
         }
     }
@@ -347,7 +347,7 @@ mod tests {
         let (file, _) = games(&runner, &work_dir.join("games"));
         let segment = runner.add_file(&file).unwrap();
         let train = |runner: &LocalRunner<'_>, out: &str, stop: Stop| {
-            let payload = Payload::Train(TrainOrder {
+            let payload = Payload::Train(TrainParameters {
                 seed: runner.seed(),
                 shape: NetShape::Tiny,
                 parent: None,
@@ -359,10 +359,10 @@ mod tests {
             runner.stop.store(stop == Stop::AtOnce, Ordering::Relaxed);
             // The first report comes after twenty steps.
             let mut listener =
-                |_: run::Advance| runner.stop.store(stop != Stop::Never, Ordering::Relaxed);
+                |_: run::ProgressReport| runner.stop.store(stop != Stop::Never, Ordering::Relaxed);
             let job = runner.job(&payload, 0, None);
             match runner.run(job, payload, None, &work_dir.join(out), &mut listener) {
-                Ok(Made::Model {
+                Ok(JobOutput::Model {
                     weights,
                     steps,
                     earlier,

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use riftmesh_api::payload::{Beginner, Payload};
+use riftmesh_api::payload::{InitialPlayer, Payload};
 use riftmesh_base::{ConfigurationName, EngineMix};
-use riftmesh_learning::load::EvaluatorFigures;
+use riftmesh_learning::load::EvaluatorStats;
 use riftmesh_learning::{Backend, NetShape};
-use riftmesh_node::job::replay_check::PlayedAgain;
-use riftmesh_node::job::wire::Made;
+use riftmesh_node::job::replay_check::ReplayCheck;
+use riftmesh_node::job::wire::JobOutput;
 use riftmesh_search::{TemperatureSchedule, parse_budget};
 use serde::Serialize;
 
@@ -41,8 +41,8 @@ pub struct SelfplayArgs {
     #[arg(long, value_name = "MODEL")]
     model: Option<PathBuf>,
     /// Player to use if there is no --model
-    #[arg(long, value_enum, default_value_t = Beginner::Heuristic)]
-    beginner: Beginner,
+    #[arg(long, value_enum, default_value_t = InitialPlayer::Heuristic)]
+    beginner: InitialPlayer,
     /// Shape of the untrained network
     #[arg(long, default_value_t = NetShape::Tiny)]
     shape: NetShape,
@@ -86,8 +86,8 @@ struct Played {
     seconds: f64,
     games_per_second: f64,
     /// Device utilization over all workers, or `None` if no network was evaluated.
-    evaluator: Option<EvaluatorFigures>,
-    played_again: PlayedAgain,
+    evaluator: Option<EvaluatorStats>,
+    played_again: ReplayCheck,
     segments: Vec<PathBuf>,
     stopped: bool,
 }
@@ -131,13 +131,13 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         seconds,
         games_per_second: 0.0,
         evaluator: None,
-        played_again: PlayedAgain::default(),
+        played_again: ReplayCheck::default(),
         segments: Vec::new(),
         stopped: runner.stopped(),
     };
     let mut evaluators = Vec::new();
     for made in made {
-        if let Made::Segment {
+        if let JobOutput::Segment {
             file,
             games,
             rows,
@@ -156,7 +156,7 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         }
     }
     played.games_per_second = (played.games - played.games_earlier) as f64 / seconds;
-    played.evaluator = EvaluatorFigures::together(&evaluators);
+    played.evaluator = EvaluatorStats::together(&evaluators);
     played.print(args.local.json)?;
     Ok(Exit::of(played.games == played.games_asked))
 }
@@ -183,7 +183,7 @@ impl Played {
             print_line(&format!("  {evaluator}"));
         }
         if self.played_again.differed > 0 {
-            let PlayedAgain { games, differed } = self.played_again;
+            let ReplayCheck { games, differed } = self.played_again;
             eprint_line(&format!(
                 "{differed} of {games} games came out differently when they were played again: do not trust this machine"
             ));

@@ -6,16 +6,16 @@ use std::time::Instant;
 
 use anyhow::Context;
 use clap::Args;
-use riftmesh_api::payload::{Payload, TrainOrder};
+use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_learning::checkpoint::Manifest;
-use riftmesh_learning::gates::GateReport;
+use riftmesh_learning::game_validation::GameValidationReport;
 use riftmesh_learning::optimizer::OptimizerSettings;
 use riftmesh_learning::segment::Segment;
 use riftmesh_learning::{Backend, NetShape};
-use riftmesh_node::job::run::Advance;
+use riftmesh_node::job::run::ProgressReport;
 use riftmesh_node::job::training::TrainTuning;
-use riftmesh_node::job::wire::Made;
+use riftmesh_node::job::wire::JobOutput;
 use serde::Serialize;
 
 use super::LocalArgs;
@@ -101,7 +101,7 @@ struct Trained {
     /// The peak learning rate.
     rate: f32,
     /// The data excluded from training, with reasons, or `None` if the run had already finished.
-    gate: Option<GateReport>,
+    gate: Option<GameValidationReport>,
     /// The number of steps of this run.
     steps: u64,
     /// The part of `steps` taken by earlier invocations of the same command.
@@ -132,7 +132,7 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     let before = args.parent.as_ref().map(|path| runner.manifest(path));
     let before = before.transpose()?;
     let inherited = before.as_ref().map(|manifest| manifest.shape);
-    let order = Payload::Train(TrainOrder {
+    let order = Payload::Train(TrainParameters {
         seed: runner.seed(),
         shape: args.shape.or(inherited).unwrap_or(NetShape::Tiny),
         parent,
@@ -185,7 +185,7 @@ impl Training<'_> {
         let run = order.job_seed(job);
         let bar = Bar::new("steps", args.steps, 1)?;
         let mut failure = None;
-        let mut listener = |advance: Advance| {
+        let mut listener = |advance: ProgressReport| {
             let losses = advance.figures.iter();
             let entry = Entry::Training {
                 configuration: configuration.clone(),
@@ -207,7 +207,7 @@ impl Training<'_> {
         if let Some(error) = failure {
             eprint_line(&format!("the journal has gaps: {error:#}"));
         }
-        let Made::Model {
+        let JobOutput::Model {
             manifest: file,
             earlier,
             gate,

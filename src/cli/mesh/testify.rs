@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use riftmesh_node::exit_evidence::Supervision;
+use riftmesh_node::exit_evidence::SupervisedNode;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -34,7 +34,7 @@ struct Notified {
 }
 
 impl TestifyArgs {
-    fn supervision(&self) -> anyhow::Result<Supervision> {
+    fn supervision(&self) -> anyhow::Result<SupervisedNode> {
         let config = self.config.as_deref().map(config_file::node).transpose()?;
         let known = config.map(|config| {
             let seeds = config.seeds.look_up_now();
@@ -42,7 +42,7 @@ impl TestifyArgs {
         });
         let (dir, credential, seeds) =
             known.unwrap_or_else(|| ("riftmesh-node".into(), None, Vec::new()));
-        Ok(Supervision {
+        Ok(SupervisedNode {
             dir: self.dir.clone().unwrap_or(dir),
             credential: self.credential.clone().or(credential),
             seeds,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use riftmesh_api::answers::{Envelope, ModelAnswer};
 use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::model_bundle::{PARCEL_BYTES_MAX, unpack};
+use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable::replace_file;
@@ -73,6 +73,6 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
 fn fetch(asker: &Asker, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {
     let found: Envelope<ModelAnswer> = asker.get(&model_path(asker, wanted)?)?;
     let path = format!("/v1/models/{}/parcel", found.answer.entry.record.hash);
-    let parcel = asker.download(&path, PARCEL_BYTES_MAX as u64)?;
+    let parcel = asker.download(&path, BUNDLE_BYTES_MAX as u64)?;
     Ok((found, parcel))
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
-use riftmesh_learning::evaluator::check_fits;
+use riftmesh_learning::evaluator::check_compatible;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
 
@@ -55,7 +55,7 @@ pub fn run(path: &Path, weights: Option<&Path>, as_json: bool) -> anyhow::Result
 
 fn unfit(checkpoint: &Checkpoint) -> Option<String> {
     match Configuration::try_from(&checkpoint.manifest.configuration) {
-        Ok(configuration) => check_fits(checkpoint, configuration)
+        Ok(configuration) => check_compatible(checkpoint, configuration)
             .err()
             .map(|error| error.to_string()),
         Err(error) => Some(error.to_string()),

@@ -242,7 +242,7 @@ fn find_devices(cuda: &[String]) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use riftmesh_node::reach::Reach;
+    use riftmesh_node::reach::NodeAddresses;
 
     use super::*;
     use crate::cli::node::NodeCommand;
@@ -313,12 +313,12 @@ mod tests {
         assert!(find_devices(&[]).is_ok());
     }
 
-    fn reach(options: &str) -> anyhow::Result<Reach> {
+    fn reach(options: &str) -> anyhow::Result<NodeAddresses> {
         let config = run(options)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        runtime.block_on(Reach::find(&config))
+        runtime.block_on(NodeAddresses::find(&config))
     }
 
     /// A node advertises its `--listen` and `--advertise` addresses, but never a wildcard address.

@@ -16,7 +16,7 @@ use clap::Args;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::Seed;
-use riftmesh_learning::checkpoint::write_whole;
+use riftmesh_learning::checkpoint::write_atomically;
 use riftmesh_learning::device::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 
@@ -193,7 +193,7 @@ impl InteractiveGame {
         let saved = self
             .session
             .record()
-            .and_then(|line| Ok(write_whole(path, line.as_bytes())?));
+            .and_then(|line| Ok(write_atomically(path, line.as_bytes())?));
         match saved {
             Ok(()) => self.session.saved(path),
             Err(error) => format!("not saved: {error:#}"),

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use riftmesh_rules::diagram::{Diagram, Ink};
+use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::record::{RecordedMoves, record_game};
 use riftmesh_rules::{Action, Position, RuleOptions, Seat, notation, words};
 
@@ -71,7 +71,7 @@ pub struct PlaySession {
     actions: Vec<Action>,
     /// True for each seat that the user plays, before any pie-rule swap.
     humans: Vec<bool>,
-    ink: Ink,
+    ink: ColourMode,
     /// True if the user has listed the moves of the current position.
     listed: bool,
     /// The file last saved or loaded.
@@ -80,7 +80,7 @@ pub struct PlaySession {
 
 impl PlaySession {
     /// Starts a game at `start`. `humans` is true for each seat that the user plays.
-    pub fn new(start: Position, options: RuleOptions, humans: Vec<bool>, ink: Ink) -> Self {
+    pub fn new(start: Position, options: RuleOptions, humans: Vec<bool>, ink: ColourMode) -> Self {
         Self {
             options,
             positions: vec![start],

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use riftmesh_rules::diagram::Ink;
+use riftmesh_rules::diagram::ColourMode;
 use riftmesh_rules::record::{parse_game, verify_game};
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 
@@ -12,7 +12,7 @@ fn session(name: &str, humans: &[bool], swap: bool) -> PlaySession {
     let configuration: Configuration = name.parse().unwrap();
     let options = RuleOptions { swap };
     let start = Position::start(configuration, options);
-    PlaySession::new(start, options, humans.to_vec(), Ink::Plain)
+    PlaySession::new(start, options, humans.to_vec(), ColourMode::Plain)
 }
 
 fn alone() -> PlaySession {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
-use riftmesh_raft::saved::{FILE_BYTES_MAX, SavedFile, SavedOrigin};
+use riftmesh_raft::snapshot_file::{FILE_BYTES_MAX, SnapshotFile, SnapshotOrigin};
 use riftmesh_raft::{epoch, inspect};
 use riftmesh_statemachine::query::StateSummary;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use crate::output::{json, print_line};
 pub(super) struct FileAnswer {
     file: PathBuf,
     bytes: u64,
-    origin: SavedOrigin,
+    origin: SnapshotOrigin,
     last: Option<(Term, LogIndex)>,
     voters: Vec<NodeId>,
     state_hash: BlobHash,
@@ -27,7 +27,7 @@ pub(super) struct FileAnswer {
 impl FileAnswer {
     pub fn of(file: &Path, bytes: &[u8]) -> anyhow::Result<Self> {
         let damaged = || format!("{} is not an intact saved snapshot", file.display());
-        let saved = SavedFile::from_bytes(bytes).with_context(damaged)?;
+        let saved = SnapshotFile::from_bytes(bytes).with_context(damaged)?;
         let stopped = inspect::snapshot(&saved.snapshot).with_context(damaged)?;
         Ok(Self {
             file: file.to_owned(),

@@ -6,10 +6,10 @@ use anyhow::Context;
 use rand::RngExt;
 use riftmesh_base::{HostAddress, LogIndex, NodeId};
 use riftmesh_node::reach::own_address;
-use riftmesh_raft::saved::SavedFile;
+use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_raft::{RaftStore, epoch, recovery};
 use riftmesh_storage::DataDir;
-use riftmesh_storage::format::is_content;
+use riftmesh_storage::format::is_user_file;
 use serde::Serialize;
 
 use super::file::{FileAnswer, read};
@@ -30,7 +30,7 @@ pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyh
     let bytes = read(file)?;
     // Validate the whole file before creating anything.
     FileAnswer::of(file, &bytes)?;
-    let saved = SavedFile::from_bytes(&bytes)?;
+    let saved = SnapshotFile::from_bytes(&bytes)?;
     let is_free = !dir.exists() || DataDir::is_unfinished(dir) || !has_content(dir)?;
     anyhow::ensure!(
         is_free,
@@ -77,5 +77,5 @@ pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyh
 fn has_content(dir: &Path) -> std::io::Result<bool> {
     let names = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
     let names = names.collect::<std::io::Result<Vec<_>>>()?;
-    Ok(names.iter().any(|name| is_content(name)))
+    Ok(names.iter().any(|name| is_user_file(name)))
 }

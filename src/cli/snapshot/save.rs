@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use riftmesh_api::client::Asker;
-use riftmesh_raft::saved::FILE_BYTES_MAX;
+use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
 use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable;
 

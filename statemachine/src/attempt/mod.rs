@@ -114,7 +114,7 @@ pub struct WorkRecord {
 
 /// The cooldown of a node: it gets no jobs for a while because of repeated faults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestingNode {
+pub struct NodeCooldown {
     /// The node's id.
     pub node: NodeId,
     /// The remaining cluster time. Zero if the node may now run one trial job.

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use riftmesh_base::{JobId, Millis, NodeId, Token};
+use riftmesh_base::{FencingToken, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::attempt::{AttemptEnd, JobAttempt, RestingNode, WorkRecord};
+use crate::attempt::{AttemptEnd, JobAttempt, NodeCooldown, WorkRecord};
 use crate::bounds::{
     ATTEMPT_ERROR_BYTES_MAX, ATTEMPT_ERRORS_BYTES_MAX, ATTEMPTS_KEPT, FAULTS_BEFORE_COOLDOWN,
     NODE_COOLDOWN, PREFER_OTHERS_MAX, RETURN_BACKOFF, RETURN_BACKOFF_MAX,
@@ -352,7 +352,7 @@ impl State {
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
-        token: Token,
+        token: FencingToken,
         reason: Loss,
     ) {
         context.emit(Effect::JobReturned { job, token, reason });
@@ -392,26 +392,26 @@ impl State {
     }
 
     /// Returns the cooldown of a node, if it currently gets no jobs or only a trial job.
-    pub fn resting_node(&self, node: NodeId) -> Option<RestingNode> {
+    pub fn node_cooldown(&self, node: NodeId) -> Option<NodeCooldown> {
         let record = self.attempts.nodes.get(&node)?;
         let left = record.cooldown_until?.since(self.head.now);
         let session = self.nodes.roster.get(&node)?.session?;
         let session = self.nodes.sessions.get(&session)?;
-        let reason = record.trouble()?;
+        let reason = record.describe_failures()?;
         let is_in_cooldown = self.claim_limit(session) < usize::MAX;
-        is_in_cooldown.then_some(RestingNode { node, left, reason })
+        is_in_cooldown.then_some(NodeCooldown { node, left, reason })
     }
 
     /// Returns the cooldowns of all nodes.
-    pub fn resting_nodes(&self) -> Vec<RestingNode> {
+    pub fn node_cooldowns(&self) -> Vec<NodeCooldown> {
         let nodes = self.attempts.nodes.keys();
-        nodes.filter_map(|node| self.resting_node(*node)).collect()
+        nodes.filter_map(|node| self.node_cooldown(*node)).collect()
     }
 }
 
 impl WorkRecord {
     /// Describes the faults since the node last completed a job, if there were any.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn describe_failures(&self) -> Option<String> {
         let last = self.last_fault.as_ref()?;
         let job = self.consecutive_faults.last()?;
         Some(match self.consecutive_faults.len() {

@@ -151,7 +151,7 @@ impl From<Cause> for Refusal {
             }
             Cause::EmptySegment => Invalid("the segment contains no games".to_owned()),
             Cause::WrongOutput { kind } => {
-                Invalid(format!("a {kind} job does not make that kind of output"))
+                Invalid(format!("{kind} jobs do not produce that kind of output"))
             }
             Cause::DuplicateOption => Invalid("a job has the same option twice".to_owned()),
             Cause::TooManyGrants => Invalid("too many grants in one entry".to_owned()),

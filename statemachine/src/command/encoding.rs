@@ -4,15 +4,15 @@
 //! in the form that this release chose for it, so that both builds can share a log.
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, JobId, Millis, NodeId, SessionId, Token,
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Body, Loss};
-use crate::hold::JobCheckpoint;
 use crate::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
 use crate::lock::LockVerb;
 use crate::note::{ModelReason, Note};
+use crate::preemption::JobCheckpoint;
 use crate::roster::NodeRecord;
 use crate::setting::SettingWrite;
 use crate::submission::Submission;
@@ -49,24 +49,24 @@ pub(super) enum EncodedBody {
     },
     Progress {
         job: JobId,
-        token: Token,
+        token: FencingToken,
         done: u64,
         total: u64,
     },
     Complete {
         job: JobId,
-        token: Token,
+        token: FencingToken,
         outputs: Vec<Output>,
     },
     Fail {
         job: JobId,
-        token: Token,
+        token: FencingToken,
         error: String,
         retry: bool,
     },
     Release {
         job: JobId,
-        token: Token,
+        token: FencingToken,
         reason: Loss,
     },
     Cancel {
@@ -145,13 +145,13 @@ pub(super) enum EncodedBody {
     SubmitJobs(Submission),
     TimedOut {
         job: JobId,
-        token: Token,
+        token: FencingToken,
     },
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum HoldVerb {
-    Checkpoint(JobId, Token, JobCheckpoint),
+    Checkpoint(JobId, FencingToken, JobCheckpoint),
     SubmitYielding(Vec<JobRequest>),
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{LogIndex, Token};
+use riftmesh_base::{FencingToken, LogIndex};
 
 use super::Violation;
 use crate::archive::{ArchiveBatch, ArchiveLink};
@@ -18,9 +18,9 @@ impl State {
         if *self.locks.index() != self.locks.derived_index() {
             found.push(Violation::LockIndex);
         }
-        let end = Token::new(LogIndex(self.head.applied.0 + 1), 0);
+        let end = FencingToken::new(LogIndex(self.head.applied.0 + 1), 0);
         let grants = self.queue.records().filter_map(|record| record.last_token);
-        let mut seen: BTreeSet<Token> = grants.collect();
+        let mut seen: BTreeSet<FencingToken> = grants.collect();
         for record in self.locks.records() {
             let name = record.name.clone();
             if record.until <= self.head.now || record.since > self.head.now {

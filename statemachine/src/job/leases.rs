@@ -3,7 +3,7 @@
 //! Every report carries a job id and a fencing token. It is refused unless the token matches the job's current lease.
 
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
-use riftmesh_base::{JobId, Millis, NodeId, SessionId, Token};
+use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
 
 use crate::attempt::AttemptEnd;
 use crate::cause::{Cause, Quantity};
@@ -85,7 +85,7 @@ impl State {
         let lease = Lease {
             session,
             node: claimant.record.node,
-            token: Token::new(context.index, ordinal),
+            token: FencingToken::new(context.index, ordinal),
             since: context.now,
         };
         let token = lease.token;
@@ -146,7 +146,7 @@ impl State {
     }
 
     /// Checks the fencing token against the job's lease, and returns the status of the lease.
-    pub(crate) fn fence(&self, job: JobId, token: Token) -> Result<Held, Cause> {
+    pub(crate) fn fence(&self, job: JobId, token: FencingToken) -> Result<Held, Cause> {
         let state = self.queue.get(job).map(|record| &record.state);
         match state {
             Some(JobState::Leased(lease)) if lease.token == token => Ok(Held::Leased),
@@ -171,7 +171,7 @@ impl State {
     pub(crate) fn progress(
         &mut self,
         job: JobId,
-        token: Token,
+        token: FencingToken,
         done: u64,
         total: u64,
     ) -> Result<Reply, Cause> {
@@ -187,7 +187,7 @@ impl State {
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
-        token: Token,
+        token: FencingToken,
         outputs: &[Output],
     ) -> Result<Reply, Cause> {
         if self.is_repeat(job, token, outputs) {
@@ -215,7 +215,7 @@ impl State {
     }
 
     /// Returns true if the same completion was already applied. A worker retries when it misses the reply.
-    fn is_repeat(&self, job: JobId, token: Token, outputs: &[Output]) -> bool {
+    fn is_repeat(&self, job: JobId, token: FencingToken, outputs: &[Output]) -> bool {
         self.queue.get(job).is_some_and(|record| {
             record.state == JobState::Done
                 && record.last_token == Some(token)
@@ -227,7 +227,7 @@ impl State {
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
-        token: Token,
+        token: FencingToken,
         end: AttemptEnd,
         retry: bool,
     ) -> Result<Reply, Cause> {
@@ -264,7 +264,7 @@ impl State {
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
-        token: Token,
+        token: FencingToken,
         reason: Loss,
     ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;

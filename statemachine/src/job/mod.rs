@@ -10,7 +10,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use riftmesh_base::{
-    BlobHash, ConfigurationName, Engine, EngineMix, JobId, Millis, NodeId, SessionId, Token,
+    BlobHash, ConfigurationName, Engine, EngineMix, FencingToken, JobId, Millis, NodeId, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -150,7 +150,7 @@ pub struct Grant {
     /// The job's id.
     pub job: JobId,
     /// The fencing token of this grant.
-    pub token: Token,
+    pub token: FencingToken,
     /// The number of this attempt, from 1. Losses do not count.
     pub attempt: u32,
     /// The number of earlier losses of this job.
@@ -167,7 +167,7 @@ pub struct Lease {
     /// The node that runs the job.
     pub node: NodeId,
     /// The fencing token.
-    pub token: Token,
+    pub token: FencingToken,
     /// Cluster time of the grant.
     pub since: Millis,
 }
@@ -476,7 +476,7 @@ pub struct JobRecord<N = String> {
     pub id: JobId,
     /// The token of its last grant, `None` when it was never granted. Kept after the end, so that a repeated
     /// `Complete` is recognised.
-    pub last_token: Option<Token>,
+    pub last_token: Option<FencingToken>,
     /// The specification as it was submitted.
     pub spec: JobSpec,
     /// The job's current state.

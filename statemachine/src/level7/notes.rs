@@ -121,7 +121,7 @@ pub(crate) fn reject_reason(text: &str, evidence: Evidence) -> RejectReason {
     } else if text.starts_with("overtaken: ") && text.ends_with(" was promoted first") {
         RejectReason::Overtaken
     } else if has_played && text.starts_with(&score(wins, losses)) {
-        RejectReason::Outplayed
+        RejectReason::FailedTest
     } else if text.starts_with(REGRESSED) {
         RejectReason::Regressed
     } else {

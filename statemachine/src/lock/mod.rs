@@ -8,7 +8,7 @@ pub(crate) mod table;
 
 use std::fmt::{Display, Formatter, Result};
 
-use riftmesh_base::{Millis, Token};
+use riftmesh_base::{FencingToken, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::display::token_position;
@@ -32,7 +32,7 @@ pub enum LockVerb {
         /// The lock's name.
         name: String,
         /// The token it was acquired under.
-        token: Token,
+        token: FencingToken,
         /// The new time to live, counted from now.
         ttl: Millis,
     },
@@ -41,7 +41,7 @@ pub enum LockVerb {
         /// The lock's name.
         name: String,
         /// The token it was acquired under.
-        token: Token,
+        token: FencingToken,
     },
 }
 
@@ -53,7 +53,7 @@ pub struct LockRecord {
     /// The holder's name.
     pub owner: String,
     /// The fencing token. Higher than that of every earlier holder.
-    pub token: Token,
+    pub token: FencingToken,
     /// Cluster time at which it was acquired.
     pub since: Millis,
     /// Cluster time at which it is free again unless it is renewed.
@@ -66,7 +66,7 @@ pub struct LockGuard {
     /// The lock's name.
     pub name: String,
     /// The token the sender holds it under.
-    pub token: Token,
+    pub token: FencingToken,
 }
 
 impl Display for LockVerb {

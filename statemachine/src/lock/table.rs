@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{Millis, Token};
+use riftmesh_base::{FencingToken, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::LOCKS_MAX;
@@ -101,7 +101,7 @@ impl State {
         check_full(Capacity::Locks, after as u64, LOCKS_MAX as u64)?;
         let ordinal = u16::try_from(context.grants).map_err(|_| Cause::TooManyGrants)?;
         context.grants += 1;
-        let token = Token::new(context.index, ordinal);
+        let token = FencingToken::new(context.index, ordinal);
         let until = context.now + ttl;
         self.locks.put(LockRecord {
             name: name.to_owned(),
@@ -121,7 +121,7 @@ impl State {
         &mut self,
         context: &ApplyContext,
         name: &str,
-        token: Token,
+        token: FencingToken,
         ttl: Millis,
     ) -> Result<Reply, Cause> {
         Quantity::LockTtl.check(ttl.0)?;
@@ -139,7 +139,7 @@ impl State {
         &mut self,
         context: &mut ApplyContext,
         name: &str,
-        token: Token,
+        token: FencingToken,
     ) -> Result<Reply, Cause> {
         self.check_held(name, token)?;
         self.locks.take(name);
@@ -151,7 +151,7 @@ impl State {
     }
 
     /// Checks that `token` is the fencing token of the lock's current holder.
-    fn check_held(&self, name: &str, token: Token) -> Result<(), Cause> {
+    fn check_held(&self, name: &str, token: FencingToken) -> Result<(), Cause> {
         match self.locks.get(name) {
             Some(record) if record.token == token => Ok(()),
             Some(_) | None => Err(Cause::LockLost {

@@ -19,7 +19,7 @@ use crate::note::{ModelReason, Note};
 #[serde(rename_all = "kebab-case")]
 pub enum RejectReason {
     /// The candidate failed the promotion test against the champion.
-    Outplayed,
+    FailedTest,
     /// A newer candidate was promoted first, which made this candidate's games obsolete.
     Overtaken,
     /// The candidate was skipped in favour of a newer model.

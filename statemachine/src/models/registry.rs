@@ -176,7 +176,7 @@ impl Registry {
     }
 
     /// Returns true if a candidate's games against the current champion pass the promotion test.
-    pub fn is_favoured(&self, model: BlobHash) -> bool {
+    pub fn passes_promotion_test(&self, model: BlobHash) -> bool {
         let candidate = self.get(model);
         let candidate = candidate.filter(|entry| entry.state == ModelState::Candidate);
         candidate.is_some_and(|entry| {

@@ -3,8 +3,8 @@
 use std::str::FromStr;
 
 use riftmesh_base::{
-    BlobHash, ClusterId, ConfigurationName, EngineMix, JobId, LogIndex, Millis, NodeId, SessionId,
-    Token,
+    BlobHash, ClusterId, ConfigurationName, EngineMix, FencingToken, JobId, LogIndex, Millis,
+    NodeId, SessionId,
 };
 
 use crate::command::{Body, Loss};
@@ -93,7 +93,7 @@ impl<'a> Words<'a> {
         self.parse("a job")
     }
 
-    pub fn grant(&mut self) -> Result<(JobId, Token), String> {
+    pub fn grant(&mut self) -> Result<(JobId, FencingToken), String> {
         Ok((self.job()?, parse_token(self.next("a token")?)?))
     }
 
@@ -126,12 +126,12 @@ pub(super) fn parse_time(text: &str) -> Result<Millis, String> {
 }
 
 /// Parses a token written as `entry.ordinal`.
-pub(super) fn parse_token(text: &str) -> Result<Token, String> {
+pub(super) fn parse_token(text: &str) -> Result<FencingToken, String> {
     let (index, ordinal) = text
         .split_once('.')
         .ok_or_else(|| format!("`{text}` is not a token such as `4.0`"))?;
     let index = LogIndex(parse(index, "a log index")?);
-    Ok(Token::new(index, parse(ordinal, "an ordinal")?))
+    Ok(FencingToken::new(index, parse(ordinal, "an ordinal")?))
 }
 
 /// Parses two hexadecimal digits into a hash that repeats that byte.

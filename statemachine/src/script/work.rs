@@ -1,8 +1,8 @@
 //! Parses commands about jobs, sessions, shares and levels.
 
 use crate::command::Body;
-use crate::hold::JobCheckpoint;
 use crate::job::{DeviceNeed, JobSpec};
+use crate::preemption::JobCheckpoint;
 use crate::submission::{JobOption, NewJob, Submission};
 use crate::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
 

@@ -151,7 +151,7 @@ impl State {
     ///
     /// # Errors
     /// Returns the reason why the node may not join.
-    pub fn judge_spend(&self, spend: &Spend) -> Result<(), JoinFault> {
+    pub fn check_join(&self, spend: &Spend) -> Result<(), JoinFault> {
         let token = self.trust.tokens.get(&spend.token);
         let token = token.ok_or(JoinFault::UnknownToken)?;
         if !same_secret(token.new.secret, spend.secret) {
@@ -180,7 +180,7 @@ impl State {
     }
 
     fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
-        self.judge_spend(spend).map_err(Cause::NotWelcome)?;
+        self.check_join(spend).map_err(Cause::NotWelcome)?;
         let (node, certificates) = (spend.node, &mut self.trust.certificates);
         if !certificates.contains_key(&node) {
             make_room(certificates, CERTIFICATES_MAX, spend.at, |known| {
@@ -213,7 +213,7 @@ impl State {
     ///
     /// # Errors
     /// Fails if the node was revoked, has no recorded certificate, or has a different key.
-    pub fn judge_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
+    pub fn check_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
         self.trust.check_not_revoked(node)?;
         let record = self.trust.certificates.get(&node);
         if record.ok_or(JoinFault::NotCertified)?.key != key {
@@ -229,7 +229,7 @@ impl State {
         key: BlobHash,
         at: Millis,
     ) -> Result<Reply, Cause> {
-        self.judge_renewal(node, key).map_err(Cause::NotWelcome)?;
+        self.check_renewal(node, key).map_err(Cause::NotWelcome)?;
         if let Some(record) = self.trust.certificates.get_mut(&node) {
             record.issued = at;
             record.expires = at + CERTIFICATE_LIFE;

@@ -5,7 +5,7 @@
     reason = "callers have just found what is looked up"
 )]
 
-use riftmesh_base::{JobId, LogIndex, SessionId, Token};
+use riftmesh_base::{FencingToken, JobId, LogIndex, SessionId};
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
 
 use crate::reference::{Answer, Answered, PlainJob, PlainSession, Reference};
@@ -19,7 +19,7 @@ impl Reference {
             let Some(id) = self.next_for(&session, kinds) else {
                 break;
             };
-            let token = Token::new(LogIndex(self.index), self.ordinal);
+            let token = FencingToken::new(LogIndex(self.index), self.ordinal);
             self.ordinal += 1;
             let in_turn = self
                 .reservation

@@ -7,16 +7,16 @@
 
 use proptest::prelude::*;
 use riftmesh_base::{
-    BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, SessionId, Token,
+    BlobHash, ConfigurationName, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId,
 };
 use riftmesh_statemachine::command::{Body, Loss, Origin, Sequence};
-use riftmesh_statemachine::hold::JobCheckpoint;
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobPhase, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player,
     RetryPolicy, SegmentRecord,
 };
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::note::{ModelReason, Note};
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::submission::{JobOption, NewJob, Submission};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
@@ -436,7 +436,7 @@ fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
         None => (held_job(pick, reference), verb),
     };
     let known = reference.job(job);
-    let stale = Token::new(LogIndex(1), 7);
+    let stale = FencingToken::new(LogIndex(1), 7);
     let token = known
         .and_then(|job| job.token)
         .filter(|_| !invalid)

@@ -23,7 +23,7 @@ use std::fmt::Debug;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, Token};
+use riftmesh_base::{ConfigurationName, FencingToken, JobId, LogIndex, Millis};
 use riftmesh_statemachine::job::{Grant, JobPhase, JobState, StoredJob};
 use riftmesh_statemachine::models::{ModelState, Verdict};
 use riftmesh_statemachine::query::JobFilter;
@@ -99,7 +99,7 @@ fn answer(reply: Reply) -> Answer {
     }
 }
 
-fn plain_grants(grants: Vec<Grant>) -> Vec<(JobId, Token, u32, u32)> {
+fn plain_grants(grants: Vec<Grant>) -> Vec<(JobId, FencingToken, u32, u32)> {
     let grants = grants.into_iter();
     let plain = grants.map(|g| (g.job, g.token, g.attempt, g.losses));
     plain.collect()

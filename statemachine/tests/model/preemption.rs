@@ -5,15 +5,20 @@
     reason = "callers have just found what is looked up"
 )]
 
-use riftmesh_base::{JobId, Token};
-use riftmesh_statemachine::hold::JobCheckpoint;
+use riftmesh_base::{FencingToken, JobId};
 use riftmesh_statemachine::job::JobPhase;
+use riftmesh_statemachine::preemption::JobCheckpoint;
 
 use crate::claims::is_cuda;
 use crate::reference::{Answer, Answered, PlainJob, PlainSession, PreemptionRequest, Reference};
 
 impl Reference {
-    pub fn checkpoint(&mut self, job: JobId, token: Token, checkpoint: &JobCheckpoint) -> Answered {
+    pub fn checkpoint(
+        &mut self,
+        job: JobId,
+        token: FencingToken,
+        checkpoint: &JobCheckpoint,
+    ) -> Answered {
         self.held(job, token)?;
         if checkpoint.bytes == 0 {
             return Err("invalid");

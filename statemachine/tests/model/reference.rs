@@ -11,7 +11,7 @@ mod plain;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId, SessionId, Token};
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::Bounds;
 use riftmesh_statemachine::command::{Body, Loss, Origin};
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, JobSpec, Output};
@@ -229,7 +229,7 @@ impl Reference {
             Body::Tick => Ok(Answer::Done),
             Body::UpgradeTo { level, advertised } => self.upgrade(*level, advertised),
             Body::Lock(verb) => {
-                let token = Token::new(LogIndex(self.index), self.ordinal);
+                let token = FencingToken::new(LogIndex(self.index), self.ordinal);
                 let answer = self.services.lock(verb, self.now, token);
                 self.ordinal +=
                     u16::from(matches!(verb, LockVerb::Acquire { .. }) && answer.is_ok());
@@ -448,7 +448,7 @@ impl Reference {
         i128::from(job.spec.priority) * 10_000 + i128::from(self.now) - i128::from(since)
     }
 
-    pub fn held(&self, id: JobId, token: Token) -> Result<&PlainJob, &'static str> {
+    pub fn held(&self, id: JobId, token: FencingToken) -> Result<&PlainJob, &'static str> {
         let job = self.job(id).ok_or("fenced")?;
         if job.holder.is_some() && job.token == Some(token) {
             Ok(job)
@@ -457,7 +457,7 @@ impl Reference {
         }
     }
 
-    fn complete(&mut self, id: JobId, token: Token, outputs: &[Output]) -> Answered {
+    fn complete(&mut self, id: JobId, token: FencingToken, outputs: &[Output]) -> Answered {
         let job = self.job(id).ok_or("fenced")?;
         let repeat = job.phase == JobPhase::Done && job.token == Some(token);
         if repeat && job.outputs == outputs {
@@ -502,7 +502,7 @@ impl Reference {
         Ok(Answer::Done)
     }
 
-    fn fail(&mut self, id: JobId, token: Token, retry: bool) -> Answered {
+    fn fail(&mut self, id: JobId, token: FencingToken, retry: bool) -> Answered {
         if self.held(id, token)?.phase == JobPhase::Cancelling {
             self.note(id, "cancelled");
             self.end(id, JobPhase::Cancelled);
@@ -531,7 +531,7 @@ impl Reference {
         Ok(Answer::Done)
     }
 
-    fn release(&mut self, id: JobId, token: Token, reason: Loss) -> Answered {
+    fn release(&mut self, id: JobId, token: FencingToken, reason: Loss) -> Answered {
         let cancelling = self.held(id, token)?.phase == JobPhase::Cancelling;
         if self.is_being_preempted(id) {
             self.preempt(id);

@@ -1,7 +1,7 @@
 //! The reference model and command generator for locks and settings.
 
 use proptest::prelude::*;
-use riftmesh_base::{LogIndex, Millis, Token};
+use riftmesh_base::{FencingToken, LogIndex, Millis};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::lock::{LockGuard, LockVerb};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
@@ -12,7 +12,7 @@ use crate::reference::{Answer, Answered};
 pub struct PlainLock {
     pub name: String,
     pub owner: String,
-    pub token: Token,
+    pub token: FencingToken,
     pub until: u64,
 }
 
@@ -28,12 +28,12 @@ impl Services {
         self.locks.iter().find(|lock| lock.name == name)
     }
 
-    fn holds(&self, name: &str, token: Token) -> bool {
+    fn holds(&self, name: &str, token: FencingToken) -> bool {
         self.held(name).is_some_and(|lock| lock.token == token)
     }
 
     /// `token` is what an acquisition would get.
-    pub fn lock(&mut self, verb: &LockVerb, now: u64, token: Token) -> Answered {
+    pub fn lock(&mut self, verb: &LockVerb, now: u64, token: FencingToken) -> Answered {
         match verb {
             LockVerb::Acquire { name, owner, ttl } => {
                 if self.held(name).is_some() {
@@ -140,7 +140,7 @@ pub fn service_body(action: &ServiceAction, services: &Services) -> Body {
     let lock = |name: u8| format!("lock-{name}");
     let token = |name: u8, invalid: bool| {
         let held = services.held(&lock(name)).filter(|_| !invalid);
-        held.map_or(Token::new(LogIndex(1), 9), |held| held.token)
+        held.map_or(FencingToken::new(LogIndex(1), 9), |held| held.token)
     };
     Body::Lock(match action.clone() {
         ServiceAction::Acquire { name, owner, ttl } => LockVerb::Acquire {

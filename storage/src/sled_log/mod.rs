@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
-use crate::caught::catch_panic;
 use crate::directory_swap;
 use crate::error::StorageError;
 use crate::log::{LogEngine, LogHead, LogOp};
+use crate::panic_guard::catch_panic;
 
 use directory::{OpenSled, engine_error};
 pub(crate) use directory::{exists_in, size_on_disk, wait_for_release};

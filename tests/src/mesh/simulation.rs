@@ -146,7 +146,7 @@ fn different_tolerances_are_noticed() {
     let said = |node| {
         let events = world.events.iter().filter(move |(_, of, _)| *of == node);
         events
-            .filter(|(_, _, event)| matches!(event, MeshEvent::OtherTolerance { .. }))
+            .filter(|(_, _, event)| matches!(event, MeshEvent::ToleranceMismatch { .. }))
             .count()
     };
     assert_eq!(said(NodeId(4)), 1, "once, although it asks again and again");

@@ -58,17 +58,17 @@ impl ViewTable {
                     described,
                 });
             }
-            MeshEvent::Described { node } => {
+            MeshEvent::MetadataChanged { node } => {
                 if let Some(seen) = self.at(observer, node) {
                     seen.described = true;
                 }
             }
             MeshEvent::Forgotten { node } => *self.at(observer, node) = None,
-            MeshEvent::Learned { .. }
+            MeshEvent::BodyChanged { .. }
             | MeshEvent::Joined
             | MeshEvent::Alone
             | MeshEvent::Unreached
-            | MeshEvent::OtherTolerance { .. } => {}
+            | MeshEvent::ToleranceMismatch { .. } => {}
         }
     }
 

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_base::limits::DATAGRAM_BYTES_MAX;
 use riftmesh_base::{Millis, NodeId, Seed};
 use riftmesh_membership::{
-    Acquaintances, AdvertisedRole, Agent, Input, MembershipSettings, MeshEffect, MeshEvent,
+    AdvertisedRole, Agent, Input, KnownMembers, MembershipSettings, MeshEffect, MeshEvent,
     NodeIdentity, NodeMetadata, NodeState,
 };
 use riftmesh_transport::Target;
@@ -216,7 +216,7 @@ impl World {
         for node in 1..=count {
             self.prepare(node, 1, address(node));
         }
-        let all: Acquaintances = self
+        let all: KnownMembers = self
             .processes
             .values()
             .map(|process| &process.agent)
@@ -226,7 +226,7 @@ impl World {
             let Some(process) = self.processes.get_mut(&node) else {
                 continue;
             };
-            let mut effects = process.agent.acquaint(now, &all);
+            let mut effects = process.agent.preload_members(now, &all);
             effects.extend(process.agent.start(now));
             let late = Millis(self.rng.random_range(0..self.settings.probe_every.0));
             for effect in &mut effects {

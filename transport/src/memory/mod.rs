@@ -281,7 +281,7 @@ impl MemoryLink {
             let reason = "it is a dial-out node whose relay is not known".to_owned();
             return Err(CallError::Unreachable { target: to, reason });
         };
-        let relay = self.dial(Target::anybody_at(address));
+        let relay = self.dial(Target::any_node_at(address));
         let relay = relay.await?.node;
         self.travel(relay, route.node).await;
         let endpoint = self.network.state().behind(address, route.node);
@@ -571,7 +571,7 @@ impl Link for MemoryLink {
         Box::pin(ready(Ok(())))
     }
 
-    fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
+    fn set_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
         self.endpoint.address_book.note(node, addresses);
     }
 
@@ -580,13 +580,13 @@ impl Link for MemoryLink {
             let Some(address) = self.endpoint.address_book.verified_address(of) else {
                 return false;
             };
-            let probe = timeout(within, self.reach_at(Target::anybody_at(address))).await;
+            let probe = timeout(within, self.reach_at(Target::any_node_at(address))).await;
             self.endpoint.is_running() && matches!(probe, Ok(Err(CallError::Unreachable { .. })))
         })
     }
 
     /// The in-memory network records no bounced packets, so this probes the port.
-    fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
+    fn closed_port_reported(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         self.port_refused(of, within)
     }
 
@@ -595,7 +595,7 @@ impl Link for MemoryLink {
         relay: SocketAddr,
         within: Duration,
     ) -> BoxFuture<'_, Result<Attachment, CallError>> {
-        let target = Target::anybody_at(relay);
+        let target = Target::any_node_at(relay);
         Box::pin(async move {
             let own = MemoryLink {
                 network: self.network.clone(),

@@ -16,7 +16,7 @@ use super::dial_errors;
 use super::peer_stats::EndpointStats;
 use super::pool::DialFailure;
 use crate::identity::{CertificateFacts, CredentialError};
-use crate::rejected_peers::Refusals;
+use crate::rejected_peers::RejectedPeers;
 
 /// The nodes whose certificates were revoked.
 pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
@@ -34,7 +34,7 @@ pub(super) struct CertificateChecks {
     revoked: watch::Sender<Revoked>,
     /// The hashed key identifiers of the trusted authorities.
     trusted: watch::Sender<BTreeSet<BlobHash>>,
-    pub(super) refusals: Refusals,
+    pub(super) refusals: RejectedPeers,
     /// Traffic statistics of accepted peers.
     pub(super) peer_stats: EndpointStats,
 }
@@ -45,7 +45,7 @@ impl CertificateChecks {
             cluster,
             trusted: watch::Sender::new(trusted),
             revoked: watch::Sender::new(Revoked::default()),
-            refusals: Refusals::default(),
+            refusals: RejectedPeers::default(),
             peer_stats: EndpointStats::default(),
         }
     }

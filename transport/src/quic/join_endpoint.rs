@@ -25,7 +25,7 @@ use super::pool::DialFailure;
 use super::relay::canonical;
 use super::{CLOSED, dial_errors, id_prefix, settings};
 use crate::identity::{CredentialError, NodeCredential, NodeName};
-use crate::link::{CallError, Doorkeeper, Refused, Target};
+use crate::link::{CallError, JoinHandler, Refused, Target};
 use crate::tls;
 
 /// Maximum concurrent join connections.
@@ -68,7 +68,7 @@ impl JoinEndpoint {
     pub(super) async fn open(
         &self,
         incoming: Incoming,
-        join_handler: &dyn Doorkeeper,
+        join_handler: &dyn JoinHandler,
         checks: &CertificateChecks,
     ) {
         let from = canonical(incoming.remote_address());
@@ -99,7 +99,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 async fn listen(
     connection: &Connection,
     from: SocketAddr,
-    join_handler: &dyn Doorkeeper,
+    join_handler: &dyn JoinHandler,
 ) -> Result<(), FrameError> {
     let lost = |error: quinn::ConnectionError| FrameError::Lost(error.to_string());
     let late = |_| FrameError::Lost("it took too long".to_owned());
@@ -116,7 +116,7 @@ async fn listen(
     };
     let (mut send, request) = timeout(STEP_TIMEOUT, asked).await.map_err(late)??;
     let answered = async {
-        let (outcome, body) = match join_handler.knocked(from, request).await {
+        let (outcome, body) = match join_handler.handle_join(from, request).await {
             Ok(body) => (Outcome::Done, body),
             Err(Refused(reason)) => (Outcome::Refused, Bytes::from(reason)),
         };
@@ -131,14 +131,14 @@ async fn listen(
 ///
 /// # Errors
 /// [`CallError::Untrusted`] if the server fails that check. See [`CallError`] for other failures.
-pub async fn knock(
+pub async fn request_join(
     address: SocketAddr,
     cluster: ClusterId,
     authority: BlobHash,
     request: Bytes,
     deadline: Duration,
 ) -> Result<Bytes, CallError> {
-    let to = Target::anybody_at(address);
+    let to = Target::any_node_at(address);
     let unreachable = |reason: String| CallError::Unreachable { target: to, reason };
     let endpoint = join_client(address).map_err(|error| unreachable(error.to_string()))?;
     let config = client(authority, cluster).map_err(|error| unreachable(error.to_string()))?;

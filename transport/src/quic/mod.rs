@@ -45,7 +45,7 @@ use self::closed_ports::{ClosedPorts, REPORT_TTL};
 use self::exchange::{Stream, call_result, may_answer, too_large};
 use self::frame::Kind;
 use self::join_endpoint::JoinEndpoint;
-pub use self::join_endpoint::knock;
+pub use self::join_endpoint::request_join;
 pub use self::peer_stats::OversizeCounts;
 use self::pool::{Class, Dialled, Pool, lost};
 pub use self::relay::RelayCounts;
@@ -244,7 +244,7 @@ impl QuicLink {
     }
 
     /// Returns the total traffic exchanged with all peers.
-    pub fn traffic_of_all(&self) -> PeerTraffic {
+    pub fn total_traffic(&self) -> PeerTraffic {
         self.checks.peer_stats.total()
     }
 
@@ -587,7 +587,7 @@ impl Link for QuicLink {
         Box::pin(async move { self.greet(to, lane.into(), deadline).await.map(drop) })
     }
 
-    fn note_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
+    fn set_addresses(&self, node: NodeId, addresses: Vec<SocketAddr>) {
         self.address_book.note(node, addresses);
     }
 
@@ -596,7 +596,7 @@ impl Link for QuicLink {
         Box::pin(self.is_reported_closed(of, within, |at, since| ports.refused(at, since)))
     }
 
-    fn refusal_heard(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
+    fn closed_port_reported(&self, of: Target, within: Duration) -> BoxFuture<'_, bool> {
         let ports = &self.pool.ports;
         Box::pin(self.is_reported_closed(of, within, |at, since| ports.reported(at, since)))
     }

@@ -156,7 +156,7 @@ impl Server {
 
     async fn accept(self: &Arc<Self>, incoming: Incoming) {
         if id_prefix::JOINING.is_on(&incoming) {
-            match self.handler.door() {
+            match self.handler.join_handler() {
                 Some(join_handler) => {
                     self.join_endpoint
                         .open(incoming, join_handler, &self.checks)

@@ -18,7 +18,7 @@ use super::frame::Outcome;
 use super::*;
 use crate::authority::ClusterAuthority;
 use crate::identity::NodeName;
-use crate::link::{Doorkeeper, Peer, Refused};
+use crate::link::{JoinHandler, Peer, Refused};
 use crate::relayed;
 
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -48,13 +48,13 @@ impl Handler for BlockingHandler {
     fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
         None
     }
-    fn door(&self) -> Option<&dyn Doorkeeper> {
+    fn join_handler(&self) -> Option<&dyn JoinHandler> {
         Some(self)
     }
 }
 
-impl Doorkeeper for BlockingHandler {
-    fn knocked(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
+impl JoinHandler for BlockingHandler {
+    fn handle_join(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         self.entered.add_permits(1);
         Box::pin(std::future::ready(Ok(request)))
     }
@@ -517,7 +517,7 @@ async fn relays_enforce_their_rate_limit() {
         address: relayed::through(relay, hidden.node()).unwrap(),
     };
     let _tunnel = greedy.attach(relay, DEADLINE).await.unwrap();
-    let to_relay = Target::anybody_at(relay);
+    let to_relay = Target::any_node_at(relay);
     let tunnel = greedy.pool.get(to_relay, Class::Relay).await.unwrap();
     let mut flood = hidden.node().0.to_be_bytes().to_vec();
     flood.resize(1_000, 0);

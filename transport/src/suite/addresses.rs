@@ -15,7 +15,7 @@ pub(super) async fn closed_ports_count_only_at_verified_addresses(rig: &impl Rig
     called.await.unwrap();
     let short = Duration::from_millis(300);
     assert!(!alice.port_refused(bob, short).await);
-    assert!(!alice.refusal_heard(bob, short).await);
+    assert!(!alice.closed_port_reported(bob, short).await);
     assert!(!alice.port_refused(to_carol, short).await);
     let elsewhere = Target {
         address: rig.closed_port(),
@@ -27,7 +27,7 @@ pub(super) async fn closed_ports_count_only_at_verified_addresses(rig: &impl Rig
     rig.kill(CAROL).await;
     // The result does not matter, because any packet triggers the ICMP error.
     alice.datagram(bob, hello()).await.ok();
-    assert!(alice.refusal_heard(bob, DEADLINE).await);
+    assert!(alice.closed_port_reported(bob, DEADLINE).await);
     assert!(alice.port_refused(bob, DEADLINE).await);
     assert!(alice.port_refused(to_carol, DEADLINE).await);
 }
@@ -50,7 +50,7 @@ pub(super) async fn the_address_that_answers_is_found(rig: &impl Rig) {
         rig.silent(),
         bob.address,
     ];
-    alice.note_addresses(BOB, addresses);
+    alice.set_addresses(BOB, addresses);
     assert!(!alice.port_refused(announced, DEADLINE).await);
     for lane in [Lane::Raft, Lane::Client, Lane::Mesh] {
         let reply = alice.call(announced, lane, "hello".into(), DEADLINE).await;

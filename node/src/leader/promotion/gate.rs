@@ -24,7 +24,7 @@ pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -
     if candidate.is_lost {
         return PromotionGate::Closed(ModelReason::WeightsLost);
     }
-    if !candidate.is_favoured {
+    if !candidate.passes_promotion_test {
         return gate;
     }
     if let Some(worse) = &candidate.regression {

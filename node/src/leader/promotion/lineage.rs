@@ -116,7 +116,7 @@ impl LineageBuilder<'_> {
             ModelState::Rejected { .. } => {}
         }
         match model.rejected_for() {
-            Some(RejectReason::Outplayed) => {}
+            Some(RejectReason::FailedTest) => {}
             // These reasons say nothing about the model's strength.
             Some(
                 RejectReason::Overtaken | RejectReason::PassedOver | RejectReason::WeightsLost,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, JobId, NodeId, SessionId, Token};
+use riftmesh_base::{BlobHash, FencingToken, JobId, NodeId, SessionId};
 use riftmesh_statemachine::job::{JobPhase, JobSpec, Output};
 use riftmesh_statemachine::terms::Terms;
 
@@ -13,16 +13,16 @@ pub enum Answer {
     Session(SessionId),
     Submitted(Vec<JobId>),
     /// Job, token, attempt, losses.
-    Granted(Vec<(JobId, Token, u32, u32)>),
+    Granted(Vec<(JobId, FencingToken, u32, u32)>),
     Judged(&'static str, Option<BlobHash>),
     Cancelled,
-    Locked(Token, u64),
+    Locked(FencingToken, u64),
     Revision(u64),
     /// Like `Granted`, with the checkpoint blob of each job that has one.
-    GrantedFrom(Vec<(JobId, Token, u32, u32)>, Vec<(JobId, BlobHash)>),
+    GrantedFrom(Vec<(JobId, FencingToken, u32, u32)>, Vec<(JobId, BlobHash)>),
     /// Like `GrantedFrom`, with the time limit of each job that has one.
     GrantedWith(
-        Vec<(JobId, Token, u32, u32)>,
+        Vec<(JobId, FencingToken, u32, u32)>,
         Vec<(JobId, BlobHash)>,
         Vec<(JobId, u64)>,
     ),
@@ -47,7 +47,7 @@ pub struct PlainJob {
     pub phase: JobPhase,
     pub until: u64,
     pub holder: Option<SessionId>,
-    pub token: Option<Token>,
+    pub token: Option<FencingToken>,
     pub failures: u32,
     pub losses: u32,
     pub submitted: u64,

@@ -105,7 +105,7 @@ impl Tunnels {
         relay: SocketAddr,
         within: Duration,
     ) -> Result<Attachment, CallError> {
-        let to = Target::anybody_at(relay);
+        let to = Target::any_node_at(relay);
         let unreachable = |reason: &str| CallError::Unreachable {
             target: to,
             reason: reason.to_owned(),
@@ -177,7 +177,7 @@ impl Tunnels {
         };
         let task = Task {
             tunnels: Arc::clone(self),
-            to: Target::anybody_at(relay),
+            to: Target::any_node_at(relay),
             inlet,
             held: Arc::clone(&tunnel.held),
             report,

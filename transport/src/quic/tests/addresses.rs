@@ -18,7 +18,7 @@ async fn gossip_fails_over_to_another_address() {
         address: inside.local_addr().unwrap(),
     };
     pair.alice
-        .note_addresses(pair.bob.node(), vec![announced.address, server]);
+        .set_addresses(pair.bob.node(), vec![announced.address, server]);
     let stays = AtomicBool::new(false);
     let saying = async {
         pair.alice
@@ -63,7 +63,7 @@ async fn one_tunnel_serves_all_addresses_of_a_relay() {
         behind.push((attachment, target));
     }
     for link in [&relay, &pair.alice] {
-        link.note_addresses(relay.node(), addresses.clone());
+        link.set_addresses(relay.node(), addresses.clone());
         for _ in 0..2 {
             for (_, target) in &behind {
                 let call = link.call(*target, Lane::Client, "x".into(), DEADLINE);

@@ -18,7 +18,7 @@ async fn tunnel_request_is_idempotent() {
     let pair = Pair::new(&QuicSettings::default());
     let relay = pair.bob.local_address();
     let _attachment = pair.alice.attach(relay, DEADLINE).await.unwrap();
-    let target = Target::anybody_at(relay);
+    let target = Target::any_node_at(relay);
     let tunnel = pair.alice.pool.get(target, Class::Relay).await.unwrap();
     assert_eq!(request_tunnel(&tunnel).await, Outcome::Done);
     assert_eq!(pair.bob.relay_counts().tunnels, 1);
@@ -41,10 +41,10 @@ fn relay_refuses_a_tunnel_through_itself() {
             let _inside = runtime.enter();
             pair.link(3, pair.handler.clone())
         };
-        let direct = Target::anybody_at(relay.local_address());
+        let direct = Target::any_node_at(relay.local_address());
         let _attachment = pair.alice.attach(direct.address, DEADLINE).await.unwrap();
         let around = relayed::through(direct.address, relay.node()).unwrap();
-        let around = Target::anybody_at(around);
+        let around = Target::any_node_at(around);
         let around = pair.alice.pool.get(around, Class::Relay).await.unwrap();
         assert_eq!(request_tunnel(&around).await, Outcome::Refused);
         let call = pair.alice.call(direct, Lane::Client, "x".into(), DEADLINE);
@@ -107,7 +107,7 @@ async fn unvalidated_addresses_cannot_fill_connection_slots() {
         });
         let stranger = pair.link(node, pair.handler.clone());
         let call = tokio::spawn(async move {
-            let target = Target::anybody_at(address);
+            let target = Target::any_node_at(address);
             let call = stranger.call(target, Lane::Client, "x".into(), DEADLINE);
             call.await
         });
@@ -211,7 +211,7 @@ async fn unvalidated_addresses_cannot_fill_join_slots() {
     let knock_at = |address| {
         let authority = pair.authority.fingerprint();
         let request = "let me in".into();
-        knock(address, pair.bob.cluster, authority, request, DEADLINE)
+        request_join(address, pair.bob.cluster, authority, request, DEADLINE)
     };
     for _ in 0..join_endpoint::JOINS_MAX {
         let tap = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();

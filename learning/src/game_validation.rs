@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::CODEC_VERSION;
 use crate::record::{GameRecord, RULES_VERSION, SegmentHeader, game_id};
-use crate::replay::{Reject, ReplayedGame, entropy, replay};
+use crate::replay::{GameDefect, ReplayedGame, entropy, replay};
 use crate::weights::SEATS;
 
 /// An anomaly that is reported but does not exclude a game from training.
@@ -56,43 +56,43 @@ pub fn flags(game: &GameRecord) -> Vec<GameFlag> {
 
 /// Validates each game once before training and counts the results.
 #[derive(Debug, Default)]
-pub struct DataGate {
+pub struct GameValidator {
     seen: HashSet<BlobHash>,
     /// The number of accepted games.
     pub accepted: u64,
     /// The number of rejected games and segments, by reason.
-    pub rejected: BTreeMap<Reject, u64>,
+    pub rejected: BTreeMap<GameDefect, u64>,
     /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
     /// The number of accepted games won by each seat.
     pub wins: [u64; SEATS],
     /// The job and number of the first game rejected for each reason, for debugging.
-    pub samples: BTreeMap<Reject, (JobId, u64)>,
+    pub samples: BTreeMap<GameDefect, (JobId, u64)>,
 }
 
 /// A summary of game validation, stored with the training outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct GateReport {
+pub struct GameValidationReport {
     /// The number of accepted games.
     pub accepted: u64,
     /// The number of rejected games and segments, by reason.
-    pub rejected: BTreeMap<Reject, u64>,
+    pub rejected: BTreeMap<GameDefect, u64>,
     /// The job and number of the first game rejected for each reason.
-    pub samples: BTreeMap<Reject, (JobId, u64)>,
+    pub samples: BTreeMap<GameDefect, (JobId, u64)>,
     /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
-    /// A seat that wins suspiciously often. See [`DataGate::favoured_seat`].
+    /// A seat that wins suspiciously often. See [`GameValidator::favoured_seat`].
     pub favoured_seat: Option<usize>,
 }
 
-impl GateReport {
+impl GameValidationReport {
     /// True if nothing was rejected and no seat wins too often. Flagged games do not count.
     pub fn is_clean(&self) -> bool {
         self.rejected.is_empty() && self.favoured_seat.is_none()
     }
 }
 
-impl fmt::Display for GateReport {
+impl fmt::Display for GameValidationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} games accepted", self.accepted)?;
         for (reject, count) in &self.rejected {
@@ -111,15 +111,15 @@ impl fmt::Display for GateReport {
     }
 }
 
-impl DataGate {
+impl GameValidator {
     /// Creates a validator with all counts at zero.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Summarises the findings on games with `players` players.
-    pub fn report(self, players: usize) -> GateReport {
-        GateReport {
+    pub fn report(self, players: usize) -> GameValidationReport {
+        GameValidationReport {
             favoured_seat: self.favoured_seat(players),
             accepted: self.accepted,
             rejected: self.rejected,
@@ -136,13 +136,13 @@ impl DataGate {
         &mut self,
         header: &SegmentHeader,
         configuration: Configuration,
-    ) -> Result<(), Reject> {
+    ) -> Result<(), GameDefect> {
         let reject = if header.rules != RULES_VERSION {
-            Some(Reject::RulesVersion)
+            Some(GameDefect::RulesVersion)
         } else if header.codec != CODEC_VERSION {
-            Some(Reject::CodecVersion)
+            Some(GameDefect::CodecVersion)
         } else if header.configuration.as_str() != configuration.to_string() {
-            Some(Reject::WrongConfiguration)
+            Some(GameDefect::WrongConfiguration)
         } else {
             None
         };
@@ -161,12 +161,12 @@ impl DataGate {
         header: &SegmentHeader,
         configuration: Configuration,
         game: &GameRecord,
-    ) -> Result<ReplayedGame, Reject> {
+    ) -> Result<ReplayedGame, GameDefect> {
         let options = RuleOptions { swap: header.swap };
         let result = if self.seen.insert(game_id(header.job, game.number)) {
             replay(configuration, options, game)
         } else {
-            Err(Reject::Duplicate)
+            Err(GameDefect::Duplicate)
         };
         match &result {
             Ok(_) => {
@@ -196,7 +196,7 @@ impl DataGate {
     }
 
     /// Counts a rejection detected elsewhere, such as a corrupt file.
-    pub fn count(&mut self, reject: Reject) {
+    pub fn count(&mut self, reject: GameDefect) {
         *self.rejected.entry(reject).or_default() += 1;
     }
 }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn seat_bias_is_reported_after_500_games() {
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         (gate.accepted, gate.wins) = (400, [400, 0, 0, 0]);
         assert_eq!(gate.favoured_seat(2), None);
         (gate.accepted, gate.wins) = (600, [200, 400, 0, 0]);
@@ -219,14 +219,14 @@ mod tests {
     /// The report is a single line that names every finding.
     #[test]
     fn report_lists_all_findings() {
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         gate.accepted = 600;
         assert!(gate.report(2).is_clean());
-        let mut gate = DataGate::new();
+        let mut gate = GameValidator::new();
         (gate.accepted, gate.wins) = (600, [200, 400, 0, 0]);
-        gate.count(Reject::Damaged);
-        gate.rejected.insert(Reject::Duplicate, 2);
-        gate.samples.insert(Reject::Duplicate, (JobId(7), 3));
+        gate.count(GameDefect::Damaged);
+        gate.rejected.insert(GameDefect::Duplicate, 2);
+        gate.samples.insert(GameDefect::Duplicate, (JobId(7), 3));
         gate.flagged.insert(GameFlag::Short, 1);
         let report = gate.report(2);
         assert!(!report.is_clean());

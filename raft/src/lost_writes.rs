@@ -86,9 +86,9 @@ impl Loss {
 
 /// A durable record that this node's disk lost acknowledged writes, stored next to the log. Clones share the record.
 #[derive(Debug, Clone, Default)]
-pub struct Amnesia(DurableValue<Option<(u64, Loss)>>);
+pub struct LostWriteRecord(DurableValue<Option<(u64, Loss)>>);
 
-impl Amnesia {
+impl LostWriteRecord {
     /// Loads the record from `directory`.
     ///
     /// # Errors

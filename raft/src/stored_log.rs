@@ -10,7 +10,7 @@ use crate::types::{Entry, Vote};
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogLine {
+pub struct StoredEntry {
     /// The entry's log index.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
@@ -27,7 +27,7 @@ pub struct LogLine {
 
 /// A node's stored vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct VoteLine {
+pub struct StoredVote {
     /// The term of the vote.
     pub term: Term,
     /// The candidate that the node voted for.
@@ -40,7 +40,7 @@ pub struct VoteLine {
 ///
 /// # Errors
 /// Fails if the bytes are not an entry in this build's format.
-pub fn log_line(bytes: &[u8]) -> Result<LogLine, DecodeError> {
+pub fn decode_entry(bytes: &[u8]) -> Result<StoredEntry, DecodeError> {
     let entry: Entry = decode(bytes)?;
     let voters = match &entry.payload {
         EntryPayload::Membership(members) => {
@@ -53,7 +53,7 @@ pub fn log_line(bytes: &[u8]) -> Result<LogLine, DecodeError> {
         EntryPayload::Normal(payload) => Some(Arc::clone(&payload.0)),
         EntryPayload::Membership(_) | EntryPayload::Blank => None,
     };
-    Ok(LogLine {
+    Ok(StoredEntry {
         index: LogIndex(entry.log_id.index),
         term: Term(entry.log_id.leader_id.term),
         leader: NodeId(entry.log_id.leader_id.node_id),
@@ -67,9 +67,9 @@ pub fn log_line(bytes: &[u8]) -> Result<LogLine, DecodeError> {
 ///
 /// # Errors
 /// Fails if the bytes are not a vote in this build's format.
-pub fn vote_line(bytes: &[u8]) -> Result<VoteLine, DecodeError> {
+pub fn decode_vote(bytes: &[u8]) -> Result<StoredVote, DecodeError> {
     let vote: Vote = decode(bytes)?;
-    Ok(VoteLine {
+    Ok(StoredVote {
         term: Term(vote.leader_id.term),
         node: NodeId(vote.leader_id.node_id),
         committed: vote.committed,

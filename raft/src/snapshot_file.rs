@@ -15,7 +15,7 @@ pub const FILE_BYTES_MAX: usize = SNAPSHOT_BYTES_MAX + (1 << 20);
 
 /// The source of a snapshot backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedOrigin {
+pub struct SnapshotOrigin {
     /// The cluster's id, if it had one yet.
     pub cluster: Option<ClusterId>,
     /// The cluster's epoch. [`crate::epoch::name`] formats it for display.
@@ -26,14 +26,14 @@ pub struct SavedOrigin {
 
 /// A snapshot with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SavedFile {
+pub struct SnapshotFile {
     /// The cluster, epoch and node that produced the snapshot.
-    pub origin: SavedOrigin,
+    pub origin: SnapshotOrigin,
     /// The metadata and the encoded state.
     pub snapshot: SavedSnapshot,
 }
 
-impl SavedFile {
+impl SnapshotFile {
     /// Encodes the file, with a checksum on each section.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = seal(HEADER_MAGIC, VERSION, &encode(&self.origin));
@@ -70,8 +70,8 @@ mod tests {
     /// A file round-trips, and every flipped byte and every truncation is detected.
     #[test]
     fn damage_is_noticed() {
-        let file = SavedFile {
-            origin: SavedOrigin {
+        let file = SnapshotFile {
+            origin: SnapshotOrigin {
                 cluster: Some(ClusterId([3; 16])),
                 epoch: 2,
                 node: NodeId(7),
@@ -82,13 +82,13 @@ mod tests {
             },
         };
         let bytes = file.to_bytes();
-        assert_eq!(SavedFile::from_bytes(&bytes), Ok(file));
+        assert_eq!(SnapshotFile::from_bytes(&bytes), Ok(file));
         for i in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[i] ^= 0x10;
-            assert!(SavedFile::from_bytes(&flipped).is_err(), "byte {i}");
-            assert!(SavedFile::from_bytes(&bytes[..i]).is_err(), "cut at {i}");
+            assert!(SnapshotFile::from_bytes(&flipped).is_err(), "byte {i}");
+            assert!(SnapshotFile::from_bytes(&bytes[..i]).is_err(), "cut at {i}");
         }
-        assert!(SavedFile::from_bytes(&[&bytes[..], b"x"].concat()).is_err());
+        assert!(SnapshotFile::from_bytes(&[&bytes[..], b"x"].concat()).is_err());
     }
 }

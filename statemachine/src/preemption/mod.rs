@@ -4,7 +4,7 @@ pub(crate) mod table;
 
 use std::fmt::{Display, Formatter, Result};
 
-use riftmesh_base::{BlobHash, JobId, Millis, NodeId, Token};
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A blob from which the next attempt at a job can start, instead of from the beginning.
@@ -26,7 +26,7 @@ pub struct PreemptionRequest {
     /// The job that is being preempted.
     pub job: JobId,
     /// The fencing token of its lease.
-    pub token: Token,
+    pub token: FencingToken,
     /// The more urgent job, which fits on no worker.
     pub urgent: JobId,
     /// The cluster time at which the lease is revoked.

@@ -66,7 +66,7 @@ pub(crate) struct RunHeader {
 
 /// The response to a run that the receiver does not accept. The request was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OtherRun {
+pub(crate) struct ResumeMismatch {
     /// The run of the sender's node id that the receiver accepts.
     pub life: RunId,
     /// True if that run has just responded to the receiver.
@@ -75,7 +75,7 @@ pub(crate) struct OtherRun {
     pub places: Vec<SocketAddr>,
 }
 
-impl OtherRun {
+impl ResumeMismatch {
     /// Describes a run that is not known to be alive.
     pub fn of(run: RunId, places: Vec<SocketAddr>) -> Self {
         Self {
@@ -165,9 +165,9 @@ impl RunHistory {
 
 /// A voter's run history and the accepted runs of its peers, stored durably next to its log. Clones share the record.
 #[derive(Debug, Clone, Default)]
-pub struct LifeRecord(DurableValue<RunHistory>);
+pub struct RunRecord(DurableValue<RunHistory>);
 
-impl LifeRecord {
+impl RunRecord {
     /// Loads the record from `directory`.
     ///
     /// # Errors
@@ -238,7 +238,7 @@ struct Contacts {
 #[derive(Debug)]
 pub(crate) struct RunTracker {
     pub node: NodeId,
-    record: LifeRecord,
+    record: RunRecord,
     contacts: Mutex<Contacts>,
     has_entered: AtomicBool,
     copied: watch::Sender<Option<Copied>>,
@@ -246,7 +246,7 @@ pub(crate) struct RunTracker {
 }
 
 impl RunTracker {
-    pub fn new(node: NodeId, record: LifeRecord) -> Self {
+    pub fn new(node: NodeId, record: RunRecord) -> Self {
         Self {
             node,
             record,
@@ -257,7 +257,7 @@ impl RunTracker {
         }
     }
 
-    pub fn record(&self) -> &LifeRecord {
+    pub fn record(&self) -> &RunRecord {
         &self.record
     }
 
@@ -427,12 +427,12 @@ impl RunTracker {
 mod tests {
     use super::*;
 
-    fn start(record: &LifeRecord) -> RunId {
+    fn start(record: &RunRecord) -> RunId {
         record.begin().unwrap();
         RunTracker::new(NodeId(1), record.clone()).own().unwrap()
     }
 
-    fn has(record: &LifeRecord, run: RunId) -> bool {
+    fn has(record: &RunRecord, run: RunId) -> bool {
         record.0.look(|past| past.has(run))
     }
 
@@ -440,7 +440,7 @@ mod tests {
     #[tokio::test]
     async fn copies_do_not_share_later_runs() {
         let folder = tempfile::tempdir().unwrap();
-        let original = LifeRecord::open(folder.path()).unwrap();
+        let original = RunRecord::open(folder.path()).unwrap();
         let first = start(&original);
         let copy = original.copy();
         let (here, there) = (start(&original), start(&copy));
@@ -455,13 +455,13 @@ mod tests {
         let now = runs.own().unwrap();
         assert!(now.is_same_run(here) && now.turn == 1);
         assert!(has(&original, now) && has(&original, here) && !has(&backup, now));
-        let again = LifeRecord::open(folder.path()).unwrap();
+        let again = RunRecord::open(folder.path()).unwrap();
         assert!(has(&again, now) && has(&again, first) && !has(&again, there));
     }
 
     #[test]
     fn runs_older_than_the_history_count_as_own() {
-        let record = LifeRecord::default();
+        let record = RunRecord::default();
         let first = start(&record);
         for _ in 0..STARTS_KEPT {
             start(&record);
@@ -514,7 +514,7 @@ mod tests {
 
     #[test]
     fn copy_mark_does_not_apply_in_a_new_epoch() {
-        let record = LifeRecord::default();
+        let record = RunRecord::default();
         let copied = Copied {
             there: None,
             here: ([127, 0, 0, 1], 7_700).into(),

@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{JobId, Millis, Token};
+use riftmesh_base::{FencingToken, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::attempt::AttemptEnd;
-use crate::bounds::{PREEMPTION_CLASSES_MAX, YIELD_GRACE};
+use crate::bounds::{PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
 use crate::cause::{Cause, Quantity};
 use crate::effect::Effect;
-use crate::hold::{JobCheckpoint, PreemptionRequest};
 use crate::job::leases::Held;
 use crate::job::queue::{BlockedByShare, Class, Rank, class, rank};
 use crate::job::{JobKind, JobState, StoredJob};
 use crate::note::JobEvent;
+use crate::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::reply::Reply;
 use crate::roster::table::Session;
 use crate::state::{ApplyContext, State};
@@ -92,7 +92,7 @@ impl Preemptions {
     }
 
     /// Returns the preemption request for this lease, if there is one.
-    fn request_for(&self, job: JobId, token: Token) -> Option<PreemptionRequest> {
+    fn request_for(&self, job: JobId, token: FencingToken) -> Option<PreemptionRequest> {
         let request = self.request().copied();
         request.filter(|request| (request.job, request.token) == (job, token))
     }
@@ -153,7 +153,7 @@ impl State {
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
-        token: Token,
+        token: FencingToken,
         checkpoint: &JobCheckpoint,
     ) -> Result<Reply, Cause> {
         let held = self.fence(job, token)?;
@@ -171,7 +171,7 @@ impl State {
     }
 
     /// Returns the reply to a progress report or a checkpoint.
-    pub(crate) fn holder_reply(&self, job: JobId, token: Token, held: Held) -> Reply {
+    pub(crate) fn holder_reply(&self, job: JobId, token: FencingToken, held: Held) -> Reply {
         match (held, self.preemptions.request_for(job, token)) {
             (Held::Cancelling, _) => Reply::Cancelled { job },
             (Held::Leased, Some(request)) if self.needs_slots(request.urgent) => Reply::Yield {
@@ -199,7 +199,12 @@ impl State {
     }
 
     /// Completes a requested preemption: the job becomes ready without a loss. Returns false if none was requested.
-    pub(crate) fn preempt(&mut self, context: &mut ApplyContext, job: JobId, token: Token) -> bool {
+    pub(crate) fn preempt(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+    ) -> bool {
         let Some(request) = self.preemptions.request_for(job, token) else {
             return false;
         };
@@ -207,7 +212,7 @@ impl State {
 
         self.preemptions.phase = PreemptionPhase::Reserved(SlotReservation {
             job: request.urgent,
-            until: context.now + YIELD_GRACE,
+            until: context.now + PREEMPTION_GRACE,
         });
         context.emit(Effect::JobGaveWay { job, token });
         let note = self.job_note(JobEvent::Preempted { by: request.urgent });
@@ -286,7 +291,7 @@ impl State {
             return;
         };
         let (session, token) = (lease.session, lease.token);
-        let until = context.now + YIELD_GRACE;
+        let until = context.now + PREEMPTION_GRACE;
         self.preemptions.phase = PreemptionPhase::Requested(PreemptionRequest {
             job,
             token,

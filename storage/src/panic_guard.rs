@@ -14,7 +14,7 @@ thread_local! {
 
 /// Returns true if a panic on this thread would now be caught and converted into an error. A panic hook that prints or
 /// exits should ignore such panics.
-pub fn is_caught() -> bool {
+pub fn is_panic_caught() -> bool {
     CAUGHT.get()
 }
 
@@ -44,7 +44,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 mod tests {
     use super::*;
 
-    /// The error names the damaged directory, and `is_caught` is true only inside the guard.
+    /// The error names the damaged directory, and `is_panic_caught` is true only inside the guard.
     #[test]
     fn panics_become_errors() {
         let number = 7;
@@ -52,7 +52,7 @@ mod tests {
         let error = outcome.unwrap_err().to_string();
         let begin = "log is damaged: sled panicked while reading it (page 7). Remove this node";
         assert!(error.starts_with(begin), "{error}");
-        assert!(!is_caught());
-        assert!(catch_panic(Path::new("log"), || Ok(is_caught())).unwrap());
+        assert!(!is_panic_caught());
+        assert!(catch_panic(Path::new("log"), || Ok(is_panic_caught())).unwrap());
     }
 }
