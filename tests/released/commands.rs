@@ -1,0 +1,99 @@
+//! The released commands, flags and exit codes.
+
+use std::net::TcpListener;
+
+use crate::harness::{LOOPBACK, SEGMENTS_VOTER, Sandbox, free_address};
+
+/// The released help of these commands mentioned these flags only in examples of other commands.
+const ONLY_MENTIONED: &[(&str, &str)] = &[
+    ("lock acquire", "--lock --token"),
+    ("lock release", "--by --for --lock --token"),
+    ("mesh timing", "--pause-tolerance"),
+    ("node run", "--out"),
+    ("node undrain", "--wait --within"),
+    (
+        "raft add-learner",
+        "--bootstrap-expect --credential --dir --listen --name --seeds",
+    ),
+    (
+        "raft add-voter",
+        "--bootstrap-expect --credential --dir --listen --name --seeds",
+    ),
+    ("recover", "--dir --listen"),
+    ("snapshot restore", "--credential --name --seeds"),
+    ("transfer", "--parent"),
+];
+
+fn is_only_mentioned(command: &str, flag: &str) -> bool {
+    ONLY_MENTIONED
+        .iter()
+        .any(|(name, flags)| *name == command && flags.split(' ').any(|known| known == flag))
+}
+
+/// Asks the parser instead of the help text, so a hidden alias counts and an example does not. The last `--help`
+/// keeps the command from running, even if the flag takes the first one as its value.
+fn accepts(sandbox: &Sandbox, command: &str, flag: &str) -> bool {
+    let output = sandbox.run(&format!("{command} {flag} --help --help"));
+    let error = String::from_utf8_lossy(&output.stderr);
+    output.status.success() || error.contains(&format!("for '{flag} <"))
+}
+
+#[test]
+fn every_released_command_accepts_its_flags() {
+    let sandbox = Sandbox::with(&[]);
+    assert!(!accepts(&sandbox, "status", "--no-such-flag"));
+    assert!(!accepts(&sandbox, "job no-such-command", "--help"));
+    let mut missing = Vec::new();
+    for line in include_str!("data/commands.txt").lines() {
+        let (command, flags) = line
+            .strip_prefix("riftmesh")
+            .unwrap()
+            .split_once(':')
+            .unwrap();
+        let command = command.trim();
+        for flag in flags.split_whitespace() {
+            if !is_only_mentioned(command, flag) && !accepts(&sandbox, command, flag) {
+                missing.push(format!("{command} {flag}"));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "no longer accepted: {missing:#?}");
+}
+
+#[test]
+fn failures_without_a_cluster_keep_their_exit_codes() {
+    let sandbox = Sandbox::with(&[]);
+    let closed = free_address();
+    // This socket takes requests and never answers, so the outcome of an order is unknown.
+    let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
+    let silent = listener.local_addr().unwrap();
+    for (code, arguments) in [
+        (1, "snapshot inspect missing.snapshot"),
+        (3, &format!("status --addr {closed}")),
+        (3, &format!("config set key value --addr {closed}")),
+        (4, &format!("config set key value --addr {silent}")),
+        (64, "no-such-command"),
+        (64, "status --no-such-flag"),
+        (64, "job show"),
+    ] {
+        let output = sandbox.run(arguments);
+        assert_eq!(output.status.code(), Some(code), "{arguments}: {output:?}");
+    }
+}
+
+#[test]
+fn status_exits_with_the_health_of_the_cluster() {
+    let sandbox = Sandbox::with(&[SEGMENTS_VOTER]);
+    sandbox.renew_credential("seg.credential");
+    let [a, b, c] = std::array::from_fn(|_| free_address());
+    let options = format!("--seeds {a},{b},{c} --bootstrap-expect 3");
+    let first = sandbox.voter("a", a, &options);
+    let second = sandbox.voter("b", b, &options);
+    let third = sandbox.voter("c", c, &format!("{options} --slots 1"));
+    first.until_exit(0, "status");
+    first.until_exit(1, "job show j999999");
+    drop(third);
+    first.until_exit(1, "status");
+    drop(second);
+    first.until_exit(2, "status");
+}

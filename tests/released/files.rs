@@ -1,0 +1,32 @@
+//! Released games and networks can still be read, exported, played and trained.
+
+use serde_json::json;
+
+use crate::harness::{FILES, Sandbox, assert_contains};
+
+/// The hash of the released network, which is also the champion of the three voters.
+pub const CHAMPION: &str = "d9091d00a4b6d62967cb5000993b3f4a90b16acdc06444f8c7e14bc8d9836b57";
+
+#[test]
+fn every_released_game_is_read_and_exported() {
+    let sandbox = Sandbox::with(&[FILES]);
+    let segments = json!([{
+        "header": {"configuration": "hex8_2p", "model": CHAMPION, "simulations": 4},
+        "error": null, "torn_bytes": 0, "accepted": 6, "wins": [4, 2], "rows": 126, "decisions": 475, "moves": 930,
+    }]);
+    assert_contains(&sandbox.json("data inspect games"), &segments);
+    let export = sandbox.json("data export games --out games.npz");
+    assert_contains(&export, &json!({"games": 6, "rows": 126}));
+}
+
+#[test]
+fn the_released_network_plays_and_trains_on_the_released_games() {
+    let sandbox = Sandbox::with(&[FILES]);
+    let manifest = json!({"weights": CHAMPION, "shape": "tiny", "steps": 20});
+    let network = json!({"manifest": manifest, "parameters": 87_675, "unfit": null});
+    assert_contains(&sandbox.json("model inspect network"), &network);
+    sandbox.text("match hex8_2p network@2 random --games 2");
+    sandbox.text("train games --parent network --steps 2 --batch 16 --out child");
+    let child = json!({"manifest": {"parent": CHAMPION, "steps": 22}, "unfit": null});
+    assert_contains(&sandbox.json("model inspect child"), &child);
+}
