@@ -410,7 +410,7 @@ impl fmt::Display for Loss {
             Self::TakenBack => "an operator took it back",
             Self::Drained => "the node was drained",
             Self::CannotStart => "the node cannot start the job's process",
-            Self::NoSpace => "the node's disk is full",
+            Self::NoSpace => "the node's disk is full or not writable",
             Self::NoDevice => "the required device is unavailable",
             Self::MissingInput => "an input file is unavailable",
             Self::Stalled => "it made no progress",

@@ -21,7 +21,7 @@ use crate::blobs::MissingBlob;
 pub enum MachineFault {
     /// A system limit on processes, threads, memory or open files was reached.
     CannotStart,
-    /// The disk is full, failing or read-only.
+    /// The disk is full, failing or not writable.
     NoSpace,
     /// The assigned device is unavailable.
     NoDevice,
@@ -72,9 +72,11 @@ impl MachineFault {
         let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
         let is = |errno: Errno| error.raw_os_error() == Some(errno.raw_os_error());
         match error.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::ReadOnlyFilesystem => {
-                Some(Self::NoSpace)
-            }
+            ErrorKind::StorageFull
+            | ErrorKind::QuotaExceeded
+            | ErrorKind::ReadOnlyFilesystem
+            | ErrorKind::PermissionDenied
+            | ErrorKind::NotADirectory => Some(Self::NoSpace),
             _ if is(Errno::IO) => Some(Self::NoSpace),
             _ if limits.into_iter().any(is) => Some(Self::CannotStart),
             _ => None,
@@ -138,6 +140,8 @@ mod tests {
             (Errno::NOSPC, Some(MachineFault::NoSpace)),
             (Errno::DQUOT, Some(MachineFault::NoSpace)),
             (Errno::ROFS, Some(MachineFault::NoSpace)),
+            (Errno::ACCESS, Some(MachineFault::NoSpace)),
+            (Errno::NOTDIR, Some(MachineFault::NoSpace)),
             (Errno::IO, Some(MachineFault::NoSpace)),
             (Errno::AGAIN, Some(MachineFault::CannotStart)),
             (Errno::NOMEM, Some(MachineFault::CannotStart)),

@@ -44,17 +44,17 @@ pub enum AttemptEnd {
 }
 
 impl AttemptEnd {
-    /// Returns true for a fault: a failure, a timeout or a return. The next attempt then prefers another node.
+    /// Returns true for a fault: a failure or a return. The next attempt then prefers another node.
     pub fn is_fault(&self) -> bool {
-        match self {
-            Self::Failed(_) | Self::TimedOut | Self::Returned(_) => true,
-            Self::Done | Self::Lost(_) | Self::Preempted | Self::Cancelled => false,
-        }
+        self.is_failure() || matches!(self, Self::Returned(_))
     }
 
-    /// Returns true if the job failed or timed out.
+    /// Returns true if the job failed, timed out, crashed or hung again. The cause may be the job or the node.
     pub fn is_failure(&self) -> bool {
-        matches!(self, Self::Failed(_) | Self::TimedOut)
+        matches!(
+            self,
+            Self::Failed(_) | Self::TimedOut | Self::Lost(Loss::Process | Loss::Stalled)
+        )
     }
 
     /// Returns `done`, `failed`, `lost`, `returned`, `preempted` or `cancelled`.

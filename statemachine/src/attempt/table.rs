@@ -219,12 +219,7 @@ impl State {
                     context.emit(Effect::CooldownEnded { node });
                 }
             }
-            AttemptEnd::Failed(_) | AttemptEnd::TimedOut => {
-                record.failed += 1;
-                if !self.clear_faults_elsewhere(context, node, job) {
-                    self.record_fault(context, node, job, end);
-                }
-            }
+            AttemptEnd::Failed(_) | AttemptEnd::TimedOut => record.failed += 1,
             AttemptEnd::Returned(reason) => {
                 record.returned += 1;
                 // A missing input is not the node's fault.
@@ -234,6 +229,9 @@ impl State {
             }
             AttemptEnd::Lost(_) => record.lost += 1,
             AttemptEnd::Preempted | AttemptEnd::Cancelled => {}
+        }
+        if end.is_failure() && !self.clear_faults_elsewhere(context, node, job) {
+            self.record_fault(context, node, job, end);
         }
     }
 
@@ -344,6 +342,16 @@ impl State {
         if !self.attempts.faulted_on(job).is_empty() {
             self.attempts.set_preference(job, ready + PREFER_OTHERS_MAX);
         }
+    }
+
+    /// Returns true if an earlier attempt of the job hung.
+    pub(crate) fn has_stalled(&self, job: JobId) -> bool {
+        self.attempts.of(job).iter().any(|attempt| {
+            matches!(
+                attempt.end,
+                AttemptEnd::Returned(Loss::Stalled) | AttemptEnd::Lost(Loss::Stalled)
+            )
+        })
     }
 
     /// Requeues a job that its worker cannot run, without counting a failure or a loss. If no other node can run the

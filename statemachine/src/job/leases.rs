@@ -271,7 +271,9 @@ impl State {
         if self.preempt(context, job, token) {
             return Ok(Reply::Done);
         }
-        if held == Held::Leased && reason.is_return() {
+        // Only the first hang is free, so that a job which hangs everywhere is quarantined in the end.
+        let hangs_again = reason == Loss::Stalled && self.has_stalled(job);
+        if held == Held::Leased && reason.is_return() && !hangs_again {
             self.take_return(context, job, token, reason);
             return Ok(Reply::Done);
         }

@@ -16,6 +16,12 @@ use riftmesh_statemachine::submission::{Submission, time_limit};
 use crate::reference::{Answered, PlainJob, PlainSession, Reference};
 
 const MINUTE: u64 = 60_000;
+const FAULTS: [&str; 3] = ["failed", "crashed", "returned"];
+
+/// The state reports the crash of a job's process as a loss.
+fn reported(word: &str) -> &str {
+    if word == "crashed" { "lost" } else { word }
+}
 
 impl Reference {
     pub fn submit_with_options(&mut self, submission: &Submission) -> Answered {
@@ -40,16 +46,19 @@ impl Reference {
         }
         let job = self.job(id).unwrap();
         let node = job.node.unwrap();
-        let failed = job.attempts.iter().filter(|(_, word)| *word == "failed");
+        let failed = job
+            .attempts
+            .iter()
+            .filter(|(_, word)| ["failed", "crashed"].contains(word));
         let others: Vec<NodeId> = failed.map(|known| known.0).filter(|n| *n != node).collect();
         let record = self.nodes.get_mut(&node).unwrap();
-        *record.tally.entry(word).or_default() += 1;
+        *record.tally.entry(reported(word)).or_default() += 1;
         match word {
             "done" => {
                 record.faults.clear();
                 record.cooldown_until = None;
             }
-            "failed" if !others.is_empty() => {
+            "failed" | "crashed" if !others.is_empty() => {
                 for other in others {
                     if let Some(record) = self.nodes.get_mut(&other) {
                         record.faults.retain(|known| *known != id);
@@ -58,7 +67,7 @@ impl Reference {
                     }
                 }
             }
-            "failed" | "returned" if is_node_to_blame => self.record_fault(node, id),
+            "failed" | "crashed" | "returned" if is_node_to_blame => self.record_fault(node, id),
             _ => {}
         }
         let job = self.job_mut(id);
@@ -107,7 +116,7 @@ impl Reference {
 
     fn had_fault(job: &PlainJob, node: NodeId) -> bool {
         let mut attempts = job.attempts.iter();
-        attempts.any(|known| known.0 == node && ["failed", "returned"].contains(&known.1))
+        attempts.any(|known| known.0 == node && FAULTS.contains(&known.1))
     }
 
     fn has_alternative_node(&self, job: &PlainJob) -> bool {
@@ -123,7 +132,7 @@ impl Reference {
     pub fn prefer_others(&mut self, id: JobId, ready: u64) {
         let job = self.job_mut(id);
         let faults = job.attempts.iter();
-        let mut faults = faults.filter(|(_, word)| ["failed", "returned"].contains(word));
+        let mut faults = faults.filter(|(_, word)| FAULTS.contains(word));
         if faults.next().is_some() {
             job.elsewhere = Some(ready + MINUTE);
         }
@@ -165,7 +174,12 @@ impl Reference {
         for job in &self.jobs {
             let attempts = state.attempts(job.id).iter();
             let attempts: Vec<_> = attempts.map(|one| (one.node, one.end.word())).collect();
-            assert_eq!(attempts, job.attempts, "{}", job.id);
+            let expected: Vec<_> = job
+                .attempts
+                .iter()
+                .map(|(node, word)| (*node, reported(word)))
+                .collect();
+            assert_eq!(attempts, expected, "{}", job.id);
             assert_eq!(state.time_limit(job.id).map(|limit| limit.0), job.limit);
         }
         for (id, node) in &self.nodes {

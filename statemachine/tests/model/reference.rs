@@ -541,7 +541,14 @@ impl Reference {
             self.take_return(id, reason);
             return Ok(Answer::Done);
         }
-        self.lose(id);
+        self.lose_as(
+            id,
+            if reason == Loss::Process {
+                "crashed"
+            } else {
+                "lost"
+            },
+        );
         Ok(if cancelling {
             Answer::Cancelled
         } else {
@@ -558,12 +565,16 @@ impl Reference {
     }
 
     fn lose(&mut self, id: JobId) {
+        self.lose_as(id, "lost");
+    }
+
+    fn lose_as(&mut self, id: JobId, word: &'static str) {
         let (losses_max, now) = (self.bounds.losses_max, self.now);
         if self.job(id).unwrap().phase == JobPhase::Cancelling {
             self.note(id, "cancelled");
             return self.end(id, JobPhase::Cancelled);
         }
-        self.note(id, "lost");
+        self.note(id, word);
         let job = self.job_mut(id);
         job.losses += 1;
         if job.losses >= losses_max {
