@@ -11,8 +11,9 @@ use crate::state::State;
 
 /// The change of the offset, in milliseconds, above which a new mark is stored.
 const DRIFT_MAX: u64 = 1_000;
-/// The first mark also covers this much time before it, because a new cluster's first entries have no date.
-const BEFORE_FIRST: Millis = Millis(60_000);
+/// A first mark within this cluster time also dates the entries before it, which founded the cluster. A later first
+/// mark does not, because an upgraded cluster may have been stopped for days just before it.
+const FOUNDING_MAX: Millis = Millis(5_000);
 
 /// Pairs of cluster time and wall-clock time, sorted by cluster time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +84,7 @@ impl Dates {
         }
         let first = self.0.first()?;
         let before = first.at.since(at);
-        (before <= BEFORE_FIRST).then(|| first.date.since(before))
+        (first.at <= FOUNDING_MAX).then(|| first.date.since(before))
     }
 }
 
@@ -132,7 +133,7 @@ mod tests {
             at: Millis(100_000),
             date: Millis(start),
         }]);
-        assert_eq!(late.of(Millis(30_000)), None);
+        assert_eq!(late.of(Millis(99_000)), None);
     }
 
     #[test]

@@ -141,7 +141,7 @@ impl From<Cause> for Refusal {
             )),
             Cause::NoVoters => Conflict("the roster has no voter yet".to_owned()),
             Cause::LevelNotSupported { node, level } => Conflict(format!(
-                "voter {node} is unreachable or does not support level {level}"
+                "voter {node} is unreachable or does not support level {level}; upgrade and start it, or `node retire` it if it is lost"
             )),
             Cause::NameNotPrintable { kind } => {
                 Invalid(format!("{kind} must be printable ASCII without spaces"))
