@@ -380,6 +380,9 @@ impl Driver {
 
     fn step(&mut self, input: Input) {
         let effects = self.agent.step(self.now(), input);
+        if let Some(address) = self.agent.take_twin_address() {
+            self.ask_twin(address);
+        }
         self.perform(effects);
     }
 
@@ -521,7 +524,7 @@ impl Driver {
                     say(None).await;
                 }
                 None => {
-                    tracing::warn!("no relay answers: nobody can reach this node");
+                    tracing::warn!("no relay answers: this node is unreachable");
                     say(None).await;
                 }
             }
@@ -531,9 +534,6 @@ impl Driver {
     /// Persists a new generation. Blocking on the small file is acceptable because this is rare, and nothing may be
     /// announced until the write is durable.
     fn renew(&mut self, floor: u64) {
-        if let Some(address) = self.agent.take_twin_address() {
-            self.ask_twin(address);
-        }
         match self.generations.advance(floor.saturating_add(1)) {
             Ok(generation) => self.step(Input::Renewed { generation }),
             Err(error) => {

@@ -1,7 +1,7 @@
 //! Detects a twin: another process with this node's id, started from a copy of its data directory.
 //!
 //! Gossip cannot distinguish a twin from stale or forged updates, but only a twin has a certificate with this node's
-//! id. A node that learns of a higher generation of itself therefore calls that generation's address and identifies its
+//! id. A node that learns of another generation of itself therefore calls that generation's address and identifies its
 //! own process.
 
 use std::net::SocketAddr;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -131,4 +132,24 @@ fn a_hung_job_is_done_by_another_worker() {
     let said = group.faulty.log();
     assert!(said.contains("has shown no progress for"), "{said}");
     assert!(group.faulty.jobs().is_empty());
+}
+
+/// Two workers with one id would replace each other in the mesh for ever.
+#[test]
+fn a_worker_exits_when_its_copy_starts() {
+    let mut group = Group::start();
+    group.start_worker(|group| &mut group.faulty, &[]);
+    group.faulty.terminate();
+    group.faulty.wait_for_exit();
+    let copy = Command::new("cp")
+        .arg("-a")
+        .args([&group.faulty.dir.join("."), &group.healthy.dir])
+        .status();
+    assert!(copy.unwrap().success());
+    group.start_worker(|group| &mut group.faulty, &[]);
+    group.start_worker(|group| &mut group.healthy, &[]);
+    assert!(!group.faulty.wait_for_exit().success());
+    let log = group.faulty.log();
+    assert!(log.contains("a data directory was copied"), "{log}");
+    group.wait_until_done(&group.submit(MATCH));
 }

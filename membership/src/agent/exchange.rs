@@ -318,6 +318,7 @@ impl Agent {
             // Nodes forget down members at different times, and would keep reintroducing them to each other. A node
             // must still learn that it has itself been declared down.
             let node = member.id().node;
+            self.note_possible_twin(member.id());
             let is_gone = member.state() == State::Down && !self.knows(node);
             if is_gone && node != self.own.node && self.has_forgotten {
                 continue;

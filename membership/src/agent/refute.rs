@@ -58,6 +58,15 @@ impl Agent {
         }
     }
 
+    /// Notes the address if a peer lists this node's id elsewhere, in any generation. Gossip alone is not enough: two
+    /// twins can each be told to rejoin, for ever, before either receives the other's address.
+    pub(super) fn note_possible_twin(&mut self, listed: &NodeIdentity) {
+        let own = self.identity();
+        if listed.node == own.node && listed.address != own.address {
+            self.twin_address = self.address_of_twin(listed).or(self.twin_address);
+        }
+    }
+
     fn address_of_twin(&self, identity: &NodeIdentity) -> Option<SocketAddr> {
         if !identity.is_dial_out() {
             return Some(identity.address);
@@ -66,7 +75,7 @@ impl Agent {
         relayed::through(relay, identity.node)
     }
 
-    /// Takes the address at which a higher generation of this node was last reported. The report may be stale, forged,
+    /// Takes the address at which another generation of this node was last reported. The report may be stale, forged,
     /// or from a process started from a copy of this node's data directory.
     pub(crate) fn take_twin_address(&mut self) -> Option<SocketAddr> {
         self.twin_address.take()
