@@ -19,7 +19,7 @@ fn is_not_blank(value: Option<&OsStr>) -> bool {
 pub fn normalize_lists(root: &Command, typed: Vec<OsString>) -> Vec<OsString> {
     let mut command = root;
     let mut tidy = Vec::with_capacity(typed.len());
-    let mut typed = typed.into_iter();
+    let mut typed = typed.into_iter().peekable();
     // The program's name.
     tidy.extend(typed.next());
     while let Some(word) = typed.next() {
@@ -41,7 +41,8 @@ pub fn normalize_lists(root: &Command, typed: Vec<OsString>) -> Vec<OsString> {
             continue;
         }
         let name = name.to_owned();
-        let value = value.or_else(|| typed.next());
+        let is_value = |next: &OsString| !next.as_encoded_bytes().starts_with(b"-");
+        let value = value.or_else(|| typed.next_if(is_value));
         match value.as_deref().map(OsStr::to_str) {
             Some(Some(list)) => {
                 let items = list.split(',').map(str::trim);
@@ -115,5 +116,13 @@ mod tests {
         assert!(is_not_blank(Some(OsStr::new("riftmesh-join-1"))));
         assert!(!is_not_blank(Some(OsStr::new(""))));
         assert!(!is_not_blank(Some(OsStr::new(" "))));
+    }
+
+    #[test]
+    fn list_option_does_not_swallow_the_next_option() {
+        for next in ["--json", "--help", "-h", "--"] {
+            let line = ["riftmesh", "members", "--label", next];
+            assert_eq!(tidied(&line), line);
+        }
     }
 }
