@@ -171,6 +171,9 @@ impl Payload {
                 ..
             } => {
                 within("games", (*games).into(), 1, GAMES_MAX)?;
+                if candidate == opponent {
+                    return Err("`candidate` and `opponent` are the same: a player cannot play against itself".to_owned());
+                }
                 for (field, player) in [("candidate", candidate), ("opponent", opponent)] {
                     // With zero simulations, a player uses its network's policy without search.
                     let simulations = player.simulations().into();
@@ -320,5 +323,12 @@ mod tests {
             progress_percent: 0,
         };
         assert_ne!(payload.job_seed(JobId(1)), payload.job_seed(JobId(2)));
+    }
+
+    #[test]
+    fn match_against_itself_is_refused() {
+        let json = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"random","opponent":"random","games":2}"#;
+        let error = Payload::from_json(json).unwrap().check().unwrap_err();
+        assert!(error.contains("against itself"), "{error}");
     }
 }
