@@ -10,6 +10,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
+use riftmesh_base::text::to_utf8;
 use riftmesh_base::{BlobHash, ConfigurationName, Seed};
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 use serde::{Deserialize, Serialize};
@@ -202,7 +203,7 @@ impl Checkpoint {
     /// [`CheckpointError`] if either file is unreadable or invalid, or they do not match.
     pub fn read(manifest: &Path, weights: &Path) -> Result<Self, CheckpointError> {
         let read = Self::from_bytes(
-            &read_bounded(manifest, "the manifest", MANIFEST_BYTES_MAX)?,
+            &to_utf8(read_bounded(manifest, "the manifest", MANIFEST_BYTES_MAX)?),
             &read_bounded(weights, "the weights", WEIGHTS_BYTES_MAX)?,
         );
         read.map_err(|error| match error {

@@ -429,9 +429,14 @@ impl NodeCredential {
     }
 }
 
+/// Strips the byte order mark that editors on Windows add.
+fn without_bom(text: &str) -> &[u8] {
+    text.trim_start_matches('\u{feff}').as_bytes()
+}
+
 /// Parses the private key in a PEM text.
 pub(crate) fn read_key(text: &str) -> Result<PrivatePkcs8KeyDer<'static>, CredentialError> {
-    PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes())
+    PrivatePkcs8KeyDer::from_pem_slice(without_bom(text))
         .map_err(|e| CredentialError::Malformed(format!("private key: {e}")))
 }
 
@@ -445,7 +450,7 @@ pub(crate) fn read_certificates<const N: usize>(
 }
 
 fn all_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
-    CertificateDer::pem_slice_iter(text.as_bytes())
+    CertificateDer::pem_slice_iter(without_bom(text))
         .collect::<Result<_, _>>()
         .map_err(|e| CredentialError::Malformed(format!("certificate: {e}")))
 }

@@ -60,6 +60,14 @@ mod cases {
         assert!(ClusterAuthority::read(&ca).is_err());
     }
 
+    #[test]
+    fn credentials_may_have_a_bom_and_crlf() {
+        let edited = |pem: String| format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+        let ours = authority(1);
+        ClusterAuthority::from_pem(&edited(ours.to_pem())).unwrap();
+        NodeCredential::from_pem(&edited(issue(&ours, NODE).to_pem()), wall_clock()).unwrap();
+    }
+
     /// Each kind of invalid credential fails with its own error variant.
     #[test]
     fn invalid_credentials_give_specific_errors() {

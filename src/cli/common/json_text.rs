@@ -59,7 +59,10 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonTextError> {
     let (mut parts, mut after_comma) = (Vec::new(), false);
     loop {
         let rest = &text[at..];
-        if is_array && rest.starts_with(']') && !after_comma {
+        if is_array && rest.starts_with(']') {
+            if after_comma {
+                return Err(error_at(text, at, "trailing comma"));
+            }
             at = skip(at + 1);
             let more = text[at..].is_empty();
             return more.then_some(parts).ok_or_else(|| {
@@ -110,6 +113,8 @@ fn convert_error(text: &str, part: Range<usize>, error: &serde_json::Error) -> J
     let place = format!(" at line {} column {}", error.line(), error.column());
     let cause = described.strip_suffix(&place).unwrap_or(&described);
     if error.classify() == Category::Data {
+        // Serde buffers a tagged enum, so an error inside a top-level one has no position.
+        let within = (error.line() > 0).then_some(within);
         return field_error(text, part.start, within, own, cause);
     }
     let rest = &own[within..];
@@ -140,9 +145,15 @@ fn convert_error(text: &str, part: Range<usize>, error: &serde_json::Error) -> J
     error_at(text, part.start + within, advice)
 }
 
-/// Creates the error for an invalid value, naming the fields that have this value. If there is only one such field, the
-/// error points to it.
-fn field_error(text: &str, start: usize, within: usize, own: &str, cause: &str) -> JsonTextError {
+/// Creates the error for an invalid field, naming the fields that have the invalid value. `within` is serde's position
+/// in `own`, which may lie well after the field.
+fn field_error(
+    text: &str,
+    start: usize,
+    within: Option<usize>,
+    own: &str,
+    cause: &str,
+) -> JsonTextError {
     let mut fields = Vec::new();
     // The text after "expected" lists the valid values.
     let found = cause.split("expected").next().unwrap_or(cause);
@@ -152,18 +163,51 @@ fn field_error(text: &str, start: usize, within: usize, own: &str, cause: &str) 
     {
         find_fields(&value, found, "", &mut fields);
     }
-    let place = match &fields[..] {
-        [path] => {
-            let name = path.rsplit('.').next().unwrap_or(path);
-            own[..within].rfind(&format!("\"{name}\""))
-        }
-        _ => None,
+    let mut offsets = keys(own).into_iter().filter_map(|(path, offset)| {
+        let name = path.rsplit('.').next()?;
+        let is_named = found.contains(&format!(" field `{name}`")) && !found.starts_with("missing");
+        (is_named || fields.contains(&path)).then_some(offset)
+    });
+    let place = match within {
+        None => offsets.next(),
+        Some(within) if fields.len() > 1 => Some(within),
+        Some(within) => offsets.rfind(|offset| *offset < within).or(Some(within)),
     };
     let cause = match fields.is_empty() {
         true => cause.to_owned(),
         false => format!("`{}`: {cause}", fields.join("` or `")),
     };
-    error_at(text, start + place.unwrap_or(within), cause)
+    error_at(text, start + place.unwrap_or(0), cause)
+}
+
+/// Returns the path and byte offset of every object key in `json`.
+fn keys(json: &str) -> Vec<(String, usize)> {
+    let (mut keys, mut path, mut string) = (Vec::new(), Vec::new(), 0..0);
+    let mut bytes = json.bytes().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'{' => path.push(""),
+            b'}' => {
+                path.pop();
+            }
+            b'"' => {
+                let mut escaped = false;
+                let end = bytes.find(|&(_, byte)| {
+                    let is_end = byte == b'"' && !escaped;
+                    escaped = byte == b'\\' && !escaped;
+                    is_end
+                });
+                string = at..end.map_or(at, |(end, _)| end);
+            }
+            b':' => {
+                path.pop();
+                path.push(json[string.clone()].trim_start_matches('"'));
+                keys.push((path.join("."), string.start));
+            }
+            _ => {}
+        }
+    }
+    keys
 }
 
 /// Collects the paths, such as `payload.games`, of the fields whose value is quoted in the message `found`.
@@ -174,12 +218,13 @@ fn find_fields(value: &Value, found: &str, path: &str, fields: &mut Vec<String>)
             for (name, value) in inner {
                 find_fields(value, found, &format!("{path}{separator}{name}"), fields);
             }
-            return;
+            found.starts_with("invalid type: map")
         }
         Value::Array(inner) => {
-            return inner
-                .iter()
-                .for_each(|value| find_fields(value, found, path, fields));
+            for value in inner {
+                find_fields(value, found, path, fields);
+            }
+            found.starts_with("invalid type: sequence")
         }
         Value::String(text) if found.contains(&format!("`{text}`")) => true,
         Value::String(text) => found.contains(&Unexpected::Str(text).to_string()),
@@ -192,7 +237,7 @@ fn find_fields(value: &Value, found: &str, path: &str, fields: &mut Vec<String>)
             };
             found.contains(&described)
         }
-        Value::Null => false,
+        Value::Null => found.starts_with("invalid type: null"),
     };
     if described && !path.is_empty() && !fields.iter().any(|known| known == path) {
         fields.push(path.to_owned());
@@ -244,7 +289,7 @@ mod tests {
             ("{\"games\": 2,}", "line 1, column 13: trailing comma"),
             (
                 "{\"gmaes\": 2}",
-                "line 1, column 8: unknown field `gmaes`, expected `games` or `inner`",
+                "line 1, column 2: unknown field `gmaes`, expected `games` or `inner`",
             ),
         ] {
             assert_eq!(refusal(text), said, "{text}");
@@ -279,7 +324,7 @@ mod tests {
         assert_eq!(values(&format!("{one}{two}\n\n{one}")), Ok(vec![1, 2, 1]));
         assert_eq!((values(""), values(" [ ] ")), (Ok(vec![]), Ok(vec![])));
         for (text, said) in [
-            (format!("[{one},]"), "line 1, column 15: "),
+            (format!("[{one},]"), "line 1, column 15: trailing comma"),
             (
                 format!("[{one} {two}]"),
                 "line 1, column 15: expected `,` or `]`",
@@ -294,6 +339,22 @@ mod tests {
         ] {
             let refused = values(&text).unwrap_err();
             assert!(refused.starts_with(said), "{text}: {refused}");
+        }
+    }
+
+    #[test]
+    fn payload_errors_point_to_the_field() {
+        for (field, cause) in [
+            (r#""games": "2""#, "`games`: invalid type: string"),
+            (r#""games": null"#, "`games`: invalid type: null"),
+            (r#""games": [2]"#, "`games`: invalid type: sequence"),
+            (r#""gmaes": 2"#, "unknown field `gmaes`"),
+            (r#""shape": "tinyy""#, "`shape`: unknown variant"),
+        ] {
+            let text = format!("{{\"do\": \"selfplay\",\n  {field},\n  \"seed\": 7}}");
+            let error = parse::<riftmesh_api::payload::Payload>(&text).unwrap_err();
+            assert_eq!((error.line, error.column), (2, 3), "{error}");
+            assert!(error.cause.starts_with(cause), "{error}");
         }
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
+use riftmesh_base::text::to_utf8;
 use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
 
 use super::json_text;
@@ -75,7 +76,7 @@ pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
         path.display()
     );
     let read = || {
-        let text = String::from_utf8(bytes)?;
+        let text = String::from_utf8(to_utf8(bytes))?;
         Ok::<_, anyhow::Error>(json_text::parse(text.trim_start_matches('\u{feff}'))?)
     };
     read().with_context(|| format!("{} is no manifest", path.display()))
@@ -103,6 +104,11 @@ mod tests {
         // An editor on Windows puts a byte order mark in front.
         let manifest = [b"\xef\xbb\xbf", &model.manifest_bytes()[..]].concat();
         std::fs::write(&files.manifest, manifest).unwrap();
+        assert_eq!(files.read().unwrap().manifest, model.manifest);
+        let text = std::fs::read_to_string(&files.manifest).unwrap();
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&files.manifest, utf16).unwrap();
+        assert_eq!(read_manifest(&files.manifest).unwrap(), model.manifest);
         assert_eq!(files.read().unwrap().manifest, model.manifest);
         let bytes = std::fs::read(&weights).unwrap();
         std::fs::write(&weights, &bytes[..bytes.len() / 2]).unwrap();

@@ -84,8 +84,10 @@ impl RecordFile {
             return Ok(Self::Games(GameTexts::default()));
         };
         let start = first.text.as_deref().unwrap_or_default();
+        let has_cr_line_ends = start.trim().contains('\r');
         let is_line = match serde_json::from_str::<IgnoredAny>(start) {
             Ok(_) => !start.trim_start().starts_with('['),
+            Err(_) if has_cr_line_ends => false,
             // Pretty-printers break lines after these characters. A line that ends elsewhere was truncated.
             Err(error) => !(error.is_eof() && start.trim_end().ends_with(['{', '[', ','])),
         };
@@ -96,7 +98,10 @@ impl RecordFile {
                 broken: None,
             }));
         }
-        let text = lines.rest(&first)?;
+        let mut text = lines.rest(&first)?;
+        if has_cr_line_ends {
+            text = text.replace("\r\n", "\n").replace('\r', "\n");
+        }
         if serde_json::from_str::<CaseFile>(&text).is_ok() {
             return Ok(Self::Cases(text));
         }
@@ -157,6 +162,29 @@ impl GameText {
             line: mistake.line + self.line - 1,
             ..mistake
         })
+    }
+
+    /// Parses the game and requires the lists of legal moves, which only verification needs.
+    ///
+    /// # Errors
+    /// Fails like [`Self::parse`], or if a move that is not forced has no list.
+    pub fn parse_with_legal_moves(&self) -> Result<RecordedGame, JsonTextError> {
+        let game = self.parse()?;
+        match game
+            .plies
+            .iter()
+            .find(|ply| ply.l.is_none() && ply.k.is_none())
+        {
+            None => Ok(game),
+            Some(ply) => Err(JsonTextError {
+                line: self.line,
+                column: 1,
+                cause: format!(
+                    "ply {}: `l`, the list of legal moves, is missing or null",
+                    ply.n
+                ),
+            }),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
 use flate2::read::MultiGzDecoder;
+use riftmesh_base::text::{from_utf16, utf16_byte_order};
 
 /// The maximum size of a UTF-16 file, which is decoded in memory. Larger files come from programs, which write UTF-8.
 const UTF16_BYTES_MAX: u64 = 512 << 20;
@@ -23,19 +24,15 @@ pub fn decode_text(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
 
 fn decoded(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let (start, mut file) = peek(file)?;
-    let unit: fn([u8; 2]) -> u16 = match start[..] {
-        [0xef, 0xbb, 0xbf, ..] => {
-            file.read_exact(&mut [0; 3])?;
-            return Ok(Box::new(BufReader::new(file)));
-        }
-        // Without a byte order mark, zero bytes identify UTF-16: no other valid input contains them.
-        [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255] => u16::from_be_bytes,
-        _ => return Ok(Box::new(BufReader::new(file))),
-    };
+    if start.starts_with(&[0xef, 0xbb, 0xbf]) {
+        file.read_exact(&mut [0; 3])?;
+    }
+    if utf16_byte_order(&start).is_none() {
+        return Ok(Box::new(BufReader::new(file)));
+    }
     let mut bytes = Vec::new();
     file.take(UTF16_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    Ok(Box::new(Cursor::new(from_utf16(&bytes, unit)?)))
+    Ok(Box::new(Cursor::new(decode_utf16(&bytes)?)))
 }
 
 /// Returns up to four leading bytes, and a reader for the whole file.
@@ -45,16 +42,12 @@ fn peek<R: Read>(mut file: R) -> io::Result<(Vec<u8>, impl Read + use<R>)> {
     Ok((start.clone(), Cursor::new(start).chain(file)))
 }
 
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
+fn decode_utf16(bytes: &[u8]) -> io::Result<String> {
     let wrong = |problem: &str| io::Error::new(ErrorKind::InvalidData, problem);
     if bytes.len() as u64 > UTF16_BYTES_MAX {
         return Err(wrong("the UTF-16 text is too long: save it as UTF-8"));
     }
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<_> = pairs.iter().map(|pair| unit(*pair)).collect();
-    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-    let text = text.ok_or_else(|| wrong("invalid UTF-16 text: save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    from_utf16(bytes).ok_or_else(|| wrong("invalid UTF-16 text: save it as UTF-8"))
 }
 
 #[cfg(test)]

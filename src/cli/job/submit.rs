@@ -12,12 +12,13 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, JobId, Millis};
-use riftmesh_statemachine::check_job;
+use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::job::{DeviceNeed, JobSpec, Needs, RetryPolicy};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::submission::{JobOption, NewJob};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Terms};
+use riftmesh_statemachine::{check_job, check_label};
 use serde::de::{DeserializeOwned, IntoDeserializer, value};
 use serde::{Deserialize, Deserializer};
 
@@ -106,10 +107,11 @@ struct JobText {
     gpu_memory_mib: Option<u32>,
     /// Labels that its worker must have, such as `big,quiet`
     #[arg(long, alias = "labels", value_delimiter = ',')]
-    #[serde(alias = "labels")]
+    #[serde(alias = "labels", deserialize_with = "labels")]
     label: Vec<String>,
     /// Tenant (project) that owns the job
     #[arg(long)]
+    #[serde(deserialize_with = "tenant")]
     tenant: Option<String>,
     /// Time after which an attempt fails, such as `45m` [default: none]
     #[arg(long, value_parser = parse_duration)]
@@ -133,6 +135,28 @@ fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::E
     let text = Option::<String>::deserialize(from)?;
     let read = text.as_deref().map(parse_duration).transpose();
     read.map_err(serde::de::Error::custom)
+}
+
+/// Validates labels during parsing, so that an error has a line number.
+fn labels<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let labels = Vec::<String>::deserialize(from)?;
+    for label in &labels {
+        check_name::<D::Error>(NameKind::Label, label)?;
+    }
+    Ok(labels)
+}
+
+/// Validates a tenant during parsing. An empty name means no tenant.
+fn tenant<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    let tenant = Option::<String>::deserialize(from)?;
+    if let Some(name) = tenant.as_ref().filter(|name| !name.is_empty()) {
+        check_name::<D::Error>(NameKind::Tenant, name)?;
+    }
+    Ok(tenant)
+}
+
+fn check_name<E: serde::de::Error>(kind: NameKind, name: &str) -> Result<(), E> {
+    check_label(kind, name).map_err(|cause| E::custom(format!("`{name}` is invalid: {cause}")))
 }
 
 /// Parses an enum variant by its serde name.

@@ -117,7 +117,7 @@ fn errors_name_job_position_and_field() {
         anyhow::Ok(jobs)
     };
     let with = |more: &str| job.replace("}}", &format!("}},{more}}}"));
-    let cases: [(&str, &[&str]); 15] = [
+    let cases: [(&str, &[&str]); 16] = [
         ("", &["0 jobs; one submission takes 1 to 256"]),
         ("[]", &["0 jobs; one submission takes 1 to 256"]),
         ("[{}]", &["job 1 of 1: `payload` is missing"]),
@@ -168,7 +168,14 @@ fn errors_name_job_position_and_field() {
         ),
         (
             &format!("{job}{}", with(r#""label":["big memory"]"#)),
-            &["job 2 of 2: a label must be printable ASCII"],
+            &[
+                "job 2: line 1, column ",
+                "`label`: `big memory` is invalid: a label must be printable ASCII",
+            ],
+        ),
+        (
+            &with(r#""tenant":"a b""#),
+            &["job 1: line 1, column ", "`tenant`: `a b` is invalid"],
         ),
         (
             &format!("{job}{}", job.replace(r#""games":16"#, r#""games":0"#)),

@@ -6,6 +6,7 @@ use anyhow::Context;
 use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_api::model_bundle::pack;
+use riftmesh_base::text::to_utf8;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
@@ -20,7 +21,7 @@ pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result
     let read = |path: &Path| {
         std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
     };
-    let parcel = pack(&read(&files.manifest)?, &read(&files.weights)?);
+    let parcel = pack(&to_utf8(read(&files.manifest)?), &read(&files.weights)?);
     match Asker::new(&ask.addr).upload::<ModelEnteredAnswer>("/v1/models", &parcel) {
         Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {

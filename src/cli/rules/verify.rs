@@ -162,7 +162,7 @@ fn verify_games(
     found: &mut Verification,
     bar: &LateBar,
 ) -> anyhow::Result<()> {
-    let verify = |text: GameText| text.parse().map(|game| verify_game(&game));
+    let verify = |text: GameText| text.parse_with_legal_moves().map(|game| verify_game(&game));
     loop {
         let texts = games.next_games(GAMES_AT_ONCE)?;
         if texts.is_empty() {

@@ -171,3 +171,19 @@ fn single_move_cases_are_detected_by_content() {
     assert_eq!((wrong.mismatches, wrong.unreadable), (0, 1));
     assert!(wrong.first_unreadable[0].contains("line 2, column 2: `vectors.id`: invalid type"));
 }
+
+#[test]
+fn carriage_returns_end_lines() {
+    let found = TempFiles::new().verify("mac.jsonl", games().replace('\n', "\r"));
+    assert_eq!((found.games, found.mismatches, found.unreadable), (2, 0, 0));
+}
+
+#[test]
+fn missing_legal_list_is_not_a_mismatch() {
+    let mut broken = game("three", "hex8_2p".parse().unwrap());
+    broken.plies[0].l = None;
+    let found = TempFiles::new().verify("games.jsonl", games() + &broken.to_line());
+    assert_eq!((found.games, found.mismatches, found.unreadable), (2, 0, 1));
+    let error = &found.first_unreadable[0];
+    assert!(error.contains("line 3, column 1: ply 0: `l`"), "{error}");
+}
