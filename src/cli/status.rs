@@ -1,6 +1,8 @@
 //! `status`: shows the cluster's health, jobs and training progress.
 
-use riftmesh_api::answers::{Health, ProgressAnswer, StatusAnswer};
+use riftmesh_api::answers::{Health, MemberAnswer, ProgressAnswer, StatusAnswer};
+use riftmesh_api::client::Asker;
+use riftmesh_base::Role;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
@@ -17,12 +19,32 @@ Exit codes: 0 healthy, 1 degraded: it says what is missing, 2 no quorum, 3 no no
 
 /// Runs `status`.
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(args, "/v1/status", print_status, |status: &StatusAnswer| {
+    let print = |status: &StatusAnswer| print_status(status, departed_workers(args, status));
+    ask_and_print(args, "/v1/status", print, |status: &StatusAnswer| {
         status.health.into()
     })
 }
 
-fn print_status(status: &StatusAnswer) {
+/// Counts the workers that left gracefully, which `status.members` includes. A voter that left still counts as a
+/// member, because the quorum depends on it.
+fn departed_workers(args: &AskArgs, status: &StatusAnswer) -> usize {
+    let absent = status.members.saturating_sub(status.members_up);
+    match status.health {
+        // Any other absent member would have degraded the cluster.
+        Health::Healthy => absent,
+        Health::Degraded if absent > 0 => {
+            let members = Asker::new(&args.addr).get::<Vec<MemberAnswer>>("/v1/members?read=stale");
+            let members = members.map(|envelope| envelope.answer).unwrap_or_default();
+            let has_left =
+                |member: &&MemberAnswer| member.state == "left" && member.role != Some(Role::Voter);
+            members.iter().filter(has_left).count().min(absent)
+        }
+        // Without a quorum, a second query could double the wait.
+        Health::Degraded | Health::NoQuorum => 0,
+    }
+}
+
+fn print_status(status: &StatusAnswer, departed: usize) {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
         Health::Degraded => Colour::Yellow,
@@ -41,7 +63,7 @@ fn print_status(status: &StatusAnswer) {
     print_line(&format!(
         "members {} of {} up, {} with {}",
         status.members_up,
-        status.members,
+        status.members - departed,
         count(status.sessions, "worker session"),
         count(status.slots as usize, "slot")
     ));

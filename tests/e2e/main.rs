@@ -6,6 +6,7 @@ mod cluster;
 mod exec;
 mod http;
 mod join;
+mod leave;
 mod local;
 mod machine;
 mod metadata;

@@ -1,6 +1,7 @@
 //! Tests of node startup: seeds given as host names, and termination while joining.
 
 use std::net::UdpSocket;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::{BlobHash, ClusterId, JoinTokenId, Millis, Role};
@@ -10,23 +11,19 @@ use crate::cluster::free_ports;
 use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
-/// The seed list has a host name, a trailing comma and a trailing space.
-#[test]
-fn nodes_find_each_other_by_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let credential = folder.path().join("cluster.credential");
+/// Starts a voter and a worker on `port` and the next port, and waits for the worker's session.
+pub fn voter_and_worker(folder: &Path, port: u16, seeds: &str) -> (Machine, Machine) {
+    let credential = folder.join("cluster.credential");
     make_credential(&credential);
-    let port = free_ports(2);
-    let seeds = format!("LOCALHOST:{port}, ");
     let credential = ["--credential", credential.to_str().unwrap()];
-    let mut voter = Machine::new(folder.path(), "v", port);
+    let mut voter = Machine::new(folder, "v", port);
     voter.start(
-        &seeds,
+        seeds,
         &[&credential[..], &["--bootstrap-expect", "1"]].concat(),
     );
-    let mut worker = Machine::new(folder.path(), "w", port + 1);
+    let mut worker = Machine::new(folder, "w", port + 1);
     worker.start(
-        &seeds,
+        seeds,
         &[&credential[..], &["--role", "worker", "--slots", "1"]].concat(),
     );
     wait("the worker is up", &[&voter, &worker], || {
@@ -35,6 +32,15 @@ fn nodes_find_each_other_by_name() {
         let found = members.find(|member| member["name"] == "w")?;
         (found["state"] == "up" && !found["session"].is_null()).then_some(())
     });
+    (voter, worker)
+}
+
+/// The seed list has a host name, a trailing comma and a trailing space.
+#[test]
+fn nodes_find_each_other_by_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let port = free_ports(2);
+    voter_and_worker(folder.path(), port, &format!("LOCALHOST:{port}, "));
 }
 
 /// Joining can take a minute, but `docker stop` waits only ten seconds after SIGTERM.

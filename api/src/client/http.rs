@@ -130,6 +130,27 @@ impl Asker {
         )
     }
 
+    /// Like [`Asker::get`], but also returns a client that talks only to the node that responded.
+    ///
+    /// # Errors
+    /// See [`CallFailure`].
+    pub fn get_and_pin<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<(Envelope<T>, Self), AskError> {
+        let (envelope, address) = self.first_response(
+            |agent, url, left| with_timeout(agent.get(url), left).call(),
+            path,
+            false,
+            DEADLINE,
+        )?;
+        let pinned = Self {
+            addresses: Ok(vec![address.to_owned()]),
+            agent: self.agent.clone(),
+        };
+        Ok((envelope, pinned))
+    }
+
     /// Sends `POST path` with a JSON body. The request must be idempotent, because it is resent to the next node if one
     /// does not respond. Use [`Asker::order`] for orders.
     ///
@@ -260,6 +281,17 @@ impl Asker {
         changes: bool,
         deadline: Duration,
     ) -> Result<Envelope<T>, AskError> {
+        Ok(self.first_response(call, path, changes, deadline)?.0)
+    }
+
+    /// Like [`Self::try_nodes`], but also returns the address that responded.
+    fn first_response<T: DeserializeOwned>(
+        &self,
+        call: impl Fn(&ureq::Agent, &str, Duration) -> HttpResult,
+        path: &str,
+        changes: bool,
+        deadline: Duration,
+    ) -> Result<(Envelope<T>, &str), AskError> {
         let addresses = self.addresses()?;
         let end = Instant::now() + deadline;
         let mut failures = Failures::default();
@@ -285,7 +317,7 @@ impl Asker {
             let status = response.status();
             if status.is_success() {
                 match read_answer(&mut response) {
-                    Ok(answer) => return Ok(answer),
+                    Ok(answer) => return Ok((answer, address)),
                     Err(error) => {
                         failures.maybe_applied |= changes;
                         failures.unreadable(address, &error);

@@ -16,9 +16,7 @@ struct Leaving(NodeId);
 
 /// Runs `mesh leave`.
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&ask.addr);
-    let left = may_leave(&asker, force).and_then(|()| asker.post("/v1/mesh/leave", &()));
-    let envelope: Envelope<Leaving> = match left {
+    let envelope = match leave(&Asker::new(&ask.addr), force) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };
@@ -30,9 +28,19 @@ pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
+/// Asks the first node that responds to leave. Never falls back to another address, which would stop an unchecked node.
+fn leave(asker: &Asker, force: bool) -> Result<Envelope<Leaving>, AskError> {
+    let (own, node) = asker.get_and_pin("/v1/certificate")?;
+    may_leave(&node, &own, force)?;
+    node.post("/v1/mesh/leave", &())
+}
+
 /// Refuses to let a voter leave unless the other voters form a quorum. A worker may always leave.
-fn may_leave(asker: &Asker, force: bool) -> Result<(), AskError> {
-    let own: Envelope<CertificateAnswer> = asker.get("/v1/certificate")?;
+fn may_leave(
+    asker: &Asker,
+    own: &Envelope<CertificateAnswer>,
+    force: bool,
+) -> Result<(), AskError> {
     if force || own.answer.role != Role::Voter {
         return Ok(());
     }

@@ -1,0 +1,34 @@
+//! Tests of `mesh leave`.
+
+use std::net::TcpListener;
+
+use crate::cluster::free_ports;
+use crate::machine::wait;
+use crate::start::voter_and_worker;
+
+/// The first address fails the check, so it must get no further request. Afterwards, the text of `status` no longer
+/// counts the worker, but the JSON does.
+#[test]
+fn only_the_checked_node_leaves_and_status_stops_counting_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let port = free_ports(2);
+    let (voter, mut worker) = voter_and_worker(folder.path(), port, &format!("127.0.0.1:{port}"));
+    let flaky = TcpListener::bind("127.0.0.1:0").unwrap();
+    let first = flaky.local_addr().unwrap().to_string();
+    let command = worker.begin(&["mesh", "leave", "--addr", &first]);
+    flaky.set_nonblocking(true).unwrap();
+    drop(wait("the check", &[&worker], || flaky.accept().ok()));
+    let output = command.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(
+        flaky.accept().is_err(),
+        "an unchecked node was asked to leave"
+    );
+    assert!(worker.wait_for_exit().success());
+
+    wait("status without the worker", &[&voter], || {
+        let text = String::from_utf8(voter.riftmesh(&["status"]).stdout).ok()?;
+        text.contains("members 1 of 1 up").then_some(())
+    });
+    assert_eq!(voter.ask("/v1/status").unwrap()["members"], 2);
+}
