@@ -3,6 +3,7 @@
 pub mod status;
 
 use std::borrow::Cow;
+use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 
@@ -163,14 +164,22 @@ pub fn fit(line: &str, columns: usize) -> String {
 
 /// True if stdout is a terminal that understands escape codes.
 pub fn is_ansi_terminal() -> bool {
-    io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+    io::stdout().is_terminal() && supports_ansi(std::env::var_os("TERM").as_deref())
+}
+
+fn supports_ansi(term: Option<&OsStr>) -> bool {
+    term.is_none_or(|term| term != "dumb")
 }
 
 /// Returns [`ColourMode::Ansi`] if stdout supports colours and `NO_COLOR` is not set.
 pub fn ink() -> ColourMode {
+    colour_mode(is_ansi_terminal(), std::env::var_os("NO_COLOR").as_deref())
+}
+
+fn colour_mode(is_ansi: bool, no_color: Option<&OsStr>) -> ColourMode {
     // An empty NO_COLOR counts as unset (https://no-color.org).
-    let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    match is_ansi_terminal() && !unwanted {
+    let unwanted = no_color.is_some_and(|value| !value.is_empty());
+    match is_ansi && !unwanted {
         true => ColourMode::Ansi,
         false => ColourMode::Plain,
     }
@@ -268,5 +277,21 @@ mod tests {
         let painted = fit("\x1b[31munknown\x1b[0m leader", 4);
         assert_eq!(painted, "\x1b[31munk…\x1b[0m");
         assert_eq!(fit("two\nlines", 80), "two lines");
+    }
+
+    #[test]
+    fn no_color_and_dumb_terminals_disable_colours() {
+        for (term, no_color, expected) in [
+            ("xterm", None, ColourMode::Ansi),
+            ("xterm", Some(""), ColourMode::Ansi),
+            ("xterm", Some("1"), ColourMode::Plain),
+            ("dumb", None, ColourMode::Plain),
+        ] {
+            let mode = colour_mode(
+                supports_ansi(Some(OsStr::new(term))),
+                no_color.map(OsStr::new),
+            );
+            assert_eq!(mode, expected, "{term}, {no_color:?}");
+        }
     }
 }

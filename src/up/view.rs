@@ -249,3 +249,53 @@ fn losses(progress: &ProgressAnswer) -> String {
         .collect::<Vec<_>>()
         .join(" ")
 }
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_api::answers::{Health, JobCounts, LeaderAnswer, QuorumAnswer};
+
+    use super::*;
+
+    fn status(confirmed: bool) -> StatusAnswer {
+        StatusAnswer {
+            health: if confirmed {
+                Health::Healthy
+            } else {
+                Health::NoQuorum
+            },
+            problems: Vec::new(),
+            cluster: None,
+            leader: LeaderAnswer {
+                node: None,
+                name: None,
+                address: None,
+                term: 1,
+                quorum_ack_ms: None,
+                confirmed,
+            },
+            quorum: QuorumAnswer {
+                confirmed,
+                needed: 1,
+                failure_tolerance: None,
+                voters: Vec::new(),
+            },
+            members: 1,
+            members_up: 1,
+            sessions: 0,
+            slots: 0,
+            jobs: JobCounts::default(),
+            progress: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn quorum_is_reported_lost_only_after_it_existed() {
+        let mut view = View::new(false);
+        for (confirmed, is_lost) in [(false, false), (true, false), (false, true)] {
+            let status = status(confirmed);
+            view.show(Duration::ZERO, Ok(&status));
+            let text = view.lines(Duration::ZERO, &status).concat();
+            assert_eq!(text.contains("quorum LOST"), is_lost, "{text}");
+        }
+    }
+}

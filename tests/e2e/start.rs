@@ -1,4 +1,4 @@
-//! Tests of node startup: seeds given as host names, and termination while joining.
+//! Tests of node startup: addresses, termination while joining, and the systemd unit.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -71,4 +71,44 @@ fn joining_node_exits_promptly_on_sigterm() {
     let took = begin.elapsed();
     assert!(status.success(), "{status}: {}", machine.log());
     assert!(took < Duration::from_secs(5), "{took:?}");
+}
+
+#[test]
+fn moved_voter_is_shown_at_its_new_address() {
+    let folder = tempfile::tempdir().unwrap();
+    let credential = folder.path().join("cluster.credential");
+    make_credential(&credential);
+    let options = [
+        "--bootstrap-expect",
+        "1",
+        "--credential",
+        credential.to_str().unwrap(),
+    ];
+    let first = free_ports(2);
+    let mut voter = Machine::new(folder.path(), "v", first);
+    for port in [first, first + 1] {
+        voter.port = port;
+        let address = voter.address();
+        voter.start(&address, &options);
+        for command in [&["quorum"][..], &["raft", "status"]] {
+            wait("the current address", &[&voter], || {
+                let confirmed = voter.ask("/v1/leader")?["confirmed"].as_bool()?;
+                let text = String::from_utf8(voter.riftmesh(command).stdout).ok()?;
+                (confirmed && text.contains(&address)).then_some(())
+            });
+        }
+        voter.kill();
+    }
+}
+
+/// By default, systemd stops the whole node when the kernel kills one job for lack of memory.
+#[test]
+fn systemd_unit_survives_an_oom_killed_job() {
+    let unit = include_str!("../../docs/systemd/riftmesh.service");
+    let service = unit
+        .split("\n[")
+        .find(|section| section.starts_with("Service]"))
+        .unwrap();
+    let policy = service.lines().rfind(|line| line.starts_with("OOMPolicy="));
+    assert_eq!(policy, Some("OOMPolicy=continue"));
 }

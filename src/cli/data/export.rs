@@ -69,3 +69,23 @@ fn print_export(summary: &ExportSummary, out: &Path) {
     ));
     print_rejected(&summary.rejected);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_output_folder_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        check_folder(Path::new("games.npz")).unwrap();
+        check_folder(&folder.path().join("games.npz")).unwrap();
+        let missing = folder.path().join("nowhere");
+        let error = check_folder(&missing.join("games.npz"))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.ends_with(&format!("there is no folder {}", missing.display())),
+            "{error}"
+        );
+    }
+}
