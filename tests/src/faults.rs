@@ -256,7 +256,7 @@ impl Faults {
     }
 
     /// Replaces voters, and makes the group larger and smaller.
-    pub async fn members(self: Arc<Self>, mut rng: StdRng) {
+    pub async fn change_membership(self: Arc<Self>, mut rng: StdRng) {
         while self.users.is_chaos() {
             sleep(millis(&mut rng, 1_000..5_000)).await;
             let Some(leader) = self.voters().leader() else {

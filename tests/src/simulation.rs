@@ -91,7 +91,7 @@ pub async fn run(plan: Plan) -> SimulationReport {
     breaking.spawn(Arc::clone(&faults).network(rng(0)));
     breaking.spawn(Arc::clone(&faults).machines(rng(1)));
     if plan.churn {
-        breaking.spawn(Arc::clone(&faults).members(rng(2)));
+        breaking.spawn(Arc::clone(&faults).change_membership(rng(2)));
     } else if plan.autopilot {
         breaking.spawn(Arc::clone(&faults).loss(rng(3)));
         tasks.spawn(Arc::clone(&faults).autopilot());

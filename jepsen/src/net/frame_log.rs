@@ -165,7 +165,7 @@ impl FrameLog {
     }
 
     /// Logs a frame that is being sent now.
-    pub fn note(&mut self, link: (usize, usize), bytes: usize, fate: &Fate) {
+    pub fn record(&mut self, link: (usize, usize), bytes: usize, fate: &Fate) {
         let line = FrameRecord::new(self.began.elapsed(), link, bytes, fate).to_string();
         if line.len() < self.bytes_left {
             self.bytes_left -= line.len() + 1;
@@ -223,8 +223,8 @@ mod tests {
             held_back: false,
             flip: None,
         };
-        log.note((0, 1), 60, &late);
-        log.note((1, 0), 1_400, &Fate::Cut);
+        log.record((0, 1), 60, &late);
+        log.record((1, 0), 1_400, &Fate::Cut);
         drop(log);
         let read = Frames::read(folder.path(), 0, u64::MAX).unwrap();
         assert_eq!(read.names, names);
@@ -243,7 +243,7 @@ mod tests {
         let mut log = FrameLog::create(folder.path(), Instant::now(), &["v1"]).unwrap();
         log.bytes_left = 60;
         for _ in 0..100 {
-            log.note((0, 0), 60, &Fate::Lost);
+            log.record((0, 0), 60, &Fate::Lost);
         }
         drop(log);
         let length = std::fs::metadata(folder.path().join(FRAMES_FILE))

@@ -293,7 +293,7 @@ impl Shared {
         let fate = rule.decide(frame.len(), &mut backlog, rng);
         *free_at = now + backlog;
         if let Some(log) = lock(&self.log).as_mut() {
-            log.note((from, to), frame.len(), &fate);
+            log.record((from, to), frame.len(), &fate);
         }
         let (after, again, held_back, flip) = match fate {
             Fate::Cut => {

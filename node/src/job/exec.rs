@@ -12,7 +12,7 @@ use riftmesh_learning::device::panic_text;
 use super::fault::MachineFault;
 use super::run;
 use super::run::{RemainingWork, ResumePoint};
-use super::save::{PAUSE, write_pause};
+use super::save::{CHECKPOINT_FILE, write_checkpoint};
 use super::wire::{Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
 
 /// Jobs run at low priority, so that heartbeats and interactive programs go first.
@@ -113,7 +113,7 @@ fn last_line(outcome: run::JobOutcome, out: &Path) -> anyhow::Result<ChildLine> 
             })
         }
         (RemainingWork::Rest(ResumePoint::Training(pause)), _) => {
-            Some(write_pause(&pause, out.join(PAUSE))?)
+            Some(write_checkpoint(&pause, out.join(CHECKPOINT_FILE))?)
         }
         (RemainingWork::Rest(ResumePoint::Games(_)) | RemainingWork::All, _) => None,
     };

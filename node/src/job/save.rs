@@ -13,13 +13,13 @@ use super::run::Progress;
 use super::wire::{Assignment, Saved};
 
 /// The checkpoint file of a run that was asked to stop.
-pub const PAUSE: &str = "pause";
+pub const CHECKPOINT_FILE: &str = "pause";
 /// Periodic checkpoints alternate between two files, because the node may still be reading the previous one.
 const SAVES: [&str; 2] = ["save-0", "save-1"];
 
 /// Returns the newest checkpoint that a standalone training run has left in `folder`.
-pub fn latest_pause(folder: &Path) -> Option<PathBuf> {
-    let names = [PAUSE].into_iter().chain(SAVES);
+pub fn latest_checkpoint(folder: &Path) -> Option<PathBuf> {
+    let names = [CHECKPOINT_FILE].into_iter().chain(SAVES);
     let files = names
         .map(|name| folder.join(name))
         .filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file)));
@@ -73,7 +73,7 @@ impl TrainObserver for Saver<'_, '_> {
         self.last = Instant::now();
         self.written += 1;
         let file = self.folder.join(SAVES[self.written % SAVES.len()]);
-        match write_pause(&pause, file) {
+        match write_checkpoint(&pause, file) {
             Ok(saved) => self.progress.listener.saved(saved),
             Err(error) => super::run::say(&format!("cannot write a checkpoint: {error:#}")),
         }
@@ -81,7 +81,7 @@ impl TrainObserver for Saver<'_, '_> {
 }
 
 /// Writes a training checkpoint to `file`.
-pub fn write_pause(pause: &TrainResumeState, file: PathBuf) -> anyhow::Result<Saved> {
+pub fn write_checkpoint(pause: &TrainResumeState, file: PathBuf) -> anyhow::Result<Saved> {
     write_atomically(&file, &pause.to_bytes()).context("checkpoint")?;
     let done = pause.steps();
     Ok(Saved { file, done })

@@ -8,7 +8,7 @@ use anyhow::Context;
 use riftmesh_base::{BlobHash, JobId, Seed};
 use riftmesh_learning::checkpoint::Manifest;
 use riftmesh_node::job::run::{JobOutcome, RemainingWork, ResumePoint};
-use riftmesh_node::job::save::{PAUSE, latest_pause, write_pause};
+use riftmesh_node::job::save::{CHECKPOINT_FILE, latest_checkpoint, write_checkpoint};
 use riftmesh_node::job::wire::JobOutput;
 
 use crate::cli::common::model_files::ModelFiles;
@@ -48,7 +48,7 @@ impl TrainingOutputDir {
 
     /// Returns the checkpoint to resume from, if the run was interrupted.
     pub fn pause(&self) -> Option<PathBuf> {
-        latest_pause(&self.work_dir)
+        latest_checkpoint(&self.work_dir)
     }
 
     /// Returns the manifest in the folder, if this run produced it.
@@ -85,7 +85,7 @@ impl TrainingOutputDir {
         let is_finished = match outcome.left {
             RemainingWork::Nothing => true,
             RemainingWork::Rest(ResumePoint::Training(pause)) => {
-                write_pause(&pause, self.work_dir.join(PAUSE))?;
+                write_checkpoint(&pause, self.work_dir.join(CHECKPOINT_FILE))?;
                 if self.check(false).is_err() {
                     return Ok(made);
                 }

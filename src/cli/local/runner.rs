@@ -261,7 +261,7 @@ mod tests {
     use riftmesh_base::EngineMix;
     use riftmesh_learning::segment::{Segment, SegmentWriter};
     use riftmesh_learning::{DeviceChoice, NetShape};
-    use riftmesh_node::job::save::PAUSE;
+    use riftmesh_node::job::save::CHECKPOINT_FILE;
 
     use super::*;
 
@@ -374,7 +374,7 @@ mod tests {
         let paused = || {
             let folders = fs::read_dir(work_dir.join("part")).unwrap().flatten();
             folders
-                .filter(|one| one.path().join(PAUSE).exists())
+                .filter(|one| one.path().join(CHECKPOINT_FILE).exists())
                 .count()
         };
         let kept = || fs::read(work_dir.join("part/weights")).unwrap();
