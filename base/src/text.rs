@@ -1,4 +1,4 @@
-//! Escapes untrusted text for display in a terminal.
+//! Escapes untrusted text for display in a terminal, and decodes UTF-16 files.
 
 use std::borrow::Cow;
 

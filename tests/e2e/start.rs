@@ -112,3 +112,38 @@ fn systemd_unit_survives_an_oom_killed_job() {
     let policy = service.lines().rfind(|line| line.starts_with("OOMPolicy="));
     assert_eq!(policy, Some("OOMPolicy=continue"));
 }
+
+/// The seed is an address of the voter that it does not advertise. An echo socket plays a NAT that loops packets back.
+#[test]
+fn voter_that_reaches_itself_at_another_address_is_not_a_copy() {
+    let folder = tempfile::tempdir().unwrap();
+    let credential = folder.path().join("cluster.credential");
+    make_credential(&credential);
+    let port = free_ports(2);
+    let echo = UdpSocket::bind(("127.0.0.1", port + 1)).unwrap();
+    echo.set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    let seed = echo.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        let mut packet = vec![0; 1 << 16];
+        while let Ok((length, from)) = echo.recv_from(&mut packet) {
+            echo.send_to(&packet[..length], from).unwrap();
+        }
+    });
+    let mut voter = Machine::new(folder.path(), "v", port);
+    voter.start(
+        &seed,
+        &[
+            "--bootstrap-expect",
+            "1",
+            "--credential",
+            credential.to_str().unwrap(),
+        ],
+    );
+    wait("a leader", &[&voter], || {
+        voter.ask("/v1/leader")?["confirmed"]
+            .as_bool()?
+            .then_some(())
+    });
+    assert!(!voter.log().contains("was copied"), "{}", voter.log());
+}
