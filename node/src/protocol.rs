@@ -79,6 +79,22 @@ pub enum Request {
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
     },
+    /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter, except that
+    /// voters of the first release reject it as malformed.
+    JobPage(JobPageQuery),
+}
+
+/// A [`Query::Jobs`] with a cursor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobPageQuery {
+    /// Selects only jobs of this kind.
+    pub kind: Option<JobKind>,
+    /// Selects only jobs in this state.
+    pub state: Option<String>,
+    /// Selects only jobs older than this job.
+    pub before: Option<JobId>,
+    /// The maximum number of jobs, over this and all later pages.
+    pub limit: u32,
 }
 
 /// The trusted certificate authorities and the state of their rotation.

@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 
+use riftmesh::answers::Envelope;
 use riftmesh::client::CallFailure;
 use riftmesh::orders::Order;
 use riftmesh_base::limits::{JOB_PAYLOAD_BYTES_MAX, SUBMIT_JOBS_MAX};
@@ -33,7 +34,7 @@ fn voter_handles_idle_connections_and_large_bodies() {
     let folder = tempfile::tempdir().unwrap();
     let credential = folder.path().join("cluster.credential");
     make_credential(&credential);
-    let mut voter = Machine::new(folder.path(), "v", free_ports(1));
+    let mut voter = Machine::new(folder.path(), "v", free_ports(2));
     let options = ["--bootstrap-expect", "1", "--credential"];
     let options = [&options[..], &[credential.to_str().unwrap()]].concat();
     voter.start_with_files(256, &voter.address(), &options);
@@ -69,4 +70,34 @@ fn voter_handles_idle_connections_and_large_bodies() {
         Some(listed.answer)
     });
     assert!(jobs.len() >= 2 * SUBMIT_JOBS_MAX, "{}", jobs.len());
+
+    // The list is twice the size limit of a message between nodes.
+    let mut worker = Machine::new(folder.path(), "w", voter.port + 1);
+    let options = [
+        "--role",
+        "worker",
+        "--slots",
+        "1",
+        "--credential",
+        credential.to_str().unwrap(),
+    ];
+    worker.start(&voter.address(), &options);
+    let listed: Envelope<Vec<JobRecord>> =
+        wait("the list through a worker", &[&voter, &worker], || {
+            serde_json::from_slice(
+                &worker
+                    .riftmesh(&["job", "list", "--limit", "1000", "--json"])
+                    .stdout,
+            )
+            .ok()
+        });
+    let ids: Vec<_> = listed.answer.iter().map(|job| job.id).collect();
+    assert!(ids.is_sorted_by(|newer, older| newer > older), "{ids:?}");
+    assert!(jobs.iter().all(|job| ids.contains(&job.id)), "{ids:?}");
+    for (path, expected) in [("/v1/jobs?state=sleepy", 400), ("/v1/jobs/j999999", 404)] {
+        let (status, text) = wait(path, &[&worker], || {
+            worker.reply(path).filter(|(status, _)| *status != 503)
+        });
+        assert_eq!(status, expected, "{text}");
+    }
 }

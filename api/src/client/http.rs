@@ -122,11 +122,23 @@ impl Asker {
     /// # Errors
     /// See [`CallFailure`].
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Envelope<T>, AskError> {
+        self.get_within(path, DEADLINE)
+    }
+
+    /// Like [`Asker::get`], but with another deadline, for responses of many megabytes.
+    ///
+    /// # Errors
+    /// See [`CallFailure`].
+    pub fn get_within<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        deadline: Duration,
+    ) -> Result<Envelope<T>, AskError> {
         self.try_nodes(
             |agent, url, left| with_timeout(agent.get(url), left).call(),
             path,
             false,
-            DEADLINE,
+            deadline,
         )
     }
 

@@ -6,12 +6,14 @@ use riftmesh_base::NodeId;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use super::cluster_view::{add_metadata, from_mesh};
+use super::job_page::JobPage;
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::http::{AnswerError, QueryService, to_json, unconfirmed};
-use crate::protocol::{Request, Response};
+use crate::protocol::{JobPageQuery, Request, Response};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
     StatusAnswer, VoterAnswer, is_confirmed,
@@ -28,18 +30,69 @@ pub struct QueryForwarder {
 
 impl QueryForwarder {
     async fn forward(&self, query: Query) -> Result<String, AnswerError> {
-        match self
-            .client
-            .ask_any(Request::Query(query.clone()), deadlines::QUERY)
-            .await
-        {
-            Ok(Response::Answer { json }) => Ok(json),
-            Ok(other) => Err(AnswerError::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
-            Err(CallFailure::Refused(refusal)) => Err(AnswerError::NotFound(refusal.to_string())),
+        if let Query::Jobs { kind, state, limit } = query.clone() {
+            match self
+                .list_jobs(JobPageQuery {
+                    kind,
+                    state,
+                    before: None,
+                    limit,
+                })
+                .await
+            {
+                Ok(jobs) => return to_json(&jobs),
+                // An older voter does not know pages, so send the plain query.
+                Err(CallFailure::Refused(_)) => {}
+                Err(error) => return self.by_gossip(&query, &error.to_string()),
+            }
+        }
+        match self.ask(Request::Query(query.clone())).await {
+            Ok(json) => Ok(json),
+            // The protocol has one kind of refusal. Lookups fail only if the item is missing, other queries if invalid.
+            Err(CallFailure::Refused(refusal)) => Err(match query {
+                Query::Job(_) | Query::Model(_) | Query::Lineage(_) => {
+                    AnswerError::NotFound(refusal.to_string())
+                }
+                _ => AnswerError::Invalid(refusal.to_string()),
+            }),
             Err(error) => self.by_gossip(&query, &error.to_string()),
         }
+    }
+
+    async fn ask(&self, request: Request) -> Result<String, CallFailure> {
+        match self.client.ask_any(request, deadlines::QUERY).await? {
+            Response::Answer { json } => Ok(json),
+            other => Err(CallFailure::Unavailable(format!(
+                "unexpected answer {other:?}"
+            ))),
+        }
+    }
+
+    /// Joins the pages of a job list. Each page is a separate read, and the list is stale if any page is.
+    async fn list_jobs(
+        &self,
+        mut query: JobPageQuery,
+    ) -> Result<Envelope<Vec<Box<RawValue>>>, CallFailure> {
+        let mut first = self.job_page(&query).await?;
+        let JobPage { mut jobs, mut next } = std::mem::take(&mut first.answer);
+        let limit = query.limit;
+        while next.is_some() {
+            query.before = next;
+            query.limit = limit.saturating_sub(jobs.len().try_into().unwrap_or(limit));
+            let page = self.job_page(&query).await?;
+            if page.mode != ReadMode::Linearizable {
+                first.mode = page.mode;
+            }
+            jobs.extend(page.answer.jobs);
+            next = page.answer.next;
+        }
+        Ok(first.with(jobs))
+    }
+
+    async fn job_page(&self, query: &JobPageQuery) -> Result<Envelope<JobPage>, CallFailure> {
+        let json = self.ask(Request::JobPage(query.clone())).await?;
+        serde_json::from_str(&json)
+            .map_err(|error| CallFailure::Unavailable(format!("malformed job list: {error}")))
     }
 
     /// Answers from the membership view alone, if the query allows it.

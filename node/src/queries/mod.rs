@@ -8,6 +8,7 @@ mod coalescer;
 mod facts;
 pub mod forward;
 mod history;
+mod job_page;
 pub mod progress;
 mod records;
 mod sources;
@@ -32,7 +33,7 @@ use super::blobs::BlobAccess;
 use super::client::NodeClient;
 use super::gossip::SharedMesh;
 use super::http::{AnswerError, unconfirmed};
-use super::protocol::{Request, Response};
+use super::protocol::{JobPageQuery, Request, Response};
 use super::trust::Expiries;
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 
@@ -97,11 +98,27 @@ impl QueryHandler {
     /// # Errors
     /// Fails if the item does not exist or the query is invalid.
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
-        let mode = match self.sources.raft.linearizable(CONFIRM_TIMEOUT).await {
+        self.answer_locally(query, self.read_mode().await).await
+    }
+
+    /// Answers a worker's request for a page of jobs, as a JSON envelope.
+    ///
+    /// # Errors
+    /// Fails if the query is invalid.
+    pub async fn job_page(&self, query: JobPageQuery) -> Result<String, AnswerError> {
+        let (mode, sources) = (self.read_mode().await, self.sources.clone());
+        let _permit = self.permits.acquire().await.map_err(unavailable)?;
+        spawn_blocking(move || sources.job_page(&query, mode))
+            .await
+            .map_err(unavailable)?
+    }
+
+    /// Tries to confirm a read with a quorum.
+    async fn read_mode(&self) -> ReadMode {
+        match self.sources.raft.linearizable(CONFIRM_TIMEOUT).await {
             Ok(_) => ReadMode::Linearizable,
             Err(_) => ReadMode::Stale,
-        };
-        self.answer_locally(query, mode).await
+        }
     }
 
     /// Answers an HTTP query. If this node cannot confirm the read, because it is not a voter yet or any more or cannot
@@ -188,8 +205,7 @@ impl QueryHandler {
             }
             query => {
                 let permit = self.permits.acquire().await;
-                let _permit =
-                    permit.map_err(|closed| AnswerError::Unavailable(closed.to_string()))?;
+                let _permit = permit.map_err(unavailable)?;
                 self.build(query, mode).await
             }
         }
@@ -206,7 +222,7 @@ impl QueryHandler {
     async fn build(&self, query: Query, mode: ReadMode) -> Answer {
         let sources = self.sources.clone();
         let build = spawn_blocking(move || sources.answer(&query, mode)).await;
-        build.map_err(|ended| AnswerError::Unavailable(ended.to_string()))?
+        build.map_err(unavailable)?
     }
 }
 
@@ -217,6 +233,20 @@ impl super::http::QueryService for QueryHandler {
         consistency: ReadWish,
     ) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(self.answer_http(query, consistency))
+    }
+}
+
+fn unavailable(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Unavailable(error.to_string())
+}
+
+/// Converts an answer to the response for another node.
+pub fn to_response(answer: Answer) -> Response {
+    match answer {
+        Ok(json) => Response::Answer { json },
+        Err(error) => Response::Invalid {
+            reason: error.to_string(),
+        },
     }
 }
 

@@ -14,11 +14,13 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::facts::{RatingCache, StateFacts};
+use super::job_page::JobPage;
 use super::stalls::StallWatch;
-use super::{JOBS_LISTED_MAX, cluster_view, name_of, progress, records};
+use super::{JOBS_LISTED_MAX, cluster_view, name_of, progress, records, unavailable};
 use crate::blobs::BlobAccess;
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::http::{AnswerError, to_json};
+use crate::protocol::JobPageQuery;
 use crate::trust::Expiries;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, MemberAnswer, ModelAnswer, Query,
@@ -80,7 +82,7 @@ impl Sources {
             }
             Query::Members => self.wrap(&status, mode, self.members()),
             Query::Jobs { kind, state, limit } => {
-                let jobs = self.jobs(*kind, state.as_deref(), *limit)?;
+                let jobs = self.jobs(*kind, state.as_deref(), None, *limit)?;
                 let jobs: Vec<&StoredJob> = jobs.iter().map(Arc::as_ref).collect();
                 self.wrap(&status, mode, jobs)
             }
@@ -112,6 +114,18 @@ impl Sources {
             Query::History(wanted) => self.wrap(&status, mode, self.history(wanted)?),
             Query::OrderMark => self.wrap(&status, mode, self.order_mark()),
         }
+    }
+
+    /// Returns one page of a job list, as a JSON envelope.
+    pub fn job_page(&self, query: &JobPageQuery, mode: ReadMode) -> Result<String, AnswerError> {
+        let status = self.raft.status();
+        let jobs = self.jobs(
+            query.kind,
+            query.state.as_deref(),
+            query.before,
+            query.limit,
+        )?;
+        self.wrap(&status, mode, JobPage::first(&jobs).map_err(unavailable)?)
     }
 
     fn member_names(&self, status: &RaftStatus) -> BTreeMap<String, String> {
@@ -262,11 +276,13 @@ impl Sources {
         &self,
         kind: Option<JobKind>,
         state: Option<&str>,
+        before: Option<JobId>,
         limit: u32,
     ) -> Result<Vec<Arc<StoredJob>>, AnswerError> {
         let filter = JobFilter {
             phase: state.map(phase_named).transpose()?,
             kind,
+            before,
             limit: limit.min(JOBS_LISTED_MAX) as usize,
             ..JobFilter::default()
         };

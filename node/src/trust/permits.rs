@@ -36,6 +36,7 @@ pub fn permit(
         | Request::Locate { .. }
         | Request::Referenced { .. }
         | Request::Query(_)
+        | Request::JobPage(_)
         | Request::Introduce
         | Request::Level
         | Request::Renew { .. }

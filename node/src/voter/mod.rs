@@ -34,6 +34,7 @@ use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located, Request, Response, WORK
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, permit};
 use crate::leader::promotion::lineage;
+use crate::queries::to_response;
 use crate::sessions::KeepAlives;
 
 /// The timeout for committing a command. The client then retries.
@@ -387,12 +388,8 @@ impl LocalService for VoterService {
                     true => self.not_leader(),
                     false => self.locate(&configuration, &blobs),
                 },
-                Request::Query(query) => match self.answers.answer(query).await {
-                    Ok(json) => Response::Answer { json },
-                    Err(error) => Response::Invalid {
-                        reason: error.to_string(),
-                    },
-                },
+                Request::Query(query) => to_response(self.answers.answer(query).await),
+                Request::JobPage(query) => to_response(self.answers.job_page(query).await),
                 Request::Members { order, expected } => self.change_members(order, expected).await,
                 Request::Introduce => Response::Introduction((self.introduction)()),
                 Request::Level => Response::Level {

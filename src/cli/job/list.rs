@@ -1,10 +1,13 @@
 //! `job list`: lists the newest jobs.
 
+use std::time::Duration;
+
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_base::ConfigurationName;
 use riftmesh_statemachine::job::{JobPhase, JobRecord};
+use serde::de::IgnoredAny;
 
 use super::KindArg;
 use super::show::progress;
@@ -17,6 +20,10 @@ use crate::output::{eprint_line, json, print_freshness, table};
 
 /// The maximum number of jobs that a node returns in one list.
 pub const LISTED_MAX: u32 = 1_000;
+
+/// Lists of more jobs than this get [`LONG_LIST_DEADLINE`], because their payloads may take many megabytes.
+const SHORT_LIST_MAX: u32 = 128;
+const LONG_LIST_DEADLINE: Duration = Duration::from_secs(15);
 
 /// The examples in `job list --help`.
 pub const EXAMPLES: &str = "\
@@ -84,7 +91,14 @@ fn fetch_jobs(args: &JobListArgs) -> Result<(Envelope<Vec<JobRecord>>, Option<St
     if let Some(state) = state {
         path.push_str(&format!("&state={state}"));
     }
-    let mut envelope: Envelope<Vec<JobRecord>> = Asker::new(&args.ask.addr).get(&path)?;
+    let asker = Asker::new(&args.ask.addr);
+    let mut envelope: Envelope<Vec<JobRecord>> = if asked > SHORT_LIST_MAX {
+        // Find a live node first, so that a frozen node does not use up the long deadline.
+        let (_, node) = asker.get_and_pin::<IgnoredAny>("/v1/jobs?limit=1")?;
+        node.get_within(&path, LONG_LIST_DEADLINE)?
+    } else {
+        asker.get(&path)?
+    };
     let jobs = &mut envelope.answer;
     let is_all = jobs.len() < LISTED_MAX as usize;
     let configuration = args.configuration.as_ref();
