@@ -72,7 +72,7 @@ pub enum HistoryPlace {
 
 /// The error for an invalid history cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no place in the history; use what an earlier answer gave as `next`")]
+#[error("`{0}` is not a history cursor; use the `next` of an earlier answer")]
 pub struct ParsePlaceError(String);
 
 impl Display for HistoryPlace {
@@ -167,7 +167,7 @@ impl HistoryLook {
                 let known = state.job_record(job);
                 if known.is_some_and(|record| !record.state.phase().is_final()) {
                     return Err(format!(
-                        "{job} is tried again, so nothing comes after it; begin anew"
+                        "{job} is being retried, so the cursor is invalid; start from the first page"
                     ));
                 }
                 // If the job has moved to the archive, so have all jobs that finished before it.
@@ -239,7 +239,9 @@ impl HistoryLook {
         }
         match (self.at, self.skip_through) {
             (None, Some(job)) => {
-                return Err(format!("{job} is nowhere in the history; begin anew"));
+                return Err(format!(
+                    "{job} is not in the history; start from the first page"
+                ));
             }
             (None, None) => {}
             (Some(link), None) => self.answer.next = Some(HistoryPlace::Batch(link)),

@@ -89,12 +89,15 @@ fn invalid_cursors_are_refused() {
         ..HistoryQuery::default()
     };
     let nowhere = scan(&from("j5000"), &state, &files).unwrap_err();
-    assert_eq!(nowhere, "j5000 is nowhere in the history; begin anew");
+    assert_eq!(
+        nowhere,
+        "j5000 is not in the history; start from the first page"
+    );
     let again = JobId(299);
     let reply = apply_one(&mut state, Body::requeue(again));
     assert_eq!(reply, Reply::Done);
     let live = scan(&from("j299"), &state, &files).unwrap_err();
-    assert!(live.starts_with("j299 is tried again"), "{live}");
+    assert!(live.starts_with("j299 is being retried"), "{live}");
     for text in ["", "42", "j1.2", "2.ff", "j1.2.3.4"] {
         assert!(text.parse::<HistoryPlace>().is_err(), "{text}");
     }

@@ -157,8 +157,7 @@ impl Payload {
             Self::Train(order) => {
                 if order.segments.is_empty() {
                     return Err(
-                        "`segments` is empty: a network learns from one segment at least"
-                            .to_owned(),
+                        "`segments` is empty: training needs at least one segment".to_owned()
                     );
                 }
                 within("steps", order.steps, 1, STEPS_MAX)?;

@@ -154,7 +154,7 @@ pub async fn start(
     };
     work.spawn(Arc::clone(&keeper).run());
     let cluster = data.cluster().context("the directory has no cluster")?;
-    tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting");
+    tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
     let devices = Arc::new(WorkerDevices::new(&config.cuda));
     let parts = Parts {
         config,

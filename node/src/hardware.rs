@@ -71,7 +71,7 @@ fn open_nvml(again: bool) -> Result<Nvml, Instant> {
     let opened = Nvml::builder().lib_path(OsStr::new(NVML)).init();
     opened.map_err(|error| {
         if !again {
-            tracing::info!(%error, "no NVIDIA driver answers: this node reports no GPU");
+            tracing::info!(%error, "the NVIDIA driver is unavailable: this node reports no GPU");
         }
         Instant::now()
     })

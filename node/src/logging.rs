@@ -40,7 +40,7 @@ impl LogSettings {
         for part in &parts {
             ensure!(
                 is_valid_directive(part),
-                "{LOG}: `{part}` is no level (error, warn, info, debug, trace or off), and no part of the program with its level, \
+                "{LOG}: `{part}` is not a log level (error, warn, info, debug, trace or off), or a module with a level, \
                  such as `riftmesh_raft=debug`"
             );
         }

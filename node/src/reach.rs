@@ -141,7 +141,7 @@ async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
         }
         ensure!(
             Instant::now() < end,
-            "{}; give --listen to start without",
+            "{}; give --listen to start anyway",
             missing.join("; ")
         );
         sleep(SHORT_TTL).await;

@@ -93,7 +93,7 @@ pub fn next_step(
         return AutopilotStep::Idle;
     }
     if status.joint || status.members_index > status.committed {
-        return AutopilotStep::Wait("a change of the members is under way".to_owned());
+        return AutopilotStep::Wait("a membership change is in progress".to_owned());
     }
     let group = Group::of(status, nodes, silences, now);
     let lost = group.lost_for(policy.replace_after);
@@ -228,7 +228,7 @@ impl<'a> Group<'a> {
             );
         }
         if gone >= policy.remove_after && rest >= VOTERS_MIN && healthy >= quorum {
-            let reason = format!("{node} has been gone for {gone}, and nobody takes its place");
+            let reason = format!("{node} has been gone for {gone}, and no node can replace it");
             return AutopilotStep::Order(MemberOrder::Remove { node }, reason);
         }
         AutopilotStep::Wait(format!(

@@ -156,7 +156,7 @@ fn not_a_member_message(own: &SeedFact, other: &SeedFact, others: &[SeedFact]) -
     let new = own.node;
     format!(
         "{} at {} already belongs to {cluster}, whose voters ({}) do not include this node, {new}, which is empty; it does \
-         not begin a second one. Start it again without --bootstrap-expect, with the same seeds; then, if it stands in for \
+         not begin a second one. Start it again without --bootstrap-expect, with the same seeds; then, if it replaces \
          a voter that lost its disk, `riftmesh raft remove-voter {old}`, and `riftmesh raft add-voter {new}`",
         other.node,
         other.address,

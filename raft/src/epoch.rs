@@ -95,11 +95,11 @@ pub(crate) fn admit(own: u64, theirs: u64, has_data: bool) -> Admission {
         ))
     } else if theirs < own {
         Admission::Refuse(format!(
-            "the sender belongs to epoch {there} of this cluster, which was given up; this is epoch {here}: start the sender on an empty directory and add it again"
+            "the sender belongs to epoch {there} of this cluster, which was abandoned; this is epoch {here}: start the sender on an empty directory and add it again"
         ))
     } else if has_data {
         Admission::Refuse(format!(
-            "this node belongs to epoch {here} of the cluster, which was given up for epoch {there}; start it on an empty directory and add it again"
+            "this node belongs to epoch {here} of the cluster, which was abandoned for epoch {there}; start it on an empty directory and add it again"
         ))
     } else {
         Admission::Adopt

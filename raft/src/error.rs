@@ -55,7 +55,7 @@ impl From<StorageError> for RecoverError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not applied, because this node is not the leader. Retry on the leader.
-    #[error("this node does not lead; {}", hint_text(.hint.as_ref()))]
+    #[error("this node is not the leader; {}", hint_text(.hint.as_ref()))]
     NotLeader {
         /// The leader, when its quorum is confirmed.
         hint: Option<LeaderHint>,
@@ -110,7 +110,7 @@ pub enum ReadError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// Not applied, because this node is not the leader.
-    #[error("this node does not lead; {}", hint_text(.hint.as_ref()))]
+    #[error("this node is not the leader; {}", hint_text(.hint.as_ref()))]
     NotLeader {
         /// The leader, when its quorum is confirmed.
         hint: Option<LeaderHint>,

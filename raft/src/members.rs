@@ -59,7 +59,7 @@ impl RaftNode {
             until,
             reply,
         };
-        let busy = || MemberError::Refused("other changes are waiting; order again".to_owned());
+        let busy = || MemberError::Refused("other changes are waiting; try again".to_owned());
         let stopped = || MemberError::Stopped("the node is shutting down".to_owned());
         self.0.members.0.try_send(ask).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => busy(),
@@ -96,7 +96,10 @@ impl RaftNode {
         let others = move |leader: Option<u64>| leader.is_some_and(|leader| leader != own);
         let wait = self.0.core.wait(Some(deadline));
         let changed = wait
-            .metrics(|metrics| others(metrics.current_leader), "leadership moves")
+            .metrics(
+                |metrics| others(metrics.current_leader),
+                "leadership is being transferred",
+            )
             .await;
         changed
             .map(|metrics| metrics.current_leader.map_or(successor, NodeId))
@@ -191,7 +194,7 @@ impl Actor {
             return Err(MemberError::NotLeader { hint });
         }
         if status.members_index > status.committed {
-            let message = "a change of the members is under way".to_owned();
+            let message = "a membership change is in progress".to_owned();
             return Ok(MemberProgress::Waiting(message));
         }
         let steady = Millis(node.0.timings.learner_steady.0);
@@ -260,7 +263,7 @@ async fn confirm(node: &RaftNode) -> Result<(), MemberError> {
             Err(MemberError::NotLeader { hint: node.hint() })
         }
         Err(NoRound::Full) => Err(MemberError::Refused(
-            "too many reads are waiting; order again".to_owned(),
+            "too many reads are waiting; try again".to_owned(),
         )),
         Err(NoRound::Stopped) => Err(MemberError::Stopped("the node is shutting down".to_owned())),
     }
@@ -274,7 +277,7 @@ fn same_members(status: &RaftStatus, expected: Option<LogIndex>) -> Result<(), M
                 .members_index
                 .map_or_else(|| "unknown".to_owned(), |index| index.to_string());
             Err(MemberError::Refused(format!(
-                "the members have changed since you looked: they are those of entry {now}, not {expected}; look again and decide anew"
+                "the members have changed since you looked: they are those of entry {now}, not {expected}; check them and try again"
             )))
         }
         _ => Ok(()),

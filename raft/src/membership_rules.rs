@@ -142,7 +142,7 @@ pub(crate) fn judge(
             },
         },
         MemberOrder::Remove { node } => match member(node) {
-            None => Verdict::Done(format!("{node} is no member")),
+            None => Verdict::Done(format!("{node} is not a member")),
             Some(member) if member.voter => voter_removal(status, *node)?,
             Some(learner) => learner_removal(status, learner),
         },
@@ -225,7 +225,7 @@ fn promotion(learner: &MemberStatus, been: Option<Millis>, steady: Millis) -> Ve
             let lag = learner
                 .lag
                 .map_or_else(|| "an unknown number of".to_owned(), |lag| lag.to_string());
-            Verdict::Wait(format!("{node} is {lag} entries behind and catches up"))
+            Verdict::Wait(format!("{node} is {lag} entries behind and is catching up"))
         }
     }
 }
@@ -287,7 +287,7 @@ fn learner_removal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
     Verdict::Change {
         change: membership_write::remove_learner(node),
         then: Then::Done,
-        message: format!("{node} is no member any more"),
+        message: format!("{node} is no longer a member"),
     }
 }
 

@@ -111,7 +111,7 @@ fn refusal_text(refusal: &ChangeMembershipErrorOf<TypeConfig>) -> String {
     use openraft::errors::ChangeMembershipError as E;
     match refusal {
         E::InProgress(_) => {
-            "another change of the members is under way; try again when it is done".to_owned()
+            "another membership change is in progress; try again when it is done".to_owned()
         }
         E::EmptyMembership(_) => "the last voter cannot be removed".to_owned(),
         E::LearnerNotFound(missing) => {

@@ -176,7 +176,7 @@ impl Network {
     pub fn note_superseded(&self, by: u64, successor: u64) -> WireError {
         let (there, here) = (epoch::name(successor), epoch::name(self.epoch.get()));
         let reason = format!(
-            "this node belongs to epoch {here} of the cluster, which was given up for epoch {there}: start it on an empty directory and add it again"
+            "this node belongs to epoch {here} of the cluster, which was abandoned for epoch {there}: start it on an empty directory and add it again"
         );
         if self.successors().insert(by, successor) != Some(successor) {
             tracing::error!(by = %NodeId(by), "{reason}; until then it rejects all requests");

@@ -379,7 +379,7 @@ impl RaftNode {
                 Err(_) if left > SNAPSHOT_RETRY => {}
                 Err(_) => {
                     return Err(MemberError::Unknown(format!(
-                        "the snapshot up to entry {goal} is not there after {}; `raft status` shows when it is",
+                        "the snapshot up to entry {goal} is not ready after {}; `raft status` shows when it is",
                         Millis::from(deadline)
                     )));
                 }

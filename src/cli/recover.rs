@@ -89,7 +89,7 @@ fn print_recovery(answer: &RecoverAnswer, address: SocketAddr) {
     } = &answer.holdings;
     let committed = committed.map_or_else(|| "unknown".to_owned(), |index| index.to_string());
     print_line(&format!(
-        "node {} holds entries up to {last} of term {term}, surely committed up to {committed}",
+        "node {} holds entries up to {last} of term {term}, known to be committed up to {committed}",
         answer.node
     ));
     let voters: Vec<_> = voters

@@ -225,7 +225,7 @@ fn lock(dir: &Path) -> anyhow::Result<File> {
 
 fn check_disk(dir: &Path) -> anyhow::Result<()> {
     let stat = rustix::fs::statvfs(dir)
-        .with_context(|| format!("cannot look at the disk of {}", dir.display()))?;
+        .with_context(|| format!("cannot check the disk of {}", dir.display()))?;
     let free = stat.f_bavail * stat.f_frsize;
     ensure!(
         free >= FREE_BYTES_MIN,

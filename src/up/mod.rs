@@ -96,7 +96,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     let nodes = start(&prepared, &notices)?;
     welcome(&prepared);
     let outcome = watch(&prepared, until, &interrupts, &noticed);
-    eprint_line("leaving: telling the nodes to stop");
+    eprint_line("stopping the nodes");
     // Stop the workers first, so that they can return their jobs while there is still a leader.
     let (voters, workers) = nodes;
     let clean = [stop_all(workers), stop_all(voters)];
@@ -210,7 +210,7 @@ fn welcome(prepared: &Prepared) {
     for line in first.iter().flat_map(|first| hints(*first, columns.into())) {
         eprint_line(&line);
     }
-    eprint_line("Ctrl-C leaves; kill -9 anything you like: it comes back");
+    eprint_line("Ctrl-C stops; kill -9 anything you like: it comes back");
 }
 
 /// Returns example commands that query the node at `first`, with explanations if they fit.

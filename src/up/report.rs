@@ -133,7 +133,7 @@ impl Report {
         begin: Instant,
     ) -> bool {
         let Some(progress) = progress(asker, interrupts) else {
-            view.event("report: no node answers, so there is none");
+            view.event("report: unavailable, because no node answers");
             return false;
         };
         summary(&progress).iter().for_each(|line| view.event(line));
@@ -269,7 +269,7 @@ impl Report {
             }
         }
         anyhow::bail!(
-            "the cluster did not take the match: {}",
+            "the cluster did not accept the match: {}",
             last.map_or_else(String::new, |error| error.to_string())
         )
     }

@@ -227,7 +227,7 @@ fn spawn(command: &NodeCommandLine) -> anyhow::Result<Child> {
 
 fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
-        (Some(code), _) => format!("left with code {code}"),
+        (Some(code), _) => format!("exited with code {code}"),
         // The kernel's OOM killer uses this signal.
         (None, Some(9)) => {
             "was killed by signal 9: by `kill -9`, or because memory ran out".to_owned()
@@ -250,6 +250,6 @@ mod tests {
         assert!(describe(ExitStatus::from_raw(9)).contains("memory"));
         let stopped = describe(ExitStatus::from_raw(15));
         assert_eq!(stopped, "was killed by signal 15");
-        assert_eq!(describe(ExitStatus::from_raw(1 << 8)), "left with code 1");
+        assert_eq!(describe(ExitStatus::from_raw(1 << 8)), "exited with code 1");
     }
 }

@@ -235,7 +235,7 @@ fn refuse_others(path: &Path, known: &[&str]) -> Result<(), StorageError> {
             return Err(StorageError::Foreign {
                 path: path.to_owned(),
                 reason: format!(
-                    "it is no riftmesh data directory and not empty (it holds `{name}`); name an empty or new one"
+                    "it is not a riftmesh data directory and not empty (it holds `{name}`); name an empty or new one"
                 ),
             });
         }

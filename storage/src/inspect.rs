@@ -104,7 +104,7 @@ impl StoppedNode {
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         let marker = format::read_marker(path)?.ok_or_else(|| StorageError::Foreign {
             path: path.to_owned(),
-            reason: "it is no riftmesh data directory; name the directory that the node was started with".to_owned(),
+            reason: "it is not a riftmesh data directory; name the directory that the node was started with".to_owned(),
         })?;
         Ok(Self {
             _lock: lock_shared(path)?,
@@ -421,7 +421,7 @@ mod tests {
     fn other_directories_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let error = StoppedNode::open(dir.path()).unwrap_err().to_string();
-        assert!(error.contains("no riftmesh data directory"), "{error}");
+        assert!(error.contains("not a riftmesh data directory"), "{error}");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 

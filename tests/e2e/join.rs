@@ -252,13 +252,9 @@ fn invalid_join_attempts_are_rejected() {
     );
     // The token is never sent to voters that do not match its pinned cluster and CA.
     let elsewhere = like(|token| token.cluster = ClusterId([9; 16]));
-    cluster.assert_join_rejected(
-        &elsewhere,
-        None,
-        "nobody there belongs to the token's cluster",
-    );
+    cluster.assert_join_rejected(&elsewhere, None, "no seed belongs to the token's cluster");
     let pinned = like(|token| token.authority = BlobHash([9; 32]));
-    cluster.assert_join_rejected(&pinned, None, "nobody there belongs to the token's cluster");
+    cluster.assert_join_rejected(&pinned, None, "no seed belongs to the token's cluster");
     let over = like(|token| token.expires = Millis(1));
     cluster.assert_join_rejected(&over, None, "the join token has expired");
 

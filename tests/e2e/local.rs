@@ -361,6 +361,6 @@ fn invalid_arguments_are_named_in_the_error() {
     says("model inspect empty", "there is no model at empty");
     fs::write(work_dir.path("noise"), b"RMsh and then nothing of the kind").unwrap();
     says("data export noise --out games.npz", "none of 1 segments");
-    says("model inspect noise", "is no manifest");
+    says("model inspect noise", "is not a manifest");
     assert!(!Path::new(&work_dir.path("runs")).exists());
 }

@@ -112,7 +112,7 @@ fn a_worker_is_drained_leaves_and_is_retired() {
     let shown = order(&cluster, &["node", "show", "w"]);
     assert!(shown.contains("incarnation"), "{shown}");
     let out = ["node", "retire", "w", "--reason", "sold", "--within", "1s"];
-    assert_eq!(order(&cluster, &out).trim(), "w is out");
+    assert_eq!(order(&cluster, &out).trim(), "w is retired");
     cluster.wait("the worker is no longer listed", || {
         let members = cluster.ask("/v1/members")?;
         let mut members = members.as_array()?.iter();
@@ -209,7 +209,7 @@ fn ca_rotation_survives_interruptions() {
         cluster.voters.iter().all(trusts_one).then_some(())
     });
     let said = cluster.late.refused(&seeds, &["--join", &token]);
-    assert!(said.contains("nobody there belongs to"), "{said}");
+    assert!(said.contains("no seed belongs to"), "{said}");
     let token = cluster.token(&["--expires", "1h"]);
     cluster
         .late

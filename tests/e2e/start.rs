@@ -62,8 +62,11 @@ fn joining_node_exits_promptly_on_sigterm() {
     let mut machine = Machine::new(folder.path(), "w", port + 1);
     let seeds = silent.local_addr().unwrap().to_string();
     machine.start(&seeds, &["--join", &token.to_text()]);
-    wait("it asks to be let in", &[&machine], || {
-        machine.log().contains("asking to be let in").then_some(())
+    wait("the join request", &[&machine], || {
+        machine
+            .log()
+            .contains("asking to join the cluster")
+            .then_some(())
     });
     let begin = Instant::now();
     machine.terminate();

@@ -37,7 +37,7 @@ pub enum CredentialError {
         error: String,
     },
     /// Other users can read the key file.
-    #[error("{path} has mode {mode:o}: others may read this key; set it to 600 (`defaultMode: 0400` for a secret of Kubernetes), and replace the key if others had access", path = .path.display())]
+    #[error("{path} has mode {mode:o}: others may read this key; set it to 600 (`defaultMode: 0400` for a Kubernetes secret), and replace the key if others had access", path = .path.display())]
     Permissions {
         /// The path of the key file.
         path: PathBuf,

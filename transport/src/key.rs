@@ -120,7 +120,7 @@ impl KeyRequest {
         let key = params.public_key;
         let fits = key.der_bytes().len() == PUBLIC_KEY_BYTES;
         if !fits || *key.algorithm() != PKCS_ECDSA_P256_SHA256 {
-            return Err(malformed("its key is not of the curve P-256".to_owned()));
+            return Err(malformed("its key is not on the curve P-256".to_owned()));
         }
         Ok(Self(key))
     }

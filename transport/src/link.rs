@@ -127,7 +127,7 @@ pub enum CallError {
     #[error("refused by the peer: {0}")]
     Refused(String),
     /// A message exceeds its size limit. An oversized request is not executed.
-    #[error("{what} of {bytes} bytes is over the bound of {max}")]
+    #[error("{what} of {bytes} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The kind of message: `request`, `reply`, `datagram` or `blob`.
         what: &'static str,

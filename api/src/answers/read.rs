@@ -28,7 +28,7 @@ impl FromStr for ReadWish {
             "stale" => Ok(Self::Stale),
             _ => bounded().map(Self::Bounded).ok_or_else(|| {
                 format!(
-                    "`{text}` is no way to read; these are: linearizable, bounded:MILLISECONDS, stale"
+                    "`{text}` is not a read mode; expected one of: linearizable, bounded:MILLISECONDS, stale"
                 )
             }),
         }

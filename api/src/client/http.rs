@@ -57,13 +57,13 @@ impl Failures {
     fn error(self) -> AskError {
         let lines = self.lines.trim_end();
         if self.maybe_applied {
-            return CallFailure::Unknown(format!("these were asked:\n{lines}"));
+            return CallFailure::Unknown(format!("nodes tried:\n{lines}"));
         }
         let why = match (self.unavailable, self.answered) {
             (true, _) => {
-                "nodes answered, and none can do this now; if there is no leader, `riftmesh quorum` says who is missing:"
+                "nodes answered, but none can do this now; if there is no leader, `riftmesh quorum` shows which voters are missing:"
             }
-            (false, true) => "nodes answered, but not what was asked for:",
+            (false, true) => "nodes gave unexpected answers:",
             (false, false) => "no node answered; is the cluster running?",
         };
         CallFailure::Unavailable(format!("{why}\n{lines}"))

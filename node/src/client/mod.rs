@@ -89,7 +89,7 @@ impl NodeClient {
         let end = Instant::now() + deadline;
         // Held across the call on purpose: the state machine remembers one command per client.
         let Ok(mut sequence) = timeout_at(end, self.sequence.lock()).await else {
-            let why = "an earlier command of this client is still on its way".to_owned();
+            let why = "an earlier command of this client is still in flight".to_owned();
             return Err(CallFailure::Unavailable(why));
         };
         let mut command = Command { origin: None, body };

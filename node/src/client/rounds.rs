@@ -189,7 +189,7 @@ impl Rounds {
         self.turn = now;
         match attempt {
             Attempt::Answer(Response::NotLeader { hint, .. }) => {
-                self.why = format!("{} does not lead", target.address);
+                self.why = format!("{} is not the leader", target.address);
                 let hint = hint.map(|hint| Target {
                     node: Some(hint.node),
                     address: hint.address,

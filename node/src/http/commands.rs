@@ -64,7 +64,7 @@ impl CommandHandler {
         let settings = &tuning.unwrap_or_default().apply(settings);
         if request.candidate == request.opponent {
             return Err(AnswerError::Invalid(
-                "a player does not play against itself".to_owned(),
+                "a player cannot play against itself".to_owned(),
             ));
         }
         if !(1..=GAMES_MAX).contains(&request.games) {

@@ -51,7 +51,7 @@ fn take_consistency(uri: &mut Uri) -> Result<ReadWish, String> {
     let consistency = match parameters[..] {
         [] => return Ok(ReadWish::default()),
         [consistency] => unescaped(consistency)?.parse()?,
-        [..] => return Err("`read` is there more than once".to_owned()),
+        [..] => return Err("`read` is given more than once".to_owned()),
     };
     let rest = format!("{}?{}", uri.path(), rest.join("&"));
     *uri = rest.parse().map_err(|error| format!("{rest}: {error}"))?;

@@ -38,7 +38,9 @@ impl Watchers {
     pub fn watch(&self, raft: &RaftNode, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
         let place = Arc::clone(&self.0).try_acquire_owned();
         let place = place.map_err(|_| {
-            AnswerError::Unavailable(format!("{WATCHERS_MAX} others are watching this node"))
+            AnswerError::Unavailable(format!(
+                "{WATCHERS_MAX} clients are already watching this node"
+            ))
         })?;
         let watching = (raft.subscribe(after), place);
         let changes = stream::unfold(watching, |(mut watch, place)| async move {

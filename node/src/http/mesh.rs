@@ -77,7 +77,7 @@ impl MeshHandler {
     /// [`AnswerError::NotFound`] if the node is not a member, [`AnswerError::Invalid`] if it is the local node.
     pub async fn ping(&self, request: &PingRequest) -> Result<String, AnswerError> {
         if request.node == self.node {
-            let reason = format!("{} is the node that answers", self.name);
+            let reason = format!("{} is the node that was asked", self.name);
             return Err(AnswerError::Invalid(reason));
         }
         let members = self.mesh.members();
@@ -124,7 +124,9 @@ impl MeshHandler {
         }
         let place = Arc::clone(&self.followers).try_acquire_owned();
         let place = place.map_err(|_| {
-            AnswerError::Unavailable(format!("{FOLLOWERS_MAX} others are following this node"))
+            AnswerError::Unavailable(format!(
+                "{FOLLOWERS_MAX} clients are already following this node"
+            ))
         })?;
         let next = stream::unfold((reader, place), |(mut reader, place)| async move {
             let lines = reader.next_lines().await?;

@@ -69,25 +69,25 @@ impl Metrics {
             family(
                 "riftmesh_authority_expiry_timestamp_seconds",
                 "gauge",
-                "When the authority that issued it expires, in seconds since the Unix epoch.",
+                "When the issuing certificate authority expires, in seconds since the Unix epoch.",
                 [(String::new(), seconds(self.expiries.authority))],
             ),
             family(
                 "riftmesh_refused_total",
                 "counter",
-                "Connections, requests and strangers that this node turned away, by reason.",
+                "Connections, requests and join attempts that this node rejected, by reason.",
                 refused.map(|(reason, count)| (format!("{{reason=\"{reason}\"}}"), *count)),
             ),
             family(
                 "riftmesh_mesh_members",
                 "gauge",
-                "Nodes that gossip knows, this one included, by state.",
+                "Mesh members, including this node, by state.",
                 members.map(|(state, count)| (format!("{{state=\"{}\"}}", state.name()), *count)),
             ),
             family(
                 "riftmesh_device_jobs",
                 "gauge",
-                "Jobs that run on each device this node was given.",
+                "Running jobs on each of this node's devices.",
                 devices.map(|(device, jobs)| (format!("{{device=\"{device}\"}}"), *jobs)),
             ),
             family(
@@ -118,13 +118,13 @@ impl Metrics {
             family(
                 "riftmesh_peer_bytes_total",
                 "counter",
-                "Bytes exchanged with nodes that were let in, in UDP datagrams.",
+                "Bytes exchanged with authenticated nodes, in UDP datagrams.",
                 both(traffic.bytes_sent, traffic.bytes_received),
             ),
             family(
                 "riftmesh_peer_calls_total",
                 "counter",
-                "Calls made to other nodes, and by them.",
+                "Calls to and from other nodes.",
                 both(traffic.calls_made, traffic.calls_answered),
             ),
             family(
@@ -136,7 +136,7 @@ impl Metrics {
             family(
                 "riftmesh_datagrams_oversize_total",
                 "counter",
-                "Datagrams that were too long: refused here, sent on a stream instead, dropped when they came.",
+                "Datagrams that were too long: refused here, sent on a stream instead, dropped on arrival.",
                 oversize.map(|(what, count)| (format!("{{outcome=\"{what}\"}}"), count)),
             ),
         ]
@@ -196,29 +196,29 @@ mod tests {
 # HELP riftmesh_certificate_expiry_timestamp_seconds When this node's certificate expires, in seconds since the Unix epoch.
 # TYPE riftmesh_certificate_expiry_timestamp_seconds gauge
 riftmesh_certificate_expiry_timestamp_seconds 1800000604
-# HELP riftmesh_authority_expiry_timestamp_seconds When the authority that issued it expires, in seconds since the Unix epoch.
+# HELP riftmesh_authority_expiry_timestamp_seconds When the issuing certificate authority expires, in seconds since the Unix epoch.
 # TYPE riftmesh_authority_expiry_timestamp_seconds gauge
 riftmesh_authority_expiry_timestamp_seconds 2100000000
-# HELP riftmesh_refused_total Connections, requests and strangers that this node turned away, by reason.
+# HELP riftmesh_refused_total Connections, requests and join attempts that this node rejected, by reason.
 # TYPE riftmesh_refused_total counter
 riftmesh_refused_total{reason=\"expired\"} 2
 riftmesh_refused_total{reason=\"revoked\"} 1
-# HELP riftmesh_mesh_members Nodes that gossip knows, this one included, by state.
+# HELP riftmesh_mesh_members Mesh members, including this node, by state.
 # TYPE riftmesh_mesh_members gauge
 riftmesh_mesh_members{state=\"up\"} 4
 riftmesh_mesh_members{state=\"suspect\"} 0
-# HELP riftmesh_device_jobs Jobs that run on each device this node was given.
+# HELP riftmesh_device_jobs Running jobs on each of this node's devices.
 # TYPE riftmesh_device_jobs gauge
 riftmesh_device_jobs{device=\"cuda:0\"} 2
 riftmesh_device_jobs{device=\"cuda:1\"} 1
 # HELP riftmesh_udp_sent_bytes_total Bytes sent to other nodes, in UDP datagrams.
 # TYPE riftmesh_udp_sent_bytes_total counter
 riftmesh_udp_sent_bytes_total 1234
-# HELP riftmesh_peer_bytes_total Bytes exchanged with nodes that were let in, in UDP datagrams.
+# HELP riftmesh_peer_bytes_total Bytes exchanged with authenticated nodes, in UDP datagrams.
 # TYPE riftmesh_peer_bytes_total counter
 riftmesh_peer_bytes_total{direction=\"sent\"} 1000
 riftmesh_peer_bytes_total{direction=\"received\"} 2000
-# HELP riftmesh_peer_calls_total Calls made to other nodes, and by them.
+# HELP riftmesh_peer_calls_total Calls to and from other nodes.
 # TYPE riftmesh_peer_calls_total counter
 riftmesh_peer_calls_total{direction=\"sent\"} 3
 riftmesh_peer_calls_total{direction=\"received\"} 4
@@ -226,7 +226,7 @@ riftmesh_peer_calls_total{direction=\"received\"} 4
 # TYPE riftmesh_peer_datagrams_total counter
 riftmesh_peer_datagrams_total{direction=\"sent\"} 5
 riftmesh_peer_datagrams_total{direction=\"received\"} 6
-# HELP riftmesh_datagrams_oversize_total Datagrams that were too long: refused here, sent on a stream instead, dropped when they came.
+# HELP riftmesh_datagrams_oversize_total Datagrams that were too long: refused here, sent on a stream instead, dropped on arrival.
 # TYPE riftmesh_datagrams_oversize_total counter
 riftmesh_datagrams_oversize_total{outcome=\"refused\"} 7
 riftmesh_datagrams_oversize_total{outcome=\"streamed\"} 8

@@ -144,7 +144,7 @@ pub fn to_json<T: Serialize>(envelope: &Envelope<T>) -> Result<String, AnswerErr
 
 /// Returns the error for a read that cannot meet the requested consistency.
 pub fn unconfirmed() -> AnswerError {
-    let reason = "no quorum confirms an answer now, and this node's own state may be older than that; `read=stale` gives it all the same";
+    let reason = "no quorum confirms an answer now, and this node's own state may be too old; `read=stale` returns it anyway";
     AnswerError::Unavailable(reason.to_owned())
 }
 
@@ -170,7 +170,7 @@ type Node = State<HttpHandlers>;
 /// Fails if the address is in use or not local.
 pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| {
-        format!("cannot answer HTTP at {address}; stop what uses it or give another --http")
+        format!("cannot serve HTTP at {address}; stop what uses it or give another --http")
     })
 }
 

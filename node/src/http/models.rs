@@ -88,7 +88,7 @@ impl ModelHandler {
         let (of, record) = (found.answer.configuration, found.answer.entry.record);
         if record.bytes > BUNDLE_BYTES_MAX as u64 {
             return Err(AnswerError::Invalid(format!(
-                "the network has {} bytes, and no more than {BUNDLE_BYTES_MAX} are handed out",
+                "the network has {} bytes, over the download limit of {BUNDLE_BYTES_MAX}",
                 record.bytes
             )));
         }

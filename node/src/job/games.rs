@@ -157,12 +157,12 @@ impl JobContext<'_> {
         match Segment::read(path) {
             Ok(segment) if segment.header == job.header() => segment.games,
             Ok(_) => {
-                say("the games so far are of another job or model; it begins anew");
+                say("the saved games belong to another job or model; restarting the job");
                 Vec::new()
             }
             Err(error) => {
                 say(&format!(
-                    "the games so far cannot be read: {error}; the job begins anew"
+                    "the saved games cannot be read: {error}; restarting the job"
                 ));
                 Vec::new()
             }

@@ -287,8 +287,8 @@ impl JobContext<'_> {
 
     pub(super) fn checkpoint(&self, model: &BlobHash) -> Result<Checkpoint, JobError> {
         let manifest = self.assignment.manifests.get(model);
-        let manifest = manifest
-            .with_context(|| format!("model {} came without its manifest", model.short()))?;
+        let manifest =
+            manifest.with_context(|| format!("model {} has no manifest", model.short()))?;
         Ok(Checkpoint::read(manifest, &self.input(model)?)
             .with_context(|| format!("model {}", model.short()))?)
     }
@@ -296,7 +296,7 @@ impl JobContext<'_> {
     pub(super) fn input(&self, hash: &BlobHash) -> Result<PathBuf, JobError> {
         let path = self.assignment.inputs.get(hash);
         Ok(path
-            .with_context(|| format!("the job came without its input {}", hash.short()))?
+            .with_context(|| format!("the job is missing its input {}", hash.short()))?
             .clone())
     }
 }

@@ -49,7 +49,9 @@ fn simulations(text: &str) -> Result<u32, String> {
 fn rows(text: &str) -> Result<u32, String> {
     let rows = text.parse().ok();
     let rows = rows.filter(|rows| (BATCH_MIN..=BATCH_MAX).contains(rows));
-    rows.ok_or_else(|| format!("`{text}` is no batch: expected {BATCH_MIN} to {BATCH_MAX} rows"))
+    rows.ok_or_else(|| {
+        format!("`{text}` is not a batch size: expected {BATCH_MIN} to {BATCH_MAX} rows")
+    })
 }
 
 impl Tuning {

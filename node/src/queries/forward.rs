@@ -146,7 +146,7 @@ impl QueryForwarder {
             | Query::Authority
             | Query::History(_)
             | Query::OrderMark => Err(AnswerError::Unavailable(format!(
-                "no voter answers this node, and gossip does not know that: {why}"
+                "no voter answers this node, and gossip cannot answer this query: {why}"
             ))),
         }
     }

@@ -296,7 +296,7 @@ impl Sources {
         });
         record.ok_or_else(|| {
             AnswerError::NotFound(format!(
-                "there is no job {job} among the live ones and those that ended last; `job history {job}` looks further"
+                "there is no job {job} among the unfinished and recently finished jobs; `job history {job}` looks further"
             ))
         })
     }
@@ -354,7 +354,7 @@ fn phase_named(name: &str) -> Result<JobPhase, AnswerError> {
     named.ok_or_else(|| {
         let names: Vec<_> = JobPhase::ALL.iter().map(ToString::to_string).collect();
         AnswerError::Invalid(format!(
-            "`{name}` is not a state of a job; these are: {}",
+            "`{name}` is not a job state; expected one of: {}",
             names.join(", ")
         ))
     })

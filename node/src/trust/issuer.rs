@@ -103,7 +103,7 @@ impl Issuer {
                 Response::Invalid { reason }
             }
             Err(NotIssued::RetryLater(reason)) => {
-                tracing::info!(%node, reason, "a certificate is not renewed now");
+                tracing::info!(%node, reason, "deferred a certificate renewal");
                 let retry_after = Millis::from(READ_TIMEOUT);
                 Response::Overloaded { retry_after }
             }

@@ -56,7 +56,7 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
     ensure!(
         config.role == Role::Worker,
         "a voter needs the cluster's credential: copy the file from another voter's machine and give --credential; a join \
-         token lets in machines that only work (--role worker)"
+         token admits only workers (--role worker)"
     );
     let credential = match (saved(&file)?, &config.join) {
         (Saved::Valid(held), Some(token))
@@ -219,7 +219,7 @@ async fn join(
         node: data.node(),
         request: key.request()?,
     };
-    tracing::info!(node = %data.node(), cluster = %token.cluster, token = %token.id, "asking to be let in");
+    tracing::info!(node = %data.node(), cluster = %token.cluster, token = %token.id, "asking to join the cluster");
     let (certificate, authority) = ask(&config.seeds, token, &request).await?;
     let credential = accept(&key, &certificate, &authority, token, data.node())?;
     credential.write(file)?;
@@ -231,7 +231,7 @@ async fn join(
             .with_context(|| format!("cannot remove {}", pending.display()))?;
     }
     let lasts = credential.expires().since(wall_clock());
-    tracing::info!(node = %data.node(), %lasts, "let in");
+    tracing::info!(node = %data.node(), %lasts, "joined the cluster");
     Ok(credential)
 }
 
@@ -306,7 +306,7 @@ async fn ask(
                     return Ok((certificate, authority));
                 }
                 JoinOutcome::Rejected(reason) => {
-                    bail!("{seed} refuses to let this node in: {reason}")
+                    bail!("{seed} refuses to admit this node: {reason}")
                 }
                 JoinOutcome::Retry(reason) => reasons.push(format!("  {reason}")),
             }
@@ -314,12 +314,12 @@ async fn ask(
         let reasons = reasons.join("\n");
         if is_complete && untrusted == addresses.len() {
             bail!(
-                "nobody there belongs to the token's cluster {}:\n{reasons}",
+                "no seed belongs to the token's cluster {}:\n{reasons}",
                 token.cluster
             );
         }
         if Instant::now() + ROUND >= end {
-            bail!("nobody let this node in within {JOIN_MAX:?}:\n{reasons}");
+            bail!("no voter admitted this node within {JOIN_MAX:?}:\n{reasons}");
         }
         if logged != reasons {
             tracing::warn!("not admitted yet:\n{reasons}");

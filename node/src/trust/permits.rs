@@ -52,7 +52,7 @@ pub fn permit(
             body: Body::WriteSetting(write),
             ..
         }) => format!(
-            "worker {worker} may not order `{write}`: that setting decides about other machines; ask a voter's machine"
+            "worker {worker} may not order `{write}`: that setting affects other nodes; ask a voter's machine"
         ),
         Request::Propose(command) => format!(
             "worker {worker} may not order `{}`; ask a voter's machine",
@@ -64,7 +64,7 @@ pub fn permit(
         Request::Members { .. } => {
             format!("worker {worker} may not change the voters; ask a voter's machine")
         }
-        _ => format!("worker {worker} may not speak for another node"),
+        _ => format!("worker {worker} may not act for another node"),
     })
 }
 
@@ -266,7 +266,7 @@ mod tests {
             set("blobs.keep-unnamed", Some("1s")),
         ] {
             let refused = asked_by(Role::Worker, body.clone()).unwrap_err();
-            assert!(refused.contains("about other machines"), "{refused}");
+            assert!(refused.contains("affects other nodes"), "{refused}");
             assert_eq!(asked_by(Role::Voter, body), Ok(()));
         }
         for key in ["learning.shape", "mine"] {

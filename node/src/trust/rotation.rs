@@ -178,7 +178,7 @@ impl CertificateKeeper {
                 .map(|_| tracing::info!(authority = %next.short(), "received the next authority's key"))
                 .map_err(|error| format!("{error:#}")),
             Ok(_) => Err("unexpected response to the request for the next authority".to_owned()),
-            Err(error) => Err(format!("no voter gives the next authority's key: {error}")),
+            Err(error) => Err(format!("no voter provided the next authority's key: {error}")),
         }
     }
 

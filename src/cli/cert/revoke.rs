@@ -8,6 +8,6 @@ use crate::cli::common::order::{OrderArgs, order};
 
 /// Runs `cert revoke`.
 pub fn run(node: NodeId, reason: String, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    let done = format!("{node} is trusted no more");
+    let done = format!("{node} is no longer trusted");
     order(ask, Order::RevokeCertificate { node, reason }, |_| done)
 }

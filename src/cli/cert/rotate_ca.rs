@@ -108,16 +108,16 @@ fn progress(answer: &AuthorityAnswer) -> String {
     match (&answer.rotation, answer.trusted.first()) {
         (Some(rotation), _) => {
             let what = match rotation.phase {
-                RotationPhase::Trusting => "nodes learn to trust it",
-                RotationPhase::Renewing => "nodes get certificates of it",
+                RotationPhase::Trusting => "nodes are adding it to their trusted authorities",
+                RotationPhase::Renewing => "nodes are getting certificates from it",
             };
             let (next, done) = (rotation.next.short(), rotation.done.len());
             let awaited = if rotation.awaited.is_empty() {
-                "none is waited for".to_owned()
+                "none pending".to_owned()
             } else {
                 format!("waiting for {}", rotation.awaited.join(", "))
             };
-            format!("authority {next} is on its way: {what}; {done} done, {awaited}")
+            format!("rotating to authority {next}: {what}; {done} done, {awaited}")
         }
         (None, Some(present)) => format!("authority {} is the only one", present.short()),
         (None, None) => "the authority was never replaced".to_owned(),
@@ -159,8 +159,8 @@ mod tests {
             answers.each_ref().map(progress),
             [
                 "the authority was never replaced",
-                "authority bbbbbbbb is on its way: nodes learn to trust it; 1 done, waiting for b, w1",
-                "authority bbbbbbbb is on its way: nodes get certificates of it; 2 done, none is waited for",
+                "rotating to authority bbbbbbbb: nodes are adding it to their trusted authorities; 1 done, waiting for b, w1",
+                "rotating to authority bbbbbbbb: nodes are getting certificates from it; 2 done, none pending",
                 "authority bbbbbbbb is the only one",
             ]
         );

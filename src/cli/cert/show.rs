@@ -53,6 +53,6 @@ pub fn print_own(certificate: &CertificateAnswer) {
     }
     print_line(&format!("key {}", certificate.key.short()));
     for (reason, count) in &certificate.refused {
-        print_line(&format!("turned away since the start: {count} x {reason}"));
+        print_line(&format!("rejected since startup: {count} x {reason}"));
     }
 }

@@ -119,7 +119,7 @@ fn convert_error(text: &str, part: Range<usize>, error: &serde_json::Error) -> J
     }
     let rest = &own[within..];
     let advice = match rest.chars().next() {
-        _ if own.trim().is_empty() => "there is nothing in it",
+        _ if own.trim().is_empty() => "the text is empty",
         _ if ["//", "/*", "#"].iter().any(|mark| rest.starts_with(mark)) => {
             "JSON has no comments: remove this one"
         }
@@ -129,10 +129,10 @@ fn convert_error(text: &str, part: Range<usize>, error: &serde_json::Error) -> J
         Some('`') => "this is Markdown: remove the lines with ```",
         Some('\u{feff}' | '\u{200b}') => "there is an invisible character here: remove it",
         Some(space) if space.is_whitespace() && !space.is_ascii() => {
-            "this is no ordinary space, though it looks like one: type it again"
+            "this is not an ordinary space, though it looks like one: type it again"
         }
         Some(letter) if letter.is_alphabetic() && cause.starts_with("key must be") => {
-            "names need double quotation marks; if you typed them, the shell has taken them away: put the JSON in a file"
+            "names need double quotation marks; if you typed them, the shell removed them: put the JSON in a file"
         }
         Some(letter) if letter.is_alphabetic() && cause == "expected value" => {
             "a value is a number, true, false, null, or a text in double quotation marks"
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn errors_have_position_and_cause() {
         for (text, said) in [
-            ("", "line 1, column 1: there is nothing in it"),
+            ("", "line 1, column 1: the text is empty"),
             (
                 "// two games\n{\"games\": 2}",
                 "line 1, column 1: JSON has no comments: remove this one",
@@ -295,9 +295,9 @@ mod tests {
             assert_eq!(refusal(text), said, "{text}");
         }
         for (text, said) in [
-            ("{games: 2}", "the shell has taken them away"),
+            ("{games: 2}", "the shell removed them"),
             ("```json\n{\"games\": 2}\n```", "this is Markdown"),
-            ("{\"games\":\u{a0}2}", "no ordinary space"),
+            ("{\"games\":\u{a0}2}", "not an ordinary space"),
             ("{\"games\": NaN}", "a value is a number"),
             ("{\"games\": n/a}", "true, false and null"),
         ] {

@@ -79,7 +79,7 @@ pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
         let text = String::from_utf8(to_utf8(bytes))?;
         Ok::<_, anyhow::Error>(json_text::parse(text.trim_start_matches('\u{feff}'))?)
     };
-    read().with_context(|| format!("{} is no manifest", path.display()))
+    read().with_context(|| format!("{} is not a manifest", path.display()))
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ impl FromStr for PlayerArg {
         let identity = match name {
             "" => {
                 return Err(
-                    "a player has a name: random, heuristic, untrained, or a model's folder"
+                    "expected a player: random, heuristic, untrained, or a model's folder"
                         .to_owned(),
                 );
             }

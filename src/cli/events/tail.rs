@@ -35,7 +35,7 @@ pub fn run(after: Option<u64>, count: Option<u64>, ask: &AskArgs) -> anyhow::Res
             return Ok(Exit::Ok);
         }
     }
-    eprint_line("the node ended the stream; ask another one with --addr, or again");
+    eprint_line("the node ended the stream; ask another one with --addr, or try again");
     Ok(Exit::Failed)
 }
 

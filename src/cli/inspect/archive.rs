@@ -138,12 +138,9 @@ fn lines(report: &ArchiveReport) -> Vec<String> {
     };
     let found = &report.found;
     let mut lines = vec![
+        format!("the archive ends with {head}, {} jobs in all", report.jobs),
         format!(
-            "the last of the archive is {head}, {} jobs in all",
-            report.jobs
-        ),
-        format!(
-            "{} batches with {} jobs are whole, {}; {} of them only the state has yet",
+            "{} batches with {} jobs are intact, {}; {} of them are still only in the state",
             found.whole_batches,
             found.whole_jobs,
             megabytes(found.whole_bytes),
@@ -151,7 +148,7 @@ fn lines(report: &ArchiveReport) -> Vec<String> {
         ),
     ];
     match &found.broken {
-        None => lines.push("every link holds, down to the first".to_owned()),
+        None => lines.push("the hash chain is intact".to_owned()),
         Some(broken) => {
             lines.push(format!("broken at {}: {}", broken.batch, broken.problem));
             lines.push(format!("  {}", broken.file.display()));

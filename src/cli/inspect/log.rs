@@ -112,7 +112,7 @@ fn print_log(answer: &LogAnswer) {
 
 fn describe_entry(content: &EntryContent) -> String {
     match content {
-        EntryContent::Blank => "a leader begins".to_owned(),
+        EntryContent::Blank => "new leader".to_owned(),
         EntryContent::Members { voters, learners } => {
             let list = |nodes: &Vec<NodeId>| {
                 let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();

@@ -42,7 +42,7 @@ pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
         json(&answer)?;
     } else {
         print_line(&format!(
-            "{}: {}, image {} with hash {}",
+            "{}: {}, snapshot of {} with hash {}",
             answer.path.display(),
             megabytes(answer.file_bytes),
             megabytes(answer.image_bytes),

@@ -18,7 +18,7 @@ pub struct NodeArgs {
 }
 
 pub fn open(dir: &Path) -> anyhow::Result<StoppedNode> {
-    StoppedNode::open(dir).with_context(|| format!("cannot look into {}", dir.display()))
+    StoppedNode::open(dir).with_context(|| format!("cannot inspect {}", dir.display()))
 }
 
 /// Rebuilds the state from the snapshot and every entry of the log.

@@ -13,7 +13,7 @@ use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{eprint_line, json, print_freshness, print_line, table_lines};
+use crate::output::{count, eprint_line, json, print_freshness, print_line, table_lines};
 
 /// The examples in `job history --help`.
 pub const EXAMPLES: &str = "\
@@ -166,7 +166,10 @@ fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {
         ]
     });
     let mut lines = table_lines(&header, rows);
-    lines.push(format!("{} jobs in the archive", answer.archived));
+    lines.push(format!(
+        "{} in the archive",
+        count(answer.archived as usize, "job")
+    ));
     if let Some(next) = answer.next {
         lines.push(format!("more: --from {next}"));
     }

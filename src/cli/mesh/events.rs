@@ -44,7 +44,7 @@ pub fn run(
         }
     }
     if follow {
-        eprint_line("the node ended the stream; ask another one with --addr, or again");
+        eprint_line("the node ended the stream; ask another one with --addr, or try again");
     }
     Ok(Exit::of(!follow))
 }

@@ -51,7 +51,7 @@ fn may_leave(
     match quorum.failure_tolerance {
         Some(1..) => Ok(()),
         Some(0) => Err(AskError::Refused(format!(
-            "{} is a voter, and the others are no quorum without it; use --force to leave anyway",
+            "{} is a voter, and the others do not form a quorum without it; use --force to leave anyway",
             own.name
         ))),
         None => Err(AskError::Refused(

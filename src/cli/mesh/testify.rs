@@ -59,7 +59,7 @@ pub fn run(args: &TestifyArgs) -> anyhow::Result<Exit> {
             "no member could be notified; the others will detect the failure themselves",
         ),
         _ => print_line(&format!(
-            "{heard} members heard that the node's process is gone, and tell the others"
+            "{heard} members were notified that the node's process is gone, and will tell the others"
         )),
     }
     Ok(Exit::of(heard > 0))

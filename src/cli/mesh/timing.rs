@@ -22,11 +22,11 @@ fn timing_lines(timing: &TimingAnswer) -> [String; 5] {
     let after = |ms| Millis(ms).to_string();
     [
         format!(
-            "a machine may be frozen for {}; nobody takes it for dead",
+            "a machine may be frozen for {} without being declared down",
             after(timing.pause_tolerance_ms)
         ),
         format!(
-            "a process dies and its machine lives: down {} after two others saw its port closed, jobs ready again soon after",
+            "a process dies but its machine stays up: down {} after two others saw its port closed, jobs ready again soon after",
             after(timing.closed_port_ms)
         ),
         format!(
@@ -38,7 +38,7 @@ fn timing_lines(timing: &TimingAnswer) -> [String; 5] {
             after(timing.silent_jobs_ms)
         ),
         format!(
-            "the leader alone does not hear a worker: jobs ready again after {}",
+            "only the leader loses contact with a worker: jobs ready again after {}",
             after(timing.unheard_jobs_ms)
         ),
     ]

@@ -45,7 +45,7 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
         let came = BlobHash::of(file);
         ensure!(
             came == expected,
-            "{came} came in place of {expected}, and nothing was written: ask another node with --addr"
+            "received {came} instead of {expected}, and nothing was written: ask another node with --addr"
         );
     }
     std::fs::create_dir_all(out)

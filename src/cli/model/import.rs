@@ -36,7 +36,7 @@ fn format_result(entered: &ModelEnteredAnswer) -> String {
     let (model, configuration) = (entered.model.short(), &entered.configuration);
     match entered.is_new {
         true => format!(
-            "{model} is a candidate for {configuration}: matches decide. `riftmesh model show {model}` says how it does"
+            "{model} is a candidate for {configuration}: matches decide. `riftmesh model show {model}` shows its results"
         ),
         false => format!("the cluster knows {model} already: `riftmesh model show {model}`"),
     }

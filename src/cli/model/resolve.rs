@@ -36,7 +36,7 @@ fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<String, String>
     let mut hashes = found.values();
     match (hashes.next(), hashes.next()) {
         (None, _) => Err(format!(
-            "no model is the {wanted} yet; `model list` has all"
+            "no model is the {wanted} yet; `model list` shows all models"
         )),
         (Some(hash), None) => Ok(hash.to_string()),
         (Some(_), Some(_)) => {

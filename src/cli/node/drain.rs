@@ -60,9 +60,9 @@ pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
         let name = &member.name;
         print_line(&match (member.jobs, member.drained_in_ms) {
             (0, _) => format!("{name} is drained: it holds no job and gets none"),
-            (jobs, None) => format!("{name} gets no new work; {jobs} jobs are left to finish"),
+            (jobs, None) => format!("{name} gets no new work; jobs left to finish: {jobs}"),
             (jobs, Some(left)) => format!(
-                "{name} gets no new work; what is left of {jobs} jobs is taken back in {}",
+                "{name} gets no new work; its unfinished jobs ({jobs}) are taken back in {}",
                 Millis(left)
             ),
         });

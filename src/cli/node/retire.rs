@@ -44,7 +44,7 @@ pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
     match retire_node(args) {
         Ok(Some(envelope)) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(Some(_)) => {
-            print_line(&format!("{} is out", args.target.node));
+            print_line(&format!("{} is retired", args.target.node));
             Ok(Exit::Ok)
         }
         Ok(None) => {
@@ -89,7 +89,7 @@ fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), Ask
     if members.iter().any(|known| known.node == member.node) {
         let name = &member.name;
         return Err(AskError::Refused(format!(
-            "{name} follows the log; `riftmesh raft remove-voter {name}` comes first"
+            "{name} is a Raft member; run `riftmesh raft remove-voter {name}` first"
         )));
     }
     Ok(())

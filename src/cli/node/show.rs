@@ -9,7 +9,7 @@ use crate::cli::common::members::{format_address, format_state};
 use crate::cli::common::nodes::{fetch_members, find_member};
 use crate::cli::common::order::report_failure;
 use crate::cli::common::units::micros;
-use crate::output::{json, print_freshness, print_line};
+use crate::output::{count, json, print_freshness, print_line};
 
 /// Runs `node show`.
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
@@ -45,8 +45,9 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     };
     let work = match member.session {
         Some(session) => format!(
-            "{} jobs, {} slots, session {session}",
-            member.jobs, member.slots
+            "{}, {}, session {session}",
+            count(member.jobs, "job"),
+            count(member.slots.into(), "slot")
         ),
         None => "no session: it runs no jobs".to_owned(),
     };
@@ -99,7 +100,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         lines.push(("trouble", trouble));
     }
     if let Some(left) = record.and_then(|work| work.rests_for_ms) {
-        lines.push(("rests", format_cooldown(Millis(left))));
+        lines.push(("cooldown", format_cooldown(Millis(left))));
     }
     if let Some(reported) = &member.report {
         lines.push((
@@ -127,8 +128,11 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
 /// Formats the outcome counts of a node's jobs.
 fn outcomes(work: &WorkAnswer) -> String {
     format!(
-        "{} jobs done, {} failed, {} lost, {} given back",
-        work.done, work.failed, work.lost, work.returned
+        "{} done, {} failed, {} lost, {} returned",
+        count(work.done as usize, "job"),
+        work.failed,
+        work.lost,
+        work.returned
     )
 }
 

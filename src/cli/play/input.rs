@@ -15,7 +15,7 @@ pub const HELP: &str =
   hint         what the heuristic player would do
   undo         take back your last choice and what followed
   save FILE    save the game (.jsonl); `save! FILE` replaces a file
-  load FILE    go on with a saved game
+  load FILE    continue a saved game
   text         the position as one line, for `riftmesh rules show`
   quit         leave";
 
@@ -126,7 +126,7 @@ fn refusal(position: &Position, legal: &[String], text: &str) -> String {
             )
         }
         Err(NotationError::NoSuchCells(_)) => {
-            format!("`{shown}` names cells that are no line or region here")
+            format!("`{shown}` names cells that are not a line or region here")
         }
         Err(NotationError::Malformed(_)) => {
             format!("`{shown}` is neither a move nor a command")

@@ -185,7 +185,7 @@ impl InteractiveGame {
     fn save(&mut self, path: &Path, replace: bool) -> String {
         if path.exists() && !replace && !self.session.owns(path) {
             return format!(
-                "{} is there already: choose another name, or `save! {}` to replace it",
+                "{} already exists: choose another name, or `save! {}` to replace it",
                 path.display(),
                 path.display()
             );

@@ -84,7 +84,7 @@ fn invalid_input_is_explained() {
         ),
         (
             "L0,1,2,3",
-            "`L0,1,2,3` names cells that are no line or region here; legal now: 183 like P0x1",
+            "`L0,1,2,3` names cells that are not a line or region here; legal now: 183 like P0x1",
         ),
         ("save", "save where? For example `save game.jsonl`"),
         ("load", "load what? For example `load game.jsonl`"),

@@ -32,7 +32,7 @@ fn print_queue(queue: &QueueView) {
     }
     let named = |tenant: &str| {
         if tenant.is_empty() {
-            "(nobody)".to_owned()
+            "(none)".to_owned()
         } else {
             tenant.to_owned()
         }

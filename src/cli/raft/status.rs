@@ -35,7 +35,7 @@ fn print_status(answer: &RaftAnswer) {
     let status = &answer.status;
     print_line(&headline(status));
     if status.joint {
-        let words = "a change of the members is half done: old and new voters both have to agree";
+        let words = "a membership change is in progress: old and new voters both have to agree";
         print_line(&paint(Colour::Yellow, words));
     }
     let or_dash =

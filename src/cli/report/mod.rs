@@ -152,7 +152,7 @@ fn loss_charts(facts: &ConfigurationFacts) -> Vec<ReportChart> {
             lines: training.lines(head),
         });
         let title = format!(
-            "{}: {head} by training; dots: its networks, on games kept aside",
+            "{}: {head} by training; dots: its networks, on held-out games",
             facts.configuration
         );
         ReportChart::Lines {

@@ -86,7 +86,7 @@ pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
     } else {
         print_line(&text);
         eprint_line(&format!(
-            "token {} lets in {uses} {}, for {}; keep it secret",
+            "token {} admits {uses} {}, for {}; keep it secret",
             token.id,
             if uses == 1 { "worker" } else { "workers" },
             Millis::from(life)

@@ -8,6 +8,6 @@ use crate::cli::common::order::{OrderArgs, order};
 
 /// Runs `token revoke`.
 pub fn run(id: JoinTokenId, ask: &OrderArgs) -> anyhow::Result<Exit> {
-    let done = format!("nobody joins with token {id} any more");
+    let done = format!("token {id} is revoked");
     order(ask, Order::RevokeToken(id), |_| done)
 }

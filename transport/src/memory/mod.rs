@@ -345,7 +345,7 @@ impl MemoryLink {
     async fn exchange(&self, to: Target, lane: Lane, request: Bytes) -> Result<Bytes, CallError> {
         let reached = self.reach(to).await?;
         let endpoint = &reached.endpoint;
-        let died = |_| CallError::Unknown(format!("{} broke off the call", endpoint.node));
+        let died = |_| CallError::Unknown(format!("{} aborted the call", endpoint.node));
         let lost = || CallError::Lost(format!("connection to {}", endpoint.node));
         // Spawn a task so that, as on a real network, the handler keeps running if the caller gives up.
         let work = tokio::spawn(answer(endpoint.clone(), self.peer(), lane, request));

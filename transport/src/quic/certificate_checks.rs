@@ -97,7 +97,7 @@ impl CertificateChecks {
             text: format!("the certificate of {name} {what}"),
         };
         if name.cluster != self.cluster {
-            return Err(because("wrong-cluster", "is of another cluster"));
+            return Err(because("wrong-cluster", "belongs to another cluster"));
         }
         if self.is_revoked(name.node) {
             return Err(because("revoked", "was revoked"));
@@ -128,7 +128,7 @@ impl CertificateChecks {
         };
         self.refusals.note(label);
         let reason = match label {
-            "wrong-cluster" => "its join token is of another cluster",
+            "wrong-cluster" => "its join token belongs to another cluster",
             other => other,
         };
         tracing::warn!(%address, reason, "a join attempt was rejected");
@@ -147,7 +147,7 @@ impl CertificateChecks {
             },
             _ = trusted.wait_for(|trusted| !has_trusted_issuer(facts, trusted)) => Reason {
                 label: "authority-retired",
-                text: format!("the certificate of {name} is of an authority that was replaced"),
+                text: format!("the certificate of {name} was issued by an authority that was replaced"),
             },
             () = tokio::time::sleep(left) => Reason {
                 label: "expired",

@@ -63,7 +63,7 @@ impl Stream {
         {
             received += chunk.bytes.len() as u64;
             if received > announced {
-                let reason = format!("more bytes came than the {announced} announced");
+                let reason = format!("received more bytes than the {announced} announced");
                 return Err(CallError::Corrupt { target: to, reason });
             }
             sink.write(&chunk.bytes)
@@ -116,7 +116,7 @@ pub(super) fn check_outcome(to: Target, outcome: Outcome, body: Bytes) -> Result
         Outcome::Done => Ok(body),
         Outcome::Refused => Err(CallError::Refused(text())),
         Outcome::ReplyTooLarge => Err(too_large("reply", text().parse().unwrap_or(0))),
-        Outcome::Died => Err(CallError::Unknown(format!("{to} broke off the call"))),
+        Outcome::Died => Err(CallError::Unknown(format!("{to} aborted the call"))),
         Outcome::TooLarge => Err(CallError::Unknown(format!(
             "{to} takes requests of {} bytes at most",
             text()

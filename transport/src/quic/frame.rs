@@ -51,7 +51,7 @@ pub(super) enum FrameError {
     #[error("unknown frame type {0}")]
     Unknown(u8),
     /// The frame exceeds the size limit.
-    #[error("a frame of {0} bytes is over the bound of {MESSAGE_BYTES_MAX}")]
+    #[error("a frame of {0} bytes exceeds the limit of {MESSAGE_BYTES_MAX}")]
     TooLarge(u64),
 }
 

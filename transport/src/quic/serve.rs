@@ -506,7 +506,7 @@ async fn send_blob(mut file: tokio::fs::File, mut send: SendStream) -> Result<()
     let disk = |error: std::io::Error| FrameError::Lost(format!("reading the blob: {error}"));
     let length = file.metadata().await.map_err(disk)?.len();
     if length > BLOB_BYTES_MAX {
-        let reason = format!("the blob has {length} bytes, over the bound of {BLOB_BYTES_MAX}");
+        let reason = format!("the blob has {length} bytes, over the limit of {BLOB_BYTES_MAX}");
         return reply(send, Outcome::Refused, reason.into()).await;
     }
     // Fails only on a stream that has ended; writing would report that.
