@@ -293,6 +293,13 @@ impl NodeClient {
                 )),
             },
             Err(CallError::Unknown(reason) | CallError::Lost(reason)) => Attempt::Lost(reason),
+            // An older voter cannot decode this request. Fail at once, so that the caller has time for its fallback.
+            Err(CallError::Refused(reason))
+                if matches!(request, Request::JobPage(_))
+                    && reason.contains("malformed request") =>
+            {
+                Attempt::Answer(Response::Invalid { reason })
+            }
             Err(error) => Attempt::NotDone(error.to_string()),
         }
     }

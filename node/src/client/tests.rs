@@ -12,6 +12,7 @@ use riftmesh_transport::link::{Handler, Link, Refused};
 use tokio::time::sleep;
 
 use super::*;
+use crate::protocol::JobPageQuery;
 
 /// Longer than any attempt.
 const LONG: Duration = Duration::from_secs(10);
@@ -232,4 +233,43 @@ async fn timeout_is_not_reported_as_a_refusal() {
         panic!("{question:?}");
     };
     assert!(why.starts_with("no leader could be reached: "), "{why}");
+}
+
+/// A voter of an older build, which cannot decode the request.
+struct OlderVoter;
+
+impl Handler for OlderVoter {
+    fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
+        Box::pin(async { Err(Refused("malformed request: unknown variant".to_owned())) })
+    }
+
+    fn datagram(&self, _: Peer, _: Bytes) {}
+
+    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
+        None
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_page_is_not_retried_at_an_older_voter() {
+    let network = MemoryNetwork::new(Seed(7));
+    let voter = network.link(NodeId(3), target(3).address);
+    voter.serve(Arc::new(OlderVoter));
+    let client = NodeClient::new(
+        network.link(NodeId(9), target(9).address),
+        Arc::new(Three),
+        None,
+        1,
+    );
+    let page = Request::JobPage(JobPageQuery {
+        kind: None,
+        state: None,
+        before: None,
+        limit: 1,
+    });
+    let outcome = client.ask_any(page, LONG).await;
+    assert!(
+        matches!(outcome, Err(CallFailure::Refused(_))),
+        "{outcome:?}"
+    );
 }
