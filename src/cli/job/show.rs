@@ -7,7 +7,7 @@ use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{print_line, wrapped};
+use crate::output::{count, print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
@@ -66,8 +66,8 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         DeviceNeed::Cuda => "a CUDA device",
     };
     // `Terms` is displayed in parentheses, or as an empty string.
-    let (slots, terms) = (spec.needs.slots, &record.terms);
-    say("needs", format!("{slots} slots, {device}{terms}"));
+    let (slots, terms) = (count(spec.needs.slots.into(), "slot"), &record.terms);
+    say("needs", format!("{slots}, {device}{terms}"));
     if !spec.after.is_empty() {
         let after: Vec<_> = spec.after.iter().map(ToString::to_string).collect();
         say("after", after.join(", "));
@@ -164,7 +164,7 @@ mod tests {
         };
         let said = words(&lines(&job(spec, terms)));
         assert!(
-            said.contains("needs 1 slots, a CUDA device (on big)"),
+            said.contains("needs 1 slot, a CUDA device (on big)"),
             "{said}"
         );
         assert!(said.contains("after j3, j4"), "{said}");
