@@ -2,7 +2,7 @@
 """Reads an archive of games (`riftmesh data export`) with nothing but Python's standard library.
 
 With numpy it is one line, `numpy.load("games.npz", allow_pickle=False)`; this file is for machines without it, shows
-what lies in the bytes, and checks the archive's own list of checksums.
+the byte layout, and checks the archive's own list of checksums.
 
     python3 docs/python/games.py games.npz      prints a summary as JSON; exit code 1 and a reason if something is wrong
 """
@@ -21,7 +21,7 @@ CODES = {"<f4": "f", "|u1": "B", "<u4": "I", "<u8": "Q"}
 
 
 def read_array(data):
-    """(dtype, shape, numbers) of the bytes of an .npy file; texts come as a list of str."""
+    """Returns (dtype, shape, numbers) for an .npy file; texts come as a list of str."""
     if data[:8] != MAGIC:
         raise ValueError("not an .npy array of version 1.0")
     (length,) = struct.unpack("<H", data[8:10])
@@ -41,7 +41,7 @@ def read_array(data):
 
 
 def read(path):
-    """({name: (shape, numbers)}, description); every array is checked against the list in the archive."""
+    """Returns ({name: (shape, numbers)}, description); every array is checked against the list in the archive."""
     with zipfile.ZipFile(path) as archive:
         listed = json.loads(archive.read("manifest.json"))
         arrays = {}
@@ -58,7 +58,7 @@ def read(path):
 
 
 def summary(path):
-    """What a reader most likely wants to know first, checked while it is counted."""
+    """Returns summary statistics, and checks that each policy sums to 1."""
     arrays, listed = read(path)
     starts = arrays["policy_start"][1]
     probabilities = arrays["policy_probability"][1]

@@ -4,7 +4,8 @@
     python3 docs/python/network.py weights games.npz [expected.npz]
 
 prints the loss of the network's policy on the games, and, when the third file has `logits` (one per entry of
-`policy_index`) and `values` (rows x 4), the largest differences; exit code 1 if one is above 1e-4. Needs torch and numpy.
+`policy_index`) and `values` (rows x 4), the largest differences; exit code 1 if one is above 1e-4.
+Needs torch and numpy.
 """
 
 import json
@@ -19,7 +20,7 @@ TOLERANCE = 1e-4
 
 
 def read_weights(path):
-    """{name: tensor} of a safetensors file: eight bytes of length, a JSON list of tensors, their numbers."""
+    """Returns {name: tensor} for a safetensors file: an 8-byte length, a JSON header, then the data."""
     with open(path, "rb") as file:
         (length,) = struct.unpack("<Q", file.read(8))
         header, data = json.loads(file.read(length)), file.read()
@@ -81,7 +82,7 @@ class Network:
 
     def __call__(self, planes, globals_, players):
         """Logits of every action, [rows, action_planes * cells + specials], and the chances of the players, [rows, 4],
-        from the decider on."""
+        starting with the player to move."""
         spatial, special, value = self.logits(planes, globals_)
         policy = torch.cat([spatial.flatten(2)[:, :, self.squares].flatten(1), special], dim=1)
         values = torch.zeros(len(planes), 4)
