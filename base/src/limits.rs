@@ -56,7 +56,7 @@ pub const SESSION_GRACE: Millis = Millis(10_000);
 pub const CLOCK_STEP_MAX: Millis = Millis(1_000);
 
 /// The lifetime of a node's certificate. It is renewed halfway through.
-pub const CERTIFICATE_LIFE: Millis = Millis::from_secs(7 * 24 * 3_600);
+pub const CERTIFICATE_LIFETIME: Millis = Millis::from_secs(7 * 24 * 3_600);
 /// Largest join request or response.
 pub const JOIN_BYTES_MAX: usize = 8 << 10;
 

@@ -14,7 +14,7 @@ use riftmesh_storage::StorageError;
 use riftmesh_transport::{CallError, Lane, Target};
 use tokio::time::Instant;
 
-use crate::copy_detection::{Copied, ResumeMismatch, RunId};
+use crate::copy_detection::{Copied, OtherRun, RunId};
 use crate::network::{Network, WireError};
 use crate::wire::{Request, Response, is_of_older_build, write_request};
 
@@ -95,8 +95,8 @@ impl Network {
         let (first, rest) = decode_first::<Response>(answer).map_err(wrong)?;
         match first {
             Response::GivenUp { epoch } => Err(self.note_superseded(from, epoch)),
-            Response::OtherLife(other) => self.handle_other_run(from, other).await.map(|()| None),
-            Response::OfLife(run) => {
+            Response::OtherRun(other) => self.handle_other_run(from, other).await.map(|()| None),
+            Response::FromRun(run) => {
                 self.runs().note_peer_address(from, target.address);
                 self.accept_responder(from, asked, run).await?;
                 decode(rest).map(Some).map_err(wrong)
@@ -120,7 +120,7 @@ impl Network {
         }
         let other = match asked == known {
             true => self.switch_run(node, known, run).await,
-            false => Ok(known.map(|run| ResumeMismatch::of(run, Vec::new()))),
+            false => Ok(known.map(|run| OtherRun::of(run, Vec::new()))),
         };
         let reason = match other {
             Ok(None) => return Ok(()),
@@ -137,33 +137,33 @@ impl Network {
         node: u64,
         known: Option<RunId>,
         to: RunId,
-    ) -> Result<Option<ResumeMismatch>, StorageError> {
+    ) -> Result<Option<OtherRun>, StorageError> {
         let places = self.runs().places(node);
         if let Some(known) = known
             && let Some(place) = self.find(node, known, places.clone()).await
         {
-            return Ok(Some(ResumeMismatch {
-                life: known,
-                is_there: true,
+            return Ok(Some(OtherRun {
+                run: known,
+                is_alive: true,
                 places: vec![place],
             }));
         }
         let now = self.runs().replace(node, known, to).await?;
         let other = now.filter(|now| !now.is_same_run(to));
-        Ok(other.map(|run| ResumeMismatch::of(run, places)))
+        Ok(other.map(|run| OtherRun::of(run, places)))
     }
 
     /// Handles a response saying that the voter accepts another run of this node. An earlier run of this directory is
     /// normal after a restart. Any other run means that the directory was copied.
-    async fn handle_other_run(&self, from: u64, other: ResumeMismatch) -> Result<(), WireError> {
+    async fn handle_other_run(&self, from: u64, other: OtherRun) -> Result<(), WireError> {
         let runs = self.runs();
-        if !other.is_there && runs.is_in_history(other.life) {
-            runs.note_accepted_by(from, other.life);
+        if !other.is_alive && runs.is_in_history(other.run) {
+            runs.note_accepted_by(from, other.run);
             return Ok(());
         }
         let own = runs.node;
         let copied = Copied {
-            there: self.find(own.0, other.life, other.places).await,
+            there: self.find(own.0, other.run, other.places).await,
             here: self.link().local_address(),
         };
         runs.note_copied(copied);
@@ -183,14 +183,14 @@ impl Network {
 
     /// Returns the run of `node` that responds at the given address.
     pub async fn run_at(&self, node: u64, place: SocketAddr) -> Option<RunId> {
-        let request = Request::WhichLife.within(self.epoch());
+        let request = Request::WhichRun.within(self.epoch());
         let bytes = write_request(node, None, &request).into();
         let target = Target::any_node_at(place);
         let call = self
             .link()
             .call_repeatable(target, Lane::Raft, bytes, PROBE_TIMEOUT);
         match decode(&call.await.ok()?) {
-            Ok(Response::OfLife(run)) => Some(run),
+            Ok(Response::FromRun(run)) => Some(run),
             _ => None,
         }
     }

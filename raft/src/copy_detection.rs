@@ -66,21 +66,21 @@ pub(crate) struct RunHeader {
 
 /// The response to a run that the receiver does not accept. The request was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ResumeMismatch {
+pub(crate) struct OtherRun {
     /// The run of the sender's node id that the receiver accepts.
-    pub life: RunId,
+    pub run: RunId,
     /// True if that run has just responded to the receiver.
-    pub is_there: bool,
+    pub is_alive: bool,
     /// The addresses at which that run was seen.
     pub places: Vec<SocketAddr>,
 }
 
-impl ResumeMismatch {
+impl OtherRun {
     /// Describes a run that is not known to be alive.
     pub fn of(run: RunId, places: Vec<SocketAddr>) -> Self {
         Self {
-            life: run,
-            is_there: false,
+            run,
+            is_alive: false,
             places,
         }
     }

@@ -13,7 +13,7 @@ use riftmesh_base::{NodeId, encode};
 use riftmesh_transport::Refused;
 
 use crate::append_ordering::{Append, Reached};
-use crate::copy_detection::{ResumeMismatch, RunHeader, RunMatch, judge};
+use crate::copy_detection::{OtherRun, RunHeader, RunMatch, judge};
 use crate::epoch::{self, Admission, admit};
 use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
@@ -63,7 +63,7 @@ impl RaftNode {
         let runs = self.0.network.runs();
         runs.note_build(peer.0, true);
         if let Some(other) = self.check_run(peer, header).await? {
-            return Ok(encode(&Response::OtherLife(other)));
+            return Ok(encode(&Response::OtherRun(other)));
         }
         let unwritten = |e| Refused(format!("could not record the sender's run: {e}"));
         if matches!(request, Request::Greet) {
@@ -72,7 +72,7 @@ impl RaftNode {
         }
         let response = self.answer_if_ready(request).await?;
         Ok(match runs.own() {
-            Some(own) => encode(&(Response::OfLife(own), response)),
+            Some(own) => encode(&(Response::FromRun(own), response)),
             None => encode(&response),
         })
     }
@@ -82,7 +82,7 @@ impl RaftNode {
         &self,
         peer: NodeId,
         header: &RunHeader,
-    ) -> Result<Option<ResumeMismatch>, Refused> {
+    ) -> Result<Option<OtherRun>, Refused> {
         let (network, runs) = (&self.0.network, self.0.network.runs());
         if header.to.is_some_and(|meant| !runs.is_in_history(meant)) {
             // A single request must not stop this node, so it checks with the other voters itself.
@@ -92,7 +92,7 @@ impl RaftNode {
         }
         match judge(runs.of(peer.0), header) {
             RunMatch::Known => Ok(None),
-            RunMatch::Unrelated(known) => Ok(Some(ResumeMismatch::of(known, runs.places(peer.0)))),
+            RunMatch::Unrelated(known) => Ok(Some(OtherRun::of(known, runs.places(peer.0)))),
             RunMatch::Next(known) => {
                 let members = self.metrics().membership_config;
                 let address = members.membership().get_node(&peer.0);
@@ -107,7 +107,7 @@ impl RaftNode {
 
     /// Serves a request unless this process is a copy or is still sending its startup greetings.
     async fn answer_if_ready(&self, request: Request) -> Result<Response, Refused> {
-        let is_greeting = matches!(request, Request::Greet | Request::WhichLife);
+        let is_greeting = matches!(request, Request::Greet | Request::WhichRun);
         match self.0.network.runs().blocked_reason() {
             Some(reason) if !is_greeting || self.0.network.runs().copied().is_some() => {
                 Err(Refused(reason))
@@ -166,10 +166,10 @@ impl RaftNode {
                 return Err(Refused(reason.to_owned()));
             }
             Request::Greet => Response::Greeted,
-            Request::WhichLife => {
+            Request::WhichRun => {
                 let own = self.0.network.runs().own();
                 let none = || Refused("this node has no recorded run".to_owned());
-                Response::OfLife(own.ok_or_else(none)?)
+                Response::FromRun(own.ok_or_else(none)?)
             }
             Request::Snapshot(part) => self.receive_part(part).await?,
             Request::SnapshotHeld { vote, image } => {
@@ -299,7 +299,7 @@ fn check_sender(peer: NodeId, request: &Request) -> Result<(), Refused> {
         | Request::InEpoch { .. }
         | Request::Claimed(_)
         | Request::Greet
-        | Request::WhichLife => return Ok(()),
+        | Request::WhichRun => return Ok(()),
     };
     if speaker == peer.0 {
         return Ok(());

@@ -8,7 +8,7 @@ use riftmesh_base::codec::decode_first;
 use riftmesh_base::{BlobHash, DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use crate::copy_detection::{ResumeMismatch, RunHeader, RunId};
+use crate::copy_detection::{OtherRun, RunHeader, RunId};
 use crate::lost_writes::Acknowledged;
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
 
@@ -54,7 +54,7 @@ pub(crate) enum Request {
     /// Announces the sender's run, at startup and periodically.
     Greet,
     /// Asks for the receiver's current run.
-    WhichLife,
+    WhichRun,
 }
 
 /// The prefix of the rejection of a malformed request. Builds without run headers respond with it to every
@@ -148,7 +148,7 @@ impl Request {
             | Self::InEpoch { .. }
             | Self::Claimed(_)
             | Self::Greet
-            | Self::WhichLife => Ok(()),
+            | Self::WhichRun => Ok(()),
         }
     }
 
@@ -211,9 +211,9 @@ pub(crate) enum Response {
     /// True if the receiver confirms that the leader is gone, or knows a newer vote.
     Missed(bool),
     /// The responder's run. If the request had a run header, the actual response follows.
-    OfLife(RunId),
+    FromRun(RunId),
     /// The receiver accepts another run of the sender's node id. The request was not executed.
-    OtherLife(ResumeMismatch),
+    OtherRun(OtherRun),
     /// The response to [`Request::Greet`].
     Greeted,
 }

@@ -37,7 +37,7 @@ pub fn run() -> bool {
     match start() {
         Ok(done) => done,
         Err(error) => {
-            say(&ChildLine::Failed {
+            send(&ChildLine::Failed {
                 error: format!("{error:#}"),
                 retry: true,
                 machine: MachineFault::of(&error),
@@ -52,7 +52,7 @@ fn start() -> anyhow::Result<bool> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     rustix::process::nice(NICE)?;
     if let Err(error) = raise_oom_score() {
-        run::say(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
+        run::send(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
     }
     let mut line = String::new();
     std::io::stdin()
@@ -70,11 +70,11 @@ fn start() -> anyhow::Result<bool> {
         Ok(Event::Ended(Ok(outcome))) => {
             let line = last_line(outcome, &out)?;
             let done = matches!(line, ChildLine::Done { .. });
-            say(&line);
+            send(&line);
             done
         }
         Ok(Event::Ended(Err(error))) => {
-            say(&ChildLine::Failed {
+            send(&ChildLine::Failed {
                 error: format!("{:#}", error.error),
                 retry: error.cause != run::FailureCause::Job,
                 machine: match error.cause {
@@ -168,20 +168,20 @@ struct ToNode;
 impl run::JobListener for ToNode {
     fn advance(&mut self, advance: run::ProgressReport) {
         let run::ProgressReport { done, total, .. } = advance;
-        say(&ChildLine::Progress { done, total });
+        send(&ChildLine::Progress { done, total });
     }
 
     fn saved(&mut self, saved: Saved) {
-        say(&ChildLine::Saved { saved });
+        send(&ChildLine::Saved { saved });
     }
 
     fn working(&mut self) {
-        say(&ChildLine::Working);
+        send(&ChildLine::Working);
     }
 }
 
 /// Writes a message to the node. Errors are ignored, because a dead node is detected through stdin.
-fn say(line: &ChildLine) {
+fn send(line: &ChildLine) {
     let written = serde_json::to_string(line).map(|text| {
         let mut stdout = std::io::stdout().lock();
         writeln!(stdout, "{text}").and_then(|()| stdout.flush())

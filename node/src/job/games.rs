@@ -22,7 +22,8 @@ use riftmesh_learning::shared::{requests_per_batch, share};
 
 use super::replay_check::{ReplayCheck, Sample};
 use super::run::{
-    JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent, say,
+    JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent,
+    print_warning,
 };
 use super::wire::{Assignment, JobOutput};
 use riftmesh_api::payload::InitialPlayer;
@@ -157,11 +158,11 @@ impl JobContext<'_> {
         match Segment::read(path) {
             Ok(segment) if segment.header == job.header() => segment.games,
             Ok(_) => {
-                say("the saved games belong to another job or model; restarting the job");
+                print_warning("the saved games belong to another job or model; restarting the job");
                 Vec::new()
             }
             Err(error) => {
-                say(&format!(
+                print_warning(&format!(
                     "the saved games cannot be read: {error}; restarting the job"
                 ));
                 Vec::new()

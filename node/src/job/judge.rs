@@ -213,10 +213,10 @@ mod tests {
             save_every: None,
         };
         let mut reports = Vec::new();
-        let mut say = |advance: crate::job::run::ProgressReport| {
+        let mut print_warning = |advance: crate::job::run::ProgressReport| {
             reports.push((advance.done, advance.figures[0].1));
         };
-        let outcome = run(&assignment, &mut say, &AtomicBool::new(false)).unwrap();
+        let outcome = run(&assignment, &mut print_warning, &AtomicBool::new(false)).unwrap();
         let JobOutput::Match { wins, losses } = outcome.made else {
             panic!("{outcome:?}");
         };

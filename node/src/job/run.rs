@@ -302,7 +302,7 @@ impl JobContext<'_> {
 }
 
 /// Writes a line to stderr. The parent node includes the end of stderr in its error if this process crashes.
-pub(super) fn say(text: &str) {
+pub(super) fn print_warning(text: &str) {
     if let Err(error) = writeln!(std::io::stderr(), "{text}") {
         tracing::debug!(%error, "stderr");
     }

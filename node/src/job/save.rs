@@ -75,7 +75,9 @@ impl TrainObserver for Saver<'_, '_> {
         let file = self.folder.join(SAVES[self.written % SAVES.len()]);
         match write_checkpoint(&pause, file) {
             Ok(saved) => self.progress.listener.saved(saved),
-            Err(error) => super::run::say(&format!("cannot write a checkpoint: {error:#}")),
+            Err(error) => {
+                super::run::print_warning(&format!("cannot write a checkpoint: {error:#}"))
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use riftmesh_learning::window::WindowSettings;
 
 use super::run::{
     JobContext, JobError, JobOutcome, Progress, REVISION, RemainingWork, ResumePoint, permanent,
-    say,
+    print_warning,
 };
 use super::save::Saver;
 use super::wire::JobOutput;
@@ -93,7 +93,7 @@ impl JobContext<'_> {
         let mut follower = Saver::new(progress, self.assignment);
         let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
             Err(error @ TrainError::ResumeMismatch(_)) => {
-                say(&format!("{error}; it begins anew"));
+                print_warning(&format!("{error}; it begins anew"));
                 earlier = 0;
                 train_resumable(&job, None, self.backend, &mut follower)
             }
@@ -141,7 +141,7 @@ impl JobContext<'_> {
             .and_then(|bytes| Ok(TrainResumeState::from_bytes(&bytes, parameters)?));
         pause
             .map_err(|error| {
-                say(&format!(
+                print_warning(&format!(
                     "the run so far cannot be read: {error:#}; it begins anew"
                 ))
             })
@@ -155,7 +155,7 @@ impl JobContext<'_> {
         let bytes = fs::read(self.optimizer_path(model)).ok()?;
         let state = optimizer_from_bytes(&bytes, parent.weights.values.len(), model);
         state
-            .map_err(|error| say(&format!("the optimiser starts anew: {error}")))
+            .map_err(|error| print_warning(&format!("the optimiser starts anew: {error}")))
             .ok()
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::consensus::MemberStatus;
-use riftmesh_base::limits::{CERTIFICATE_LIFE, SESSION_TTL};
+use riftmesh_base::limits::{CERTIFICATE_LIFETIME, SESSION_TTL};
 use riftmesh_base::text::printable;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
@@ -24,7 +24,7 @@ use riftmesh_api::answers::{
 };
 
 /// Warn below this remaining validity, because renewal was due at half of the lifetime.
-const EXPIRY_WARNING: Millis = Millis(CERTIFICATE_LIFE.0 / 4);
+const EXPIRY_WARNING: Millis = Millis(CERTIFICATE_LIFETIME.0 / 4);
 
 /// Replaces the addresses in the Raft membership with those from gossip, because a member may have moved.
 pub fn locate(members: &mut [MemberStatus], mesh: &[MeshMember]) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use riftmesh_base::limits::CERTIFICATE_LIFE;
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, NodeId, Role};
 use riftmesh_raft::RaftNode;
@@ -144,7 +144,7 @@ impl Issuer {
     ) -> Result<Certified, NotIssued> {
         let authority = self.ring.present();
         let certificate = authority
-            .certify(key, node, role, CERTIFICATE_LIFE, at)
+            .certify(key, node, role, CERTIFICATE_LIFETIME, at)
             .map_err(|error| NotIssued::RetryLater(error.to_string()))?;
         Ok(Certified {
             certificate,

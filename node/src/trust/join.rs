@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use riftmesh_base::limits::CERTIFICATE_LIFE;
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, NodeId, Role};
 use riftmesh_storage::DataDir;
@@ -129,7 +129,7 @@ fn certify_itself(
     let ring = AuthorityRing::open(given, data.path(), used)?;
     let issued = ring
         .present()
-        .issue(data.node(), role, CERTIFICATE_LIFE, wall_clock())?;
+        .issue(data.node(), role, CERTIFICATE_LIFETIME, wall_clock())?;
     Ok(Identity {
         credential: issued.trusting(&still_trusted(&ring, trusted))?,
         authority: Some(ring),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use riftmesh_base::limits::CERTIFICATE_LIFE;
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_statemachine::rotation::RotationPhase;
@@ -204,7 +204,7 @@ impl CertificateKeeper {
                 let facts = credential.facts();
                 let (node, role) = (facts.name.node, facts.role);
                 ring.present()
-                    .issue(node, role, CERTIFICATE_LIFE, (self.wall)())
+                    .issue(node, role, CERTIFICATE_LIFETIME, (self.wall)())
                     .and_then(|renewed| renewed.trusting(&credential.authorities()))
                     .map_err(|error| error.to_string())?
             }
@@ -357,7 +357,7 @@ mod tests {
             let (began, wall) = (Instant::now(), wall_clock());
             let authority = ClusterAuthority::create(ClusterId([1; 16]), wall).unwrap();
             let credential = authority
-                .issue(NODE, Role::Worker, CERTIFICATE_LIFE, wall)
+                .issue(NODE, Role::Worker, CERTIFICATE_LIFETIME, wall)
                 .unwrap();
             let listen: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
             let link = QuicLink::bind(listen, &credential, QuicSettings::default()).unwrap();
@@ -415,7 +415,7 @@ mod tests {
             );
             let gained = expires.borrow().certificate.since(before);
             assert!(
-                Millis(3 * gained.0) > CERTIFICATE_LIFE,
+                Millis(3 * gained.0) > CERTIFICATE_LIFETIME,
                 "only {gained} more"
             );
             let file = world.folder.path().join("node.credential");
@@ -446,7 +446,7 @@ mod tests {
         let world = World::new(false);
         let due = world.due().await;
         let running = tokio::spawn(Arc::clone(&world.keeper).run());
-        tokio::time::sleep((CERTIFICATE_LIFE + Millis::from_secs(60)).duration()).await;
+        tokio::time::sleep((CERTIFICATE_LIFETIME + Millis::from_secs(60)).duration()).await;
         running.abort();
         let asked = world.asked.0.lock().unwrap();
         let asked: Vec<_> = asked
@@ -456,7 +456,9 @@ mod tests {
         assert!(asked[0] >= due && asked[0] < due + Millis::from_secs(2));
         let hour = Millis::from(RETRY_MAX);
         let early = asked.iter().filter(|at| **at < due + Millis(5 * hour.0));
-        let late = asked.iter().filter(|at| **at + hour >= CERTIFICATE_LIFE);
+        let late = asked
+            .iter()
+            .filter(|at| **at + hour >= CERTIFICATE_LIFETIME);
         let (early, late) = (early.count() / 5, late.count());
         assert!(
             late > early,
@@ -464,7 +466,7 @@ mod tests {
         );
         let last = asked.last().unwrap();
         assert!(
-            *last + Millis::from_secs(20) >= CERTIFICATE_LIFE,
+            *last + Millis::from_secs(20) >= CERTIFICATE_LIFETIME,
             "it gave up at {last}"
         );
     }

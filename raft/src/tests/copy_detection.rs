@@ -72,7 +72,7 @@ impl Handler for Older {
         Box::pin(async move {
             match read_request(&request) {
                 Ok((_, None, request))
-                    if !matches!(request, Request::Greet | Request::WhichLife) => {}
+                    if !matches!(request, Request::Greet | Request::WhichRun) => {}
                 _ => {
                     return Err(Refused(
                         "malformed raft request: malformed: unknown".to_owned(),

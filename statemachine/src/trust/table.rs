@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::limits::CERTIFICATE_LIFE;
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
@@ -198,7 +198,7 @@ impl State {
             key: spend.key,
             token: spend.token,
             issued: spend.at,
-            expires: spend.at + CERTIFICATE_LIFE,
+            expires: spend.at + CERTIFICATE_LIFETIME,
         };
         certificates.insert(node, record);
         self.forget_reports();
@@ -232,7 +232,7 @@ impl State {
         self.check_renewal(node, key).map_err(Cause::NotWelcome)?;
         if let Some(record) = self.trust.certificates.get_mut(&node) {
             record.issued = at;
-            record.expires = at + CERTIFICATE_LIFE;
+            record.expires = at + CERTIFICATE_LIFETIME;
         }
         context.emit(Effect::Trust(TrustEvent::CertificateRenewed { node }));
         Ok(Reply::Done)
@@ -259,7 +259,7 @@ impl State {
         if self.trust.revoked.contains_key(&node) {
             return Ok(Reply::Done);
         }
-        let until = certified.map_or(at + CERTIFICATE_LIFE, |known| known.expires);
+        let until = certified.map_or(at + CERTIFICATE_LIFETIME, |known| known.expires);
         let session = entry.and_then(|entry| entry.session);
         let revoked = &mut self.trust.revoked;
         make_room(revoked, REVOCATIONS_MAX, at, |known| known.until);
