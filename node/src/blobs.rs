@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::{NodeClient, deadlines};
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located};
-use crate::job::fault::MachineFault;
+use crate::job::fault::{MachineFault, MissingBlob};
 
 /// The timeout for one download.
 const FETCH_MAX: Duration = Duration::from_secs(120);
@@ -30,16 +30,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct TooLarge {
     bytes: u64,
     max: u64,
-}
-
-/// No node can currently serve a blob.
-#[derive(Debug, thiserror::Error)]
-#[error("blob {}: {reason}", .hash.short())]
-pub struct MissingBlob {
-    hash: BlobHash,
-    /// True if another node is known to hold the blob, so a retry may succeed.
-    pub is_held: bool,
-    reason: String,
 }
 
 /// Files of segments and models that a job needs.

@@ -23,6 +23,7 @@ mod protocol;
 mod queries;
 pub mod reach;
 mod router;
+mod service;
 mod sessions;
 mod trust;
 mod voter;

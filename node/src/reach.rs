@@ -28,6 +28,14 @@ pub struct NodeAddresses {
 }
 
 impl NodeAddresses {
+    /// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
+    pub(crate) fn to_watch(&self) -> Vec<SocketAddr> {
+        match self.listen.ip().is_unspecified() {
+            true => [&[self.address], &self.advertised[..]].concat(),
+            false => vec![self.listen],
+        }
+    }
+
     /// Derives the addresses from `config`. Retries name lookups, because the resolver may start after the node.
     ///
     /// # Errors

@@ -10,18 +10,8 @@ use nix::sys::socket::SockaddrStorage;
 use riftmesh_base::limits::SESSION_TTL;
 use tokio::time::{Instant, interval};
 
-use crate::reach::NodeAddresses;
-
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
-pub fn of(reach: &NodeAddresses) -> Vec<SocketAddr> {
-    match reach.listen.ip().is_unspecified() {
-        true => [&[reach.address], &reach.advertised[..]].concat(),
-        false => vec![reach.listen],
-    }
-}
 
 /// Addresses that no machine has: they are kept for documentation (RFC 5737, RFC 3849).
 const RESERVED_ADDRESSES: [IpAddr; 2] = [

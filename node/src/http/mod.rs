@@ -25,7 +25,7 @@ use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use riftmesh_base::{JobId, LogIndex};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_transport::link::BoxFuture;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::net::TcpListener;
 
 use self::consistency::Reader;
@@ -34,24 +34,14 @@ use self::mesh::MeshHandler;
 use self::metrics::MetricsHandler;
 use self::models::ModelHandler;
 use super::queries::JOBS_LISTED_MAX;
-use riftmesh_api::answers::{Envelope, MatchRequest, MemberRequest, PingRequest, Query, ReadWish};
-use riftmesh_api::client::CallFailure;
+use super::service::{AnswerError, CertificateService, QueryService, to_json};
+use riftmesh_api::answers::{MatchRequest, MemberRequest, PingRequest, Query};
 use riftmesh_api::history::HistoryQuery;
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-
-/// Answers queries for the HTTP API.
-pub trait QueryService: Send + Sync + 'static {
-    /// Answers a query as JSON text at the requested consistency, well within 1.5 s.
-    fn answer(
-        &self,
-        query: Query,
-        consistency: ReadWish,
-    ) -> BoxFuture<'_, Result<String, AnswerError>>;
-}
 
 /// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.
 pub trait CommandService: Send + Sync + 'static {
@@ -73,16 +63,6 @@ pub trait CommandService: Send + Sync + 'static {
     fn saved_snapshot(&self) -> BoxFuture<'_, Result<Vec<u8>, AnswerError>>;
 }
 
-/// Serves requests about the node's own certificate.
-pub trait CertificateService: Send + Sync + 'static {
-    /// Returns the current certificate as a `CertificateAnswer`.
-    fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// Renews the certificate and returns the new one.
-    fn renew(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
-    /// Starts or continues a rotation of the certificate authority. Returns the current certificate.
-    fn rotate(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
-}
-
 /// The handlers behind the HTTP routes.
 #[derive(Clone)]
 pub struct HttpHandlers {
@@ -98,54 +78,6 @@ pub struct HttpHandlers {
     pub mesh: Arc<MeshHandler>,
     /// Handles `/metrics`.
     pub metrics: Arc<MetricsHandler>,
-}
-
-/// The error of an HTTP request.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AnswerError {
-    /// The requested item does not exist.
-    #[error("{0}")]
-    NotFound(String),
-    /// The request is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The state machine refused the order. Nothing changed, however often the order was sent.
-    #[error("{0}")]
-    Refused(String),
-    /// No node that could answer is reachable. Nothing changed.
-    #[error("{0}")]
-    Unavailable(String),
-    /// The request may have taken effect, or may still do so.
-    #[error("{0}")]
-    Unknown(String),
-    /// The request may be a retry whose deduplication record was evicted.
-    #[error("{0}")]
-    Forgotten(String),
-}
-
-impl From<CallFailure> for AnswerError {
-    fn from(failure: CallFailure) -> Self {
-        match failure {
-            CallFailure::Refused(refusal) => Self::Invalid(refusal.to_string()),
-            CallFailure::Unavailable(why) => Self::Unavailable(why),
-            CallFailure::Unknown(why) => Self::Unknown(why),
-            CallFailure::Forgotten(why) => Self::Forgotten(why),
-        }
-    }
-}
-
-/// Encodes an answer as JSON.
-///
-/// # Errors
-/// [`AnswerError::Unavailable`] if encoding fails.
-pub fn to_json<T: Serialize>(envelope: &Envelope<T>) -> Result<String, AnswerError> {
-    serde_json::to_string(envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
-}
-
-/// Returns the error for a read that cannot meet the requested consistency.
-pub fn unconfirmed() -> AnswerError {
-    let reason = "no quorum confirms an answer now, and this node's own state may be too old; `read=stale` returns it anyway";
-    AnswerError::Unavailable(reason.to_owned())
 }
 
 impl IntoResponse for AnswerError {

@@ -52,7 +52,7 @@ fn start() -> anyhow::Result<bool> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     rustix::process::nice(NICE)?;
     if let Err(error) = raise_oom_score() {
-        run::send(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
+        run::print_warning(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
     }
     let mut line = String::new();
     std::io::stdin()

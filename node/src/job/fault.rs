@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::ErrorKind;
 
 use riftmesh_api::client::CallFailure;
+use riftmesh_base::BlobHash;
 use riftmesh_learning::checkpoint::CheckpointError;
 use riftmesh_learning::segment::SegmentError;
 use riftmesh_learning::train::TrainError;
@@ -13,7 +14,15 @@ use riftmesh_transport::CallError;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use crate::blobs::MissingBlob;
+/// No node can currently serve a blob.
+#[derive(Debug, thiserror::Error)]
+#[error("blob {}: {reason}", .hash.short())]
+pub(crate) struct MissingBlob {
+    pub hash: BlobHash,
+    /// True if another node is known to hold the blob, so a retry may succeed.
+    pub is_held: bool,
+    pub reason: String,
+}
 
 /// The reason why a machine cannot run a job right now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,8 +12,8 @@ use super::cluster_view::{add_metadata, from_mesh};
 use super::job_page::JobPage;
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use crate::http::{AnswerError, QueryService, to_json, unconfirmed};
 use crate::protocol::{JobPageQuery, Request, Response};
+use crate::service::{AnswerError, QueryService, to_json, unconfirmed};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
     StatusAnswer, VoterAnswer, is_confirmed,

@@ -5,7 +5,7 @@ use riftmesh_raft::RaftNode;
 
 use super::records;
 use super::sources::Sources;
-use crate::http::AnswerError;
+use crate::service::AnswerError;
 use riftmesh_api::answers::JobAnswer;
 use riftmesh_api::history::{HistoryAnswer, HistoryLook, HistoryQuery};
 

@@ -32,9 +32,9 @@ pub use self::stalls::StallWatch;
 use super::blobs::BlobAccess;
 use super::client::NodeClient;
 use super::gossip::SharedMesh;
-use super::http::{AnswerError, unconfirmed};
 use super::protocol::{JobPageQuery, Request, Response};
 use super::trust::Expiries;
+use crate::service::{AnswerError, unconfirmed};
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 
 /// The timeout for the linearizable read barrier.
@@ -226,7 +226,7 @@ impl QueryHandler {
     }
 }
 
-impl super::http::QueryService for QueryHandler {
+impl crate::service::QueryService for QueryHandler {
     fn answer(
         &self,
         query: Query,

@@ -19,8 +19,8 @@ use super::stalls::StallWatch;
 use super::{JOBS_LISTED_MAX, cluster_view, name_of, progress, records, unavailable};
 use crate::blobs::BlobAccess;
 use crate::gossip::{MeshMember, SharedMesh};
-use crate::http::{AnswerError, to_json};
 use crate::protocol::JobPageQuery;
+use crate::service::{AnswerError, to_json};
 use crate::trust::Expiries;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, MemberAnswer, ModelAnswer, Query,

@@ -18,8 +18,8 @@ use tokio::time::sleep;
 use super::join::Identity;
 use super::ring::AuthorityRing;
 use crate::client::NodeClient;
-use crate::http::{AnswerError, CertificateService};
 use crate::protocol::{Request, Response};
+use crate::service::{AnswerError, CertificateService};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::client::CallFailure;
 

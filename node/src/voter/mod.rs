@@ -1,10 +1,9 @@
 //! A voter's handlers for requests on the client lane.
 
 mod admission;
-mod archive;
-mod autopilot;
-pub mod parts;
-mod replication;
+pub mod archive;
+pub mod autopilot;
+pub mod replication;
 #[cfg(test)]
 mod tests;
 mod waiting_room;

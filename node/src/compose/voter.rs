@@ -9,18 +9,18 @@ use riftmesh_raft::{AutopilotReport, RaftNode, RaftSettings, RaftStore, RaftTimi
 use riftmesh_statemachine::command::Body;
 use tokio::sync::watch;
 
-use super::VoterService;
-use super::archive::ArchiveKeeper;
-use super::autopilot::Autopilot;
-use super::replication;
+use super::{Parts, Started, Task};
 use crate::bootstrap::{self, Introductions};
 use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
-use crate::compose::{Parts, Started, Task};
 use crate::leader::Scheduler;
 use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
 use crate::trust::{Issuer, watch_authorities, watch_revocations};
+use crate::voter::VoterService;
+use crate::voter::archive::ArchiveKeeper;
+use crate::voter::autopilot::Autopilot;
+use crate::voter::replication;
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
 /// election.

@@ -1,5 +1,7 @@
 //! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
+mod voter;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +28,9 @@ use super::client::LocalService;
 use super::gossip::SharedMesh;
 use super::gossip::{address_watch, duplicates};
 use super::hardware;
-use super::http::{self, CertificateService, HttpHandlers, QueryService};
+use super::http::{self, HttpHandlers};
 use super::router::{NodeHandler, NonVoterService};
+use super::service::{CertificateService, QueryService};
 use super::trust::{
     self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
 };
@@ -218,7 +221,7 @@ pub async fn start(
         Ok(())
     }));
     tasks.extend(parts.agent(clients)?);
-    let (failed, addresses) = (parts.failed.clone(), address_watch::of(&parts.reach));
+    let (failed, addresses) = (parts.failed.clone(), parts.reach.to_watch());
     work.spawn(async move {
         address_watch::lost(|| addresses.iter().copied().any(address_watch::is_local)).await;
         failed.send_replace(Some(address_watch::exit_message(addresses[0])));
