@@ -16,7 +16,7 @@ use riftmesh_statemachine::trust::TrustVerb;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::copy::LoopCopy;
+use super::facts::LoopCopy;
 use super::leadership::Leadership;
 use super::roster;
 use super::settings::LoopSettings;

@@ -4,7 +4,6 @@
 //! Planning is a pure function. The driver copies its input from the applied state and proposes the result. Losing
 //! leadership during a round is harmless, because unique keys and compare-and-set make rounds idempotent.
 
-mod copy;
 mod driver;
 mod facts;
 pub(crate) mod jobs;

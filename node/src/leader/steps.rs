@@ -9,13 +9,11 @@ use riftmesh_statemachine::job::{DeviceNeed, JobPhase};
 use riftmesh_statemachine::models::Evidence;
 use riftmesh_statemachine::note::{ModelReason, Note};
 
-use super::copy::{LoopCopy, OwnJob};
-use super::facts;
+use super::facts::{self, LoopCopy, OwnJob};
 use super::jobs::submissions;
 use super::plan::{self, LoopFacts};
 use super::settings::LoopSettings;
-use crate::leader::promotion::gate::{PromotionGate, gate};
-use crate::leader::promotion::regression::regression;
+use crate::leader::promotion::gate::{PromotionGate, gate, regression};
 
 /// The evidence at each candidate's last verdict request, so that a request is repeated only after new results. It
 /// includes the opponent, because the champion may change.
