@@ -238,7 +238,7 @@ fn preempted_job_resumes_from_checkpoint() {
     );
     let watched = order(&cluster, &["job", "watch", &urgent]);
     assert!(watched.contains("evaluate done"), "{watched}");
-    let goes_on = format!("the job goes on job={long} from=");
+    let goes_on = format!("resuming the job from a checkpoint job={long} from=");
     let saved: u64 = cluster.wait("the long job resumes", || {
         let log = cluster.worker.log();
         let line = log.lines().rfind(|line| line.contains(&goes_on))?;

@@ -18,7 +18,7 @@ use crate::metadata::within;
 const FETCH_EVERY: Millis = Millis(500);
 /// The maximum backoff after unsuccessful requests, as a multiple of the interval.
 const FETCH_SLOWDOWN_MAX: u64 = 10;
-/// The approximate number of members that ask a body's owner in each interval.
+/// The approximate number of members that fetch metadata directly from its owner in each interval.
 const OWNER_ASKERS: usize = 32;
 
 impl Agent {

@@ -65,7 +65,7 @@ pub async fn lost(is_local: impl Fn() -> bool) {
 /// Returns the exit message for a lost address.
 pub fn exit_message(address: SocketAddr) -> String {
     format!(
-        "this machine does not have the address {} any more, and nobody reaches the node; started again it takes the machine's new one, \
+        "this machine does not have the address {} any more, so the node is unreachable; after a restart it takes the machine's new one, \
          unless --listen or --advertise names the old one",
         address.ip()
     )

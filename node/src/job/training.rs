@@ -64,7 +64,7 @@ impl JobContext<'_> {
         let missing = self.assignment.missing.len();
         if 2 * missing > named {
             return Err(permanent(anyhow::anyhow!(
-                "{missing} of the {named} segments of this training are on no node any more, and it wants at least half of \
+                "{missing} of the {named} segments of this training are lost, and it needs at least half of \
                  them; train on newer ones"
             )));
         }
@@ -93,7 +93,7 @@ impl JobContext<'_> {
         let mut follower = Saver::new(progress, self.assignment);
         let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
             Err(error @ TrainError::ResumeMismatch(_)) => {
-                print_warning(&format!("{error}; it begins anew"));
+                print_warning(&format!("{error}; training starts from scratch"));
                 earlier = 0;
                 train_resumable(&job, None, self.backend, &mut follower)
             }
@@ -142,7 +142,7 @@ impl JobContext<'_> {
         pause
             .map_err(|error| {
                 print_warning(&format!(
-                    "the run so far cannot be read: {error:#}; it begins anew"
+                    "the checkpoint cannot be read: {error:#}; training starts from scratch"
                 ))
             })
             .ok()
@@ -155,7 +155,7 @@ impl JobContext<'_> {
         let bytes = fs::read(self.optimizer_path(model)).ok()?;
         let state = optimizer_from_bytes(&bytes, parent.weights.values.len(), model);
         state
-            .map_err(|error| print_warning(&format!("the optimiser starts anew: {error}")))
+            .map_err(|error| print_warning(&format!("the optimiser starts from scratch: {error}")))
             .ok()
     }
 

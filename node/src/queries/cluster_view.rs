@@ -282,13 +282,13 @@ impl ClusterView<'_> {
         }
         if let Some(stranded) = facts.stranded.as_ref().filter(|_| at_work > 0) {
             problems.push(format!(
-                "{} ready jobs fit no worker; `riftmesh job show {}` says what the first of them needs",
+                "{} ready job(s) fit no worker; `riftmesh job show {}` says what is needed",
                 stranded.jobs, stranded.first
             ));
         }
         for dead in &facts.dead {
             problems.push(format!(
-                "{} {} jobs of {} are dead, and none was done since; `riftmesh job show {}` says why",
+                "{} {} job(s) of {} died, and none has completed since; `riftmesh job show {}` says why",
                 dead.jobs, dead.kind, dead.configuration, dead.newest
             ));
         }
@@ -306,7 +306,7 @@ impl ClusterView<'_> {
         if let Some(worst) = self.stalled.first() {
             let node = name_of(&facts.roster, worst.node);
             problems.push(format!(
-                "{} jobs are stalled; the first is {} on {}, without progress for {}",
+                "{} job(s) stalled; the first is {} on {}, without progress for {}",
                 self.stalled.len(),
                 worst.job,
                 node.unwrap_or_else(|| worst.node.to_string()),

@@ -98,7 +98,7 @@ impl GrantRunner {
             .await;
         match obtained {
             Ok(mut obtained) => {
-                tracing::info!(%job, %from, "the job goes on");
+                tracing::info!(%job, %from, "resuming the job from a checkpoint");
                 obtained.files.remove(&from.blob)
             }
             Err(error) => {
