@@ -154,8 +154,11 @@ pub struct ConfigurationView {
 /// The queue as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueView {
-    /// The current cluster time.
+    /// The cluster time of the last applied entry. It never goes back between linearizable reads.
     pub now: Millis,
+    /// The time since the answering node applied that entry. Adding it to `now` estimates the current cluster time.
+    #[serde(default)]
+    pub idle: Millis,
     /// Jobs by configuration, kind and state.
     pub counts: Vec<JobCount>,
     /// The number of jobs that are not finished.
@@ -352,6 +355,7 @@ impl State {
         let longest = self.longest_ready();
         QueueView {
             now: summary.now,
+            idle: Millis(0),
             counts: self.job_counts(),
             live: self.queue.live() as u64,
             live_max: bounds.jobs_live_max as u64,

@@ -256,11 +256,11 @@ impl Sources {
         StateFacts::gather(&self.raft, &self.ratings, *self.expires.borrow())
     }
 
-    /// Returns the queue view. Adds the time since the last entry, because cluster time advances only with entries.
+    /// Returns the queue view. Ages include the time since the last entry, in which cluster time stands still.
     fn queue(&self) -> QueueView {
         let time_since_entry = Millis::from(self.raft.time_since_entry());
         let mut queue = self.raft.read(|_, state| state.queue_view());
-        queue.now += time_since_entry;
+        queue.idle = time_since_entry;
         if let Some((_, age)) = &mut queue.longest_ready {
             *age += time_since_entry;
         }

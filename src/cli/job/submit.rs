@@ -272,7 +272,7 @@ fn ids(answer: &OrderAnswer) -> String {
 
 fn cluster_time(ask: &AskArgs) -> Result<Millis, AskError> {
     let queue = Asker::new(&ask.addr).get::<QueueView>("/v1/queue")?;
-    Ok(queue.answer.now)
+    Ok(queue.answer.now + queue.answer.idle)
 }
 
 fn jobs(texts: Vec<JobText>, now: Millis) -> anyhow::Result<Vec<NewJob>> {
