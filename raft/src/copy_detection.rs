@@ -426,6 +426,7 @@ impl RunTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::{Request, write_request};
 
     fn start(record: &RunRecord) -> RunId {
         record.begin().unwrap();
@@ -522,5 +523,37 @@ mod tests {
         record.note_copied(3, copied).unwrap();
         assert_eq!(record.copied_in(3), Some(copied));
         assert_eq!(record.copied_in(4), None);
+    }
+
+    /// These bytes are on voters' disks and on the wire.
+    #[test]
+    fn golden_bytes() {
+        let run = |start| RunId {
+            start,
+            drawn: 9,
+            turn: 3,
+        };
+        let copied = Copied {
+            there: None,
+            here: ([127, 0, 0, 1], 80).into(),
+        };
+        let history = RunHistory {
+            own: vec![run(1)],
+            others: [(7, run(2))].into(),
+            copied: Some((4, copied)),
+        };
+        assert_eq!(
+            riftmesh_base::encode(&history),
+            [1, 1, 9, 3, 1, 7, 2, 9, 3, 1, 4, 0, 0, 127, 0, 0, 1, 80]
+        );
+        let header = RunHeader {
+            from: run(1),
+            after: None,
+            to: Some(run(2)),
+        };
+        assert_eq!(
+            write_request(7, Some(header), &Request::Greet),
+            [7, 11, 1, 9, 3, 0, 1, 2, 9, 3, 12]
+        );
     }
 }

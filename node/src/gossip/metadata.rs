@@ -262,4 +262,17 @@ mod tests {
         ));
         assert!(is_significant_change(|now| drop(now.devices.pop())));
     }
+
+    #[test]
+    fn golden_bytes() {
+        let first = b"\x01\0\0\x02\x01v\x04\x04\0\x7f\0\0\x01\x50\0";
+        let mut body = MetadataBody::from_bytes(first).unwrap();
+        assert_eq!(body.http.to_string(), "127.0.0.1:80");
+        assert_eq!(body.to_bytes(), first);
+        body.cooldown_reason = Some("full".to_owned());
+        assert_eq!(
+            body.to_bytes(),
+            [b"\x02", &first[1..], b"\x04full"].concat()
+        );
+    }
 }
