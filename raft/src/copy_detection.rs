@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rand::RngExt as _;
 use riftmesh_base::NodeId;
@@ -150,6 +151,8 @@ struct RunHistory {
     /// The epoch in which this directory was found to be a copy. A forced recovery starts a new epoch and so lifts the
     /// ban.
     copied: Option<(u64, Copied)>,
+    /// The creation time of the directory in which the voter last took part, since the Unix epoch.
+    directory_created: Option<Duration>,
 }
 
 impl RunHistory {
@@ -165,7 +168,11 @@ impl RunHistory {
 
 /// A voter's run history and the accepted runs of its peers, stored durably next to its log. Clones share the record.
 #[derive(Debug, Clone, Default)]
-pub struct RunRecord(DurableValue<RunHistory>);
+pub struct RunRecord {
+    history: DurableValue<RunHistory>,
+    /// The directory's creation time, if the file system has one. Programs that copy files cannot preserve it.
+    directory_created: Option<Duration>,
+}
 
 impl RunRecord {
     /// Loads the record from `directory`.
@@ -173,17 +180,60 @@ impl RunRecord {
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
-        DurableValue::open(directory.join("lives"), *b"RMli").map(Self)
+        let created = directory
+            .metadata()
+            .and_then(|metadata| metadata.created())
+            .ok();
+        Ok(Self {
+            history: DurableValue::open(directory.join("lives"), *b"RMli")?,
+            directory_created: created.and_then(|time| time.duration_since(UNIX_EPOCH).ok()),
+        })
     }
 
     /// Returns an independent in-memory copy, to simulate copying the directory.
     pub fn copy(&self) -> Self {
-        Self(self.0.copy())
+        Self {
+            history: self.history.copy(),
+            directory_created: self.directory_created,
+        }
+    }
+
+    /// Returns an in-memory copy that behaves as if its files had been copied into a new directory.
+    #[cfg(test)]
+    pub(crate) fn copy_files(&self) -> Self {
+        let created = self.directory_created.unwrap_or_default() + Duration::from_secs(1);
+        Self {
+            directory_created: Some(created),
+            ..self.copy()
+        }
+    }
+
+    /// Returns true if the files were written in another directory, where the original voter may still be running.
+    pub(crate) fn is_relocated(&self) -> bool {
+        let before = self.history.look(|past| past.directory_created);
+        before
+            .zip(self.directory_created)
+            .is_some_and(|(before, now)| before != now)
+    }
+
+    /// Durably records that the voter takes part from this directory.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`].
+    pub(crate) async fn adopt_directory(&self) -> Result<(), StorageError> {
+        let directory_created = self.directory_created;
+        let change = move |past: &RunHistory| {
+            Some(RunHistory {
+                directory_created,
+                ..past.clone()
+            })
+        };
+        self.history.change_async(change).await
     }
 
     /// Returns the evidence if this directory was found to be a copy in `epoch`.
     pub(crate) fn copied_in(&self, epoch: u64) -> Option<Copied> {
-        let known = self.0.look(|past| past.copied);
+        let known = self.history.look(|past| past.copied);
         known
             .filter(|(at, _)| *at == epoch)
             .map(|(_, copied)| copied)
@@ -194,7 +244,7 @@ impl RunRecord {
     /// # Errors
     /// [`StorageError::Io`].
     pub(crate) fn note_copied(&self, epoch: u64, copied: Copied) -> Result<(), StorageError> {
-        self.0.change(|past| {
+        self.history.change(|past| {
             Some(RunHistory {
                 copied: Some((epoch, copied)),
                 ..past.clone()
@@ -208,8 +258,9 @@ impl RunRecord {
     /// [`StorageError::Io`].
     pub(crate) fn begin(&self) -> Result<(), StorageError> {
         let drawn = rand::rng().random();
-        self.0.change(|past| {
+        self.history.change(|past| {
             let mut past = past.clone();
+            past.directory_created = past.directory_created.or(self.directory_created);
             let start = past.own.last().map_or(0, |last| last.start) + 1;
             let too_many = (past.own.len() + 1).saturating_sub(STARTS_KEPT);
             past.own.drain(..too_many);
@@ -267,17 +318,19 @@ impl RunTracker {
 
     /// Returns this process's run.
     pub fn own(&self) -> Option<RunId> {
-        self.record.0.look(|past| past.own.last().copied())
+        self.record.history.look(|past| past.own.last().copied())
     }
 
     /// Returns true if the run is in this directory's history.
     pub fn is_in_history(&self, run: RunId) -> bool {
-        self.record.0.look(|past| past.has(run))
+        self.record.history.look(|past| past.has(run))
     }
 
     /// Returns the accepted run of `voter`.
     pub fn of(&self, voter: u64) -> Option<RunId> {
-        self.record.0.look(|past| past.others.get(&voter).copied())
+        self.record
+            .history
+            .look(|past| past.others.get(&voter).copied())
     }
 
     /// Returns the header for a request to `voter`, or `None` if its build does not support it.
@@ -290,7 +343,7 @@ impl RunTracker {
             return None;
         }
         let after = contacts.accepted_by.get(&voter).copied();
-        self.record.0.look(|past| {
+        self.record.history.look(|past| {
             Some(RunHeader {
                 from: *past.own.last()?,
                 after,
@@ -349,7 +402,7 @@ impl RunTracker {
                 past
             })
         };
-        self.record.0.change_async(change).await?;
+        self.record.history.change_async(change).await?;
         Ok(self.of(voter))
     }
 
@@ -377,7 +430,7 @@ impl RunTracker {
             own.turn += 1;
             Some(past)
         };
-        self.record.0.change_async(change).await
+        self.record.history.change_async(change).await
     }
 
     /// Marks the startup greetings as done, which lets this process participate in Raft.
@@ -434,7 +487,7 @@ mod tests {
     }
 
     fn has(record: &RunRecord, run: RunId) -> bool {
-        record.0.look(|past| past.has(run))
+        record.history.look(|past| past.has(run))
     }
 
     /// An original and its copy share only the runs from before the copy. A restored backup lacks the later turns.
@@ -474,7 +527,7 @@ mod tests {
             ..strange
         };
         assert!(!has(&record, second));
-        assert_eq!(record.0.look(|past| past.own.len()), STARTS_KEPT);
+        assert_eq!(record.history.look(|past| past.own.len()), STARTS_KEPT);
     }
 
     #[test]
@@ -541,10 +594,13 @@ mod tests {
             own: vec![run(1)],
             others: [(7, run(2))].into(),
             copied: Some((4, copied)),
+            directory_created: Some(Duration::new(5, 6)),
         };
         assert_eq!(
             riftmesh_base::encode(&history),
-            [1, 1, 9, 3, 1, 7, 2, 9, 3, 1, 4, 0, 0, 127, 0, 0, 1, 80]
+            [
+                1, 1, 9, 3, 1, 7, 2, 9, 3, 1, 4, 0, 0, 127, 0, 0, 1, 80, 1, 5, 6
+            ]
         );
         let header = RunHeader {
             from: run(1),

@@ -23,19 +23,19 @@ const GREETING_MAX: Duration = Duration::from_millis(600);
 const STARTUP_GREETINGS_MAX: Duration = Duration::from_millis(1_500);
 
 async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
-    let mut is_new = true;
+    let mut has_entered = false;
     loop {
         let Some(inner) = inner.upgrade() else { return };
         let node = RaftNode(inner);
         if node.0.stopping.load(Ordering::Relaxed) {
             return;
         }
-        let has_greeted = match std::mem::take(&mut is_new) {
-            true => {
-                node.enter().await;
+        let has_greeted = match has_entered {
+            true => node.greet_again().await,
+            false => {
+                has_entered = node.enter().await;
                 false
             }
-            false => node.greet_again().await,
         };
         // Check again soon if there are no other voters yet, because the node may be about to join a group.
         let pause = if has_greeted { ROUND } else { ROUND_MIN };
@@ -55,8 +55,42 @@ async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
 }
 
 impl RaftNode {
-    /// Greets the other voters, then starts participating in Raft.
-    async fn enter(&self) {
+    /// Greets the other voters, then starts participating in Raft. Returns false if this voter has to wait.
+    async fn enter(&self) -> bool {
+        let runs = self.0.network.runs();
+        if !runs.record().is_relocated() {
+            self.greet_at_startup().await;
+        } else if !self.replace_original().await {
+            return false;
+        }
+        runs.enter();
+        true
+    }
+
+    /// Returns true once so many voters have accepted this run that the original, if it still runs behind a partition,
+    /// cannot have a quorum.
+    async fn replace_original(&self) -> bool {
+        let others = self.other_voters().await;
+        let needed = (others.len() / 2 + 1).min(others.len());
+        let mut accepted = 0;
+        for (voter, address) in &others {
+            accepted += usize::from(self.greet(*voter, address).await);
+        }
+        if accepted < needed {
+            tracing::warn!(
+                accepted,
+                needed,
+                "this data directory was copied or moved; it votes only after enough other voters have accepted it"
+            );
+            return false;
+        }
+        if let Err(error) = self.0.network.runs().record().adopt_directory().await {
+            tracing::warn!(%error, "could not record the new directory; the next start will wait again");
+        }
+        true
+    }
+
+    async fn greet_at_startup(&self) {
         let greetings = async {
             let mut others = self.other_voters().await.into_iter();
             // Greet sequentially until one voter accepts this run. If two copies start at the same time, one is then
@@ -71,7 +105,6 @@ impl RaftNode {
         if timeout(STARTUP_GREETINGS_MAX, greetings).await.is_err() {
             tracing::info!("starting before every voter has answered the greeting");
         }
-        self.0.network.runs().enter();
     }
 
     /// Advances this run's turn counter and sends it to the other voters. Returns false if there are none.

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::error::OpenError;
 use crate::node::RaftNode;
@@ -39,6 +40,48 @@ async fn a_directory_from_a_backup_does_not_vote() {
     group.crash(victim).await;
     let again = group.try_start(victim).await;
     assert!(matches!(again, Err(OpenError::Copied(_))), "{again:?}");
+}
+
+/// With one other voter in reach, a copy cannot know whether the original has a quorum with the third.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copied_files_vote_only_after_both_other_voters_accept_them() {
+    let mut group = Group::of(3, RaftTimings::default()).await;
+    let copy_files = async |group: &mut Group| {
+        group.crash(1).await;
+        let lives = group.store(1).lives.copy_files();
+        group.set_store(
+            1,
+            RaftStore {
+                lives,
+                ..group.store(1)
+            },
+        );
+        group.start(1).await;
+    };
+    let commit = async |group: &Group| {
+        let (index, _) = group.propose(submit(1, 10)).await;
+        group.all_agree_at(index).await;
+    };
+    commit(&group).await;
+    // An in-memory store has no creation time until it is copied once.
+    copy_files(&mut group).await;
+    commit(&group).await;
+
+    group.crash(3).await;
+    copy_files(&mut group).await;
+    sleep(Duration::from_secs(3)).await;
+    for voter in [1, 2] {
+        assert!(
+            group
+                .node(voter)
+                .propose(submit(1, 10), Duration::from_millis(500))
+                .await
+                .is_err()
+        );
+    }
+    group.start(3).await;
+    commit(&group).await;
+    assert!(!group.store(1).lives.is_relocated());
 }
 
 /// Restarting all voters together, or one voter repeatedly, never makes a voter look like its own copy.
