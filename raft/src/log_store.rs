@@ -380,18 +380,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index + 1);
-        // Raft rules this out, and openraft checks it only in debug builds. The applied state could not be undone.
-        if let Some(committed) = self
-            .view()
-            .committed
-            .filter(|committed| committed.index >= from)
-        {
-            return Err(io::Error::other(format!(
-                "the leader's log conflicts with committed entry {}: the cluster had two leaders, probably because a \
-                 voter's data directory was copied. Stop the copy, and replace this voter with an empty directory",
-                committed.index
-            )));
-        }
         self.view().drop_after(last);
         self.write(LogOp::TruncateFrom(from)).await?;
         let mut view = self.view();

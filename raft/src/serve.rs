@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, poll};
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesResponse, SnapshotResponse};
 use riftmesh_base::{NodeId, encode};
@@ -145,6 +146,9 @@ impl RaftNode {
     }
 
     async fn answer(&self, request: Request) -> Result<Response, Refused> {
+        if let Request::Append(rpc) | Request::AppendNext(rpc) = &request {
+            self.check_against_applied(rpc)?;
+        }
         let core = &self.0.core;
         let dead = |e: &dyn std::fmt::Display| Refused(format!("consensus has died here: {e}"));
         Ok(match request {
@@ -183,6 +187,33 @@ impl RaftNode {
                 Response::ReadIndex(answer.map_err(|e| Refused(e.to_string()))?)
             }
         })
+    }
+
+    /// Refuses a current leader whose log has a newer entry in place of one that this voter has applied. Raft rules
+    /// that
+    /// out unless a voter was duplicated, so openraft would skip the entry and the states would diverge unnoticed.
+    fn check_against_applied(&self, rpc: &Append) -> Result<(), Refused> {
+        let metrics = self.0.core.metrics();
+        let metrics = metrics.borrow_watched();
+        let Some(applied) = metrics.last_applied.filter(|_| rpc.vote >= metrics.vote) else {
+            return Ok(());
+        };
+        drop(metrics);
+        let mut ids = rpc
+            .entries
+            .iter()
+            .map(|entry| entry.log_id)
+            .chain(rpc.prev_log_id);
+        let Some(conflict) = ids.find(|id| id.index <= applied.index && *id > applied) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "the leader's log conflicts with committed entry {} of voter {}: the cluster had two leaders, probably \
+             because a voter's disk was cloned. Stop the clone, and replace this voter as if its disk were lost",
+            conflict.index, self.0.node
+        );
+        tracing::error!("{reason}");
+        Err(Refused(reason))
     }
 
     async fn append(&self, rpc: Append) -> Result<Response, RaftError<TypeConfig>> {

@@ -13,6 +13,7 @@ use crate::error::OpenError;
 use crate::node::RaftNode;
 use crate::settings::{RaftStore, RaftTimings};
 use crate::tests::cluster::{Group, SOON, address, submit, until};
+use crate::tests::malformed_requests::{answer, append, member, message};
 use crate::wire::{Request, read_request};
 
 /// A directory restored from a backup lacks the later votes and acks. The other voters know a later run, so the
@@ -150,4 +151,24 @@ async fn build_without_run_headers_still_replicates() {
         (*group.node(3).applied().borrow() >= index).then_some(())
     })
     .await;
+}
+
+/// After a split brain, the losing side must not continue the other side's log on top of its own state.
+#[tokio::test]
+async fn append_that_replaces_an_applied_entry_is_refused() {
+    let node = member().await;
+    let send = async |rpc| answer(&node, NodeId(1), message(4, Request::Append(rpc))).await;
+    let mut rpc = append(7..9);
+    rpc.leader_commit = Some(rpc.entries[1].log_id);
+    send(rpc.clone()).await.unwrap();
+    until("the entries are applied", || {
+        (node.metrics().last_applied == rpc.leader_commit).then_some(())
+    })
+    .await;
+    send(rpc.clone()).await.unwrap();
+
+    rpc.vote.leader_id.term += 1;
+    rpc.entries[1].log_id.leader_id.term += 1;
+    let Refused(reason) = send(rpc).await.unwrap_err();
+    assert!(reason.contains("committed entry 8"), "{reason}");
 }

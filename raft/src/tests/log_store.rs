@@ -173,19 +173,3 @@ async fn reads_in_messages(open: &dyn Fn() -> Arc<dyn LogEngine>) {
         }
     }
 }
-
-/// A voter must stop rather than follow a leader whose log lacks an entry that the voter has applied.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn committed_entries_are_never_truncated() {
-    for (dir, open) in engines() {
-        let mut log = LogStore::open(open(dir.path()), Disk::Threads).unwrap();
-        log.blocking_append((0..9).map(|i| entry(i, 10)))
-            .await
-            .unwrap();
-        log.save_committed(Some(id(5))).await.unwrap();
-        log.truncate_after(Some(id(5))).await.unwrap();
-        let error = log.truncate_after(Some(id(4))).await.unwrap_err();
-        assert!(error.to_string().contains("committed entry 5"), "{error}");
-        assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(5)));
-    }
-}
