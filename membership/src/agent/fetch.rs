@@ -25,7 +25,7 @@ impl Agent {
     /// Replaces this node's metadata body and announces its hash.
     pub(super) fn publish_body(&mut self, now: Millis, bytes: Bytes) {
         if let Err(error) = within("body", bytes.len(), BODY_BYTES_MAX) {
-            return tracing::error!(%error, "the body was not changed");
+            return tracing::error!(%error, "could not publish this node's metadata");
         }
         let hash = BlobHash::of(&bytes);
         if self.own.body == Some(hash) {
