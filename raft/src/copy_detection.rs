@@ -210,7 +210,7 @@ impl RunRecord {
 
     /// Returns true if the files were written in another directory, where the original voter may still be running.
     pub(crate) fn is_relocated(&self) -> bool {
-        let before = self.history.look(|past| past.directory_created);
+        let before = self.history.read(|past| past.directory_created);
         before
             .zip(self.directory_created)
             .is_some_and(|(before, now)| before != now)
@@ -233,7 +233,7 @@ impl RunRecord {
 
     /// Returns the evidence if this directory was found to be a copy in `epoch`.
     pub(crate) fn copied_in(&self, epoch: u64) -> Option<Copied> {
-        let known = self.history.look(|past| past.copied);
+        let known = self.history.read(|past| past.copied);
         known
             .filter(|(at, _)| *at == epoch)
             .map(|(_, copied)| copied)
@@ -318,19 +318,19 @@ impl RunTracker {
 
     /// Returns this process's run.
     pub fn own(&self) -> Option<RunId> {
-        self.record.history.look(|past| past.own.last().copied())
+        self.record.history.read(|past| past.own.last().copied())
     }
 
     /// Returns true if the run is in this directory's history.
     pub fn is_in_history(&self, run: RunId) -> bool {
-        self.record.history.look(|past| past.has(run))
+        self.record.history.read(|past| past.has(run))
     }
 
     /// Returns the accepted run of `voter`.
     pub fn of(&self, voter: u64) -> Option<RunId> {
         self.record
             .history
-            .look(|past| past.others.get(&voter).copied())
+            .read(|past| past.others.get(&voter).copied())
     }
 
     /// Returns the header for a request to `voter`, or `None` if its build does not support it.
@@ -343,7 +343,7 @@ impl RunTracker {
             return None;
         }
         let after = contacts.accepted_by.get(&voter).copied();
-        self.record.history.look(|past| {
+        self.record.history.read(|past| {
             Some(RunHeader {
                 from: *past.own.last()?,
                 after,
@@ -487,7 +487,7 @@ mod tests {
     }
 
     fn has(record: &RunRecord, run: RunId) -> bool {
-        record.history.look(|past| past.has(run))
+        record.history.read(|past| past.has(run))
     }
 
     /// An original and its copy share only the runs from before the copy. A restored backup lacks the later turns.
@@ -527,7 +527,7 @@ mod tests {
             ..strange
         };
         assert!(!has(&record, second));
-        assert_eq!(record.history.look(|past| past.own.len()), STARTS_KEPT);
+        assert_eq!(record.history.read(|past| past.own.len()), STARTS_KEPT);
     }
 
     #[test]

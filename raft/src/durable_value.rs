@@ -63,8 +63,8 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
     }
 
     /// Reads a part of the value.
-    pub fn look<R>(&self, look: impl FnOnce(&T) -> R) -> R {
-        look(&self.value())
+    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        read(&self.value())
     }
 
     /// Durably replaces the value with the result of `next`, unless that is `None`.
@@ -74,7 +74,7 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
     pub fn change(&self, next: impl FnOnce(&T) -> Option<T>) -> Result<(), StorageError> {
         let writing = self.0.writing.lock();
         let _writing = writing.unwrap_or_else(PoisonError::into_inner);
-        let Some(next) = self.look(next) else {
+        let Some(next) = self.read(next) else {
             return Ok(());
         };
         if let Some(file) = &self.0.file {

@@ -47,7 +47,7 @@ impl TrainingOutputDir {
     }
 
     /// Returns the checkpoint to resume from, if the run was interrupted.
-    pub fn pause(&self) -> Option<PathBuf> {
+    pub fn checkpoint(&self) -> Option<PathBuf> {
         latest_checkpoint(&self.work_dir)
     }
 
@@ -62,7 +62,7 @@ impl TrainingOutputDir {
 
     /// Returns the manifest of this run's network, if the run has finished.
     pub fn finished(&self) -> Option<Manifest> {
-        self.own().filter(|_| self.pause().is_none())
+        self.own().filter(|_| self.checkpoint().is_none())
     }
 
     /// Checks that this run may write its network to the folder.

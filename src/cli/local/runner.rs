@@ -179,7 +179,7 @@ impl<'a> LocalRunner<'a> {
             Payload::Selfplay { .. } => (None, latest_games(out)),
             Payload::Train(order) => {
                 let place = TrainingOutputDir::new(out, job, seed, order.parent);
-                let pause = place.pause();
+                let pause = place.checkpoint();
                 (Some(place), pause)
             }
             Payload::Evaluate { .. } => (None, None),
