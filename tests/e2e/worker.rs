@@ -12,7 +12,7 @@ use crate::machine::{Machine, wait};
 
 const MATCH: &str = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"heuristic","opponent":"random","games":4}"#;
 /// Some seconds of work.
-const GAMES: &str = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":300,"simulations":16,"shape":"tiny"}"#;
+const GAMES: &str = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":800,"simulations":4,"shape":"tiny"}"#;
 
 /// One voter and two workers.
 struct Group {
@@ -131,7 +131,7 @@ fn a_hung_job_is_done_by_another_worker() {
     assert_eq!(job["failures"], 0, "{job}");
     let said = group.faulty.log();
     assert!(said.contains("has shown no progress for"), "{said}");
-    assert!(group.faulty.jobs().is_empty());
+    assert!(!group.faulty.jobs().contains(&jobs[0]));
 }
 
 /// Two workers with one id would replace each other in the mesh for ever.

@@ -77,7 +77,8 @@ fn unreadable_response_is_not_reported_as_no_response() {
         .get::<Value>("/v1/status")
         .unwrap_err();
     assert!(
-        said.to_string().starts_with("nodes answered, but"),
+        said.to_string()
+            .starts_with("nodes gave unexpected answers"),
         "{said}"
     );
 }

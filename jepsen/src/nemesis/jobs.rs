@@ -97,6 +97,7 @@ fn pid(process: u32) -> anyhow::Result<Pid> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::process::{Command, Stdio};
 
     use super::*;
@@ -105,10 +106,13 @@ mod tests {
     #[test]
     fn a_job_is_found_and_stopped() {
         let mut job = Command::new("/bin/sh")
-            .args(["-c", "read line", "job", "exec"])
+            .args(["-c", "echo; read line", "job", "exec"])
             .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+        // The arguments of a process appear in /proc only some time after it was spawned.
+        job.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         let found = || HungJob::of(std::process::id()).unwrap();
         found().begin().unwrap();
         assert!(found().end("stopped").ends_with(LEFT_HANGING));
