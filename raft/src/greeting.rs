@@ -21,8 +21,13 @@ const GREETING_MAX: Duration = Duration::from_millis(600);
 /// The longest time that a starting voter greets before it participates in Raft. Its votes still count only with peers
 /// that have accepted its run.
 const STARTUP_GREETINGS_MAX: Duration = Duration::from_millis(1_500);
+/// The delay before a voter in a copied directory greets, so that the original wins if both start together.
+const COPY_DELAY: Duration = Duration::from_secs(2);
 
 async fn run(inner: Weak<Inner>, runs: Arc<RunTracker>) {
+    if runs.record().is_relocated() {
+        sleep(COPY_DELAY).await;
+    }
     let mut has_entered = false;
     loop {
         let Some(inner) = inner.upgrade() else { return };

@@ -70,7 +70,7 @@ async fn copied_files_vote_only_after_both_other_voters_accept_them() {
 
     group.crash(3).await;
     copy_files(&mut group).await;
-    sleep(Duration::from_secs(3)).await;
+    sleep(Duration::from_secs(5)).await;
     for voter in [1, 2] {
         assert!(
             group
