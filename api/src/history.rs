@@ -8,6 +8,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of jobs in one page.
@@ -16,7 +17,7 @@ pub const HISTORY_JOBS_MAX: u32 = 200;
 pub const HISTORY_BATCHES: usize = 16;
 
 /// The filters and the cursor of a history query. Also the query string of `/v1/history`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HistoryQuery {
     /// Selects only jobs of this kind.
@@ -34,7 +35,7 @@ pub struct HistoryQuery {
 }
 
 /// One page of finished jobs. A node returns each job as a [`JobAnswer`](crate::answers::JobAnswer).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryAnswer<J = JobRecord> {
     /// The jobs, most recently finished first.
     pub jobs: Vec<J>,
@@ -59,7 +60,7 @@ impl<J> HistoryAnswer<J> {
 }
 
 /// A cursor into the history. It stays valid when more jobs finish and when jobs move to the archive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(into = "String", try_from = "String")]
 pub enum HistoryPlace {
     /// After this job, which was still in the state.

@@ -17,12 +17,13 @@ use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare};
 use riftmesh_statemachine::trust::{NewToken, TrustVerb};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::payload::Payload;
 
 /// Body of `POST /v1/orders`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OrderRequest {
     /// A random number that identifies this order. A retry on any node gets the original response.
@@ -37,7 +38,7 @@ pub struct OrderRequest {
 /// A log position that precedes an order. It lets the cluster detect a retry that is too old to deduplicate.
 ///
 /// This is the response to `GET /v1/orders` and the query string of `POST /v1/orders`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OrderMark {
     /// The index of an entry that was in the log before the order was first sent. Retries must use the same index.
     /// `None` if the cluster's feature level does not support marks.
@@ -133,7 +134,7 @@ impl FromStr for OrderId {
 }
 
 /// An operator's request to change the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Order {
     /// Cancels a job and discards its partial results.
@@ -229,7 +230,7 @@ pub enum Order {
 }
 
 /// The result of an order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OrderAnswer {
     /// A human-readable description of the result.
     pub said: String,

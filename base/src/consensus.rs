@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{LogIndex, Millis, NodeId, Term};
@@ -16,7 +17,7 @@ pub struct LeaderHint {
 }
 
 /// A node's current role in the Raft group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RaftRole {
     /// Accepts proposals.
@@ -44,7 +45,7 @@ impl fmt::Display for RaftRole {
 }
 
 /// A member of the Raft group. Replication progress is `None` unless the leader made the report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
     /// The member's id.
     pub node: NodeId,
@@ -61,7 +62,7 @@ pub struct MemberStatus {
 }
 
 /// One node's view of the Raft group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RaftStatus {
     /// The id of the reporting node.
     pub node: NodeId,
@@ -155,7 +156,7 @@ impl fmt::Display for RaftStatus {
 }
 
 /// An order to change the Raft group's members or its leader.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberOrder {
     /// Adds a member that follows the log without a vote.
@@ -193,7 +194,7 @@ pub enum MemberOrder {
 }
 
 /// A human-readable status of autopilot.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutopilotReport {
     /// True if autopilot may change the members (the `autopilot.enabled` setting).
     pub enabled: bool,

@@ -144,6 +144,8 @@ impl fmt::Display for EngineMix {
     }
 }
 
+crate::text_schema!(EngineMix);
+
 impl Serialize for EngineMix {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.to_string())

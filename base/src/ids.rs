@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::CONFIGURATION_NAME_BYTES_MAX;
@@ -32,6 +33,7 @@ impl ParseIdError {
 /// Serialises as text in human-readable formats (JSON) and as the inner value in binary ones (postcard).
 macro_rules! serde_by_text {
     ($name:ident, $inner:ty) => {
+        crate::text_schema!($name);
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 if serializer.is_human_readable() {
@@ -142,7 +144,18 @@ impl FencingToken {
 
 /// A position in the replicated log.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct LogIndex(pub u64);
@@ -155,7 +168,18 @@ impl fmt::Display for LogIndex {
 
 /// A Raft term.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct Term(pub u64);
@@ -261,6 +285,8 @@ impl FromStr for ConfigurationName {
         }
     }
 }
+
+crate::text_schema!(ConfigurationName);
 
 impl Serialize for ConfigurationName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -11,6 +11,8 @@ pub mod engine;
 pub mod ids;
 pub mod limits;
 pub mod role;
+mod schema;
+pub mod scope;
 pub mod seed;
 pub mod shape;
 pub mod text;
@@ -25,6 +27,7 @@ pub use ids::{
     ParseIdError, SessionId, Term,
 };
 pub use role::Role;
+pub use scope::Scope;
 pub use seed::Seed;
 pub use shape::{NetShape, UnknownShape};
 pub use time::{AwakeClock, Clock, Millis, SleepCounter, SystemClock};

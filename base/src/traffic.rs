@@ -1,9 +1,10 @@
 //! Per-peer traffic counters.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Traffic exchanged with one peer since the endpoint was opened, over both incoming and outgoing connections.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerTraffic {
     /// Bytes sent, in UDP datagrams.
     pub bytes_sent: u64,

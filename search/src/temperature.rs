@@ -199,6 +199,8 @@ impl fmt::Display for TemperatureSchedule {
     }
 }
 
+riftmesh_base::text_schema!(TemperatureSchedule);
+
 impl Serialize for TemperatureSchedule {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.to_string())

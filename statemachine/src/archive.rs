@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use riftmesh_base::{BlobHash, ClusterId, DecodeError, Millis, NodeId, codec, decode, encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{
@@ -43,7 +44,7 @@ pub struct ArchiveBatch {
 }
 
 /// A reference to a batch in the chain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveLink {
     /// Number of the batch.
     pub number: u64,

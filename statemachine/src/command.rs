@@ -5,6 +5,7 @@ use std::fmt;
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{JobKind, MatchRecord, ModelRecord, Output};
@@ -344,7 +345,9 @@ pub enum Body {
 }
 
 /// The reason why a lease ended through no fault of the job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
     /// The session sent no keep-alive within its time to live.

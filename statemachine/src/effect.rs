@@ -6,6 +6,7 @@
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::ArchiveLink;
@@ -14,7 +15,7 @@ use crate::order::Ordered;
 use crate::trust::TrustEvent;
 
 /// An event that a log entry caused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Effect {
     /// The cluster's id was set.

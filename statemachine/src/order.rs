@@ -3,6 +3,7 @@
 use std::fmt::{Display, Formatter, Result as Written};
 
 use riftmesh_base::{JobId, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Body;
@@ -16,7 +17,7 @@ use crate::submission::{NewJob, Submission};
 use crate::terms::{JobRequest, Terms};
 
 /// An action on jobs that an operator ordered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ordered {
     /// The jobs were submitted.

@@ -1,6 +1,7 @@
 //! The purposes for which the scheduler submits jobs.
 
 use riftmesh_base::BlobHash;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Player, StoredJob};
@@ -8,7 +9,7 @@ use crate::level7;
 use crate::state::State;
 
 /// A job's part in the learning loop. New variants go to the end and need a new level.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobPurpose {
     /// Plays games to learn from.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, JobId, LogIndex, Millis, NodeId, SessionId,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::ArchiveLink;
@@ -56,7 +57,7 @@ impl JobFilter {
 }
 
 /// The number of jobs of one configuration, kind and state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobCount {
     /// The configuration's name, such as `hex8_2p`.
     pub configuration: ConfigurationName,
@@ -152,7 +153,7 @@ pub struct ConfigurationView {
 }
 
 /// The queue as a whole.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueueView {
     /// The cluster time of the last applied entry. It never goes back between linearizable reads.
     pub now: Millis,
@@ -184,7 +185,7 @@ pub struct QueueView {
 }
 
 /// A tenant's usage and share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TenantView {
     /// The tenant's name. Empty for the default tenant.
     pub tenant: String,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, SessionId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::Grant;
@@ -12,7 +13,7 @@ use crate::submission::{JobOption, time_limit};
 use crate::trust::JoinFault;
 
 /// The answer to a command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Reply {
     /// The command succeeded and has no result.
     Done,
@@ -128,7 +129,7 @@ impl Reply {
 }
 
 /// The reason why a command was refused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 pub enum Refusal {
     /// The token does not match the job's current lease.
     #[error("fenced: the grant of {job} is over")]

@@ -5,12 +5,13 @@
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::Millis;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::JobSpec;
 
 /// A job as a client submits it, with its terms.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobRequest {
     /// The work to do.
     pub spec: JobSpec,
@@ -19,7 +20,7 @@ pub struct JobRequest {
 }
 
 /// The conditions under which a job is scheduled.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Terms {
     /// The tenant that owns the job, at most `LABEL_BYTES_MAX` bytes. Empty for the default tenant.
     pub tenant: String,
@@ -39,7 +40,18 @@ pub struct Terms {
 
 /// The condition that a job's dependencies must meet.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum AfterPolicy {
@@ -54,7 +66,18 @@ pub enum AfterPolicy {
 
 /// The set of jobs within which a unique key is unique.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum KeyScope {
@@ -81,7 +104,7 @@ pub struct Offer {
 }
 
 /// A tenant's weight and limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TenantShare {
     /// The tenant's relative share of granted slots, from 1 to `WEIGHT_MAX`. The default is 1.
     pub weight: u16,

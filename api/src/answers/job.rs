@@ -3,10 +3,11 @@
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::job::JobRecord;
 use riftmesh_statemachine::setting::{SettingChange, SettingRecord};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A job's record, with its dates, time limit and attempts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobAnswer {
     /// The record as stored in the state.
     #[serde(flatten)]
@@ -26,7 +27,7 @@ pub struct JobAnswer {
 }
 
 /// An attempt at a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AttemptAnswer {
     /// The node that ran the attempt.
     pub node: NodeId,
@@ -47,7 +48,7 @@ pub struct AttemptAnswer {
 }
 
 /// A node's attempts, counted by outcome.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkAnswer {
     /// The number of completed jobs.
     pub done: u64,
@@ -64,7 +65,7 @@ pub struct WorkAnswer {
 }
 
 /// A setting and when it was written.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingAnswer {
     /// The record as stored in the state.
     #[serde(flatten)]
@@ -75,7 +76,7 @@ pub struct SettingAnswer {
 }
 
 /// A change of a setting and when it was made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingChangeAnswer {
     /// The change as stored in the state.
     #[serde(flatten)]

@@ -3,10 +3,11 @@
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use riftmesh_statemachine::job::{JobKind, Player};
 use riftmesh_statemachine::models::ModelEntry;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A model with its configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelAnswer {
     /// The configuration that the model plays.
     pub configuration: ConfigurationName,
@@ -26,7 +27,7 @@ pub struct ModelAnswer {
 }
 
 /// The progress of one configuration's learning loop.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ProgressAnswer {
     /// The configuration being learned.
     pub configuration: ConfigurationName,
@@ -51,7 +52,7 @@ pub struct ProgressAnswer {
 }
 
 /// The result of importing a network into the registry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelEnteredAnswer {
     /// The hash of its weights.
     pub model: BlobHash,
@@ -62,7 +63,7 @@ pub struct ModelEnteredAnswer {
 }
 
 /// A summary of a running job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RunningAnswer {
     /// The job's id.
     pub job: JobId,
@@ -77,7 +78,7 @@ pub struct RunningAnswer {
 }
 
 /// A summary of the champion.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChampionAnswer {
     /// The model's number, a short name for display.
     pub number: u32,
@@ -92,7 +93,7 @@ pub struct ChampionAnswer {
 }
 
 /// A verdict of the promotion rule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VerdictAnswer {
     /// The model's number.
     pub number: u32,
@@ -105,7 +106,7 @@ pub struct VerdictAnswer {
 }
 
 /// Body of `POST /v1/matches`: a match to be played as jobs of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MatchRequest {
     /// The configuration to play.

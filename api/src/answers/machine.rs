@@ -1,6 +1,7 @@
 //! A node's report of its hardware and load.
 
 use riftmesh_base::Millis;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The interval at which a node samples its hardware and load.
@@ -9,7 +10,7 @@ pub const REPORT_EVERY: Millis = Millis(5_000);
 pub const DEVICES_MAX: usize = 16;
 
 /// The hardware and load of a node's machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeReport {
     /// The GPUs in the driver's order, at most [`DEVICES_MAX`].
     pub devices: Vec<DeviceReport>,
@@ -18,7 +19,7 @@ pub struct NodeReport {
 }
 
 /// The model and load of one GPU.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceReport {
     /// The driver's index of the GPU. CUDA may number GPUs differently and may see only some of them.
     pub index: u32,
@@ -35,7 +36,7 @@ pub struct DeviceReport {
 }
 
 /// The CPU and memory load of a machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadReport {
     /// The number of CPU cores.
     pub cores: u16,
@@ -48,7 +49,7 @@ pub struct LoadReport {
 }
 
 /// A report and its age.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportAnswer {
     /// The time since the responding node received the report. The values have not changed much since.
     pub age_ms: u64,

@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use riftmesh_base::traffic::PeerTraffic;
 use riftmesh_base::{Millis, NodeId, SessionId};
 use riftmesh_statemachine::roster::Role;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ReportAnswer, WorkAnswer};
 
 /// One member of the mesh.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberAnswer {
     /// The member's node id.
     pub node: NodeId,
@@ -71,7 +72,7 @@ pub struct MemberAnswer {
 }
 
 /// Versions of the protocol between nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProtocolRange {
     /// The oldest supported version.
     pub oldest: u16,
@@ -80,7 +81,7 @@ pub struct ProtocolRange {
 }
 
 /// Body of `POST /v1/mesh/ping`: measures one round trip from the responding node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PingRequest {
     /// The node to ping.
@@ -90,7 +91,7 @@ pub struct PingRequest {
 }
 
 /// The answer to a [`PingRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PingAnswer {
     /// The node that was pinged.
     pub node: NodeId,
@@ -107,7 +108,7 @@ pub struct PingAnswer {
 
 /// The response to `GET /v1/mesh/timing`: the timeouts of failure detection and their effect on jobs. All times are in
 /// milliseconds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TimingAnswer {
     /// The configured pause tolerance: the time for which any machine may freeze without being declared down.
     pub pause_tolerance_ms: u64,
@@ -122,7 +123,7 @@ pub struct TimingAnswer {
 }
 
 /// A line of `GET /v1/mesh/events`: a membership change that the responding node observed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MeshLine {
     /// A member's state or address changed.
@@ -143,7 +144,7 @@ pub enum MeshLine {
 }
 
 /// A change of one member, as observed by another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MeshHappening {
     /// The member was seen for the first time.

@@ -10,6 +10,7 @@ mod trust;
 
 use riftmesh_base::{JobId, NodeId};
 use riftmesh_statemachine::job::JobKind;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::history::HistoryQuery;
@@ -89,7 +90,7 @@ pub fn is_confirmed(json: &str) -> bool {
 }
 
 /// Wraps every response with the responding node and the freshness of its data.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Envelope<T> {
     /// The responding node's id.
     pub node: NodeId,
@@ -136,7 +137,7 @@ impl<T> Envelope<T> {
 }
 
 /// The consistency that a response was read with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReadMode {
     /// Includes every write acknowledged before the query was sent.
@@ -161,7 +162,9 @@ impl std::fmt::Display for ReadMode {
 }
 
 /// The health of the cluster, ordered from best to worst. Determines the exit code of the query commands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
     /// Quorum confirmed, all voters up.
@@ -183,7 +186,7 @@ impl std::fmt::Display for Health {
 }
 
 /// The response to `status`: an overview of the cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StatusAnswer {
     /// The overall health.
     pub health: Health,
@@ -210,7 +213,7 @@ pub struct StatusAnswer {
 }
 
 /// The number of jobs in each state.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobCounts {
     /// Waiting for other jobs, or delayed.
     pub waiting: u64,
@@ -225,7 +228,7 @@ pub struct JobCounts {
 }
 
 /// The response to `leader`: the current leader and its last confirmation by a quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaderAnswer {
     /// The leader, none when unknown.
     pub node: Option<NodeId>,
@@ -242,7 +245,7 @@ pub struct LeaderAnswer {
 }
 
 /// The response to `quorum`: the state of each voter.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QuorumAnswer {
     /// True if a quorum was confirmed during this query.
     pub confirmed: bool,
@@ -255,7 +258,7 @@ pub struct QuorumAnswer {
 }
 
 /// One voter as the answering node sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VoterAnswer {
     /// The voter's node id.
     pub node: NodeId,

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use riftmesh_base::LogIndex;
 use riftmesh_base::consensus::{AutopilotReport, MemberOrder, RaftStatus};
 use riftmesh_statemachine::Effect;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The response to `raft status`: the responding voter's view of its log and the Raft group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RaftAnswer {
     /// The voter's Raft status.
     pub status: RaftStatus,
@@ -20,7 +21,7 @@ pub struct RaftAnswer {
 }
 
 /// Body of `POST /v1/raft/members`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
     /// The membership change to make.
@@ -30,7 +31,7 @@ pub struct MemberRequest {
 }
 
 /// The progress of a [`MemberRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberChangeAnswer {
     /// True if the change is complete. Otherwise a step was taken or is pending, and the request must be repeated.
     pub done: bool,
@@ -41,14 +42,14 @@ pub struct MemberChangeAnswer {
 }
 
 /// The response to `raft snapshot`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotAnswer {
     /// The last entry that the snapshot covers.
     pub index: LogIndex,
 }
 
 /// A line of `GET /v1/events`: a change to the responding voter's state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum EventLine {
     /// An entry was applied.

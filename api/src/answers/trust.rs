@@ -6,10 +6,11 @@ use riftmesh_base::{BlobHash, ClusterId, Millis};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_statemachine::trust::{CertificateRecord, Revocation};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The certificate of the responding node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateAnswer {
     /// The cluster that the certificate is valid for.
     pub cluster: ClusterId,
@@ -39,7 +40,7 @@ pub struct CertificateAnswer {
 }
 
 /// The certificates that were issued for join tokens, and the revocations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificatesAnswer {
     /// The issued certificates, sorted by node.
     pub certificates: Vec<CertificateRecord>,
@@ -48,7 +49,7 @@ pub struct CertificatesAnswer {
 }
 
 /// The replicated state of the certificate authority.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuthorityAnswer {
     /// The hashes of the trusted CA certificates, the active one first. Empty if the cluster has only ever had its
     /// initial CA.
@@ -58,7 +59,7 @@ pub struct AuthorityAnswer {
 }
 
 /// The progress of a CA rotation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RotationAnswer {
     /// The hash of the new CA's certificate.
     pub next: BlobHash,

@@ -12,13 +12,16 @@ use std::str::FromStr;
 use riftmesh_base::{
     BlobHash, ConfigurationName, Engine, EngineMix, FencingToken, JobId, Millis, NodeId, SessionId,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::note::{JobEvent, Note};
 use crate::terms::Terms;
 
 /// The kind of work. The worker agent has one runner for each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobKind {
     /// Play games against oneself and record them as one replay segment.
@@ -60,7 +63,9 @@ impl FromStr for JobKind {
 pub struct ParseKindError(String);
 
 /// The device a job must be given.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeviceNeed {
     /// Any device, including the CPU.
@@ -71,7 +76,7 @@ pub enum DeviceNeed {
 
 /// The resources that a claim reserves for the job. A CUDA device is used exclusively unless the job's terms declare
 /// its GPU memory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Needs {
     /// The number of slots (a slot is one core, or one device) the job occupies while it runs; at least 1.
     pub slots: u16,
@@ -80,7 +85,7 @@ pub struct Needs {
 }
 
 /// The number and backoff of retries after a failure. Losing the worker is not a failure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RetryPolicy {
     /// The total number of attempts, at least 1.
     pub attempts_max: u32,
@@ -91,7 +96,7 @@ pub struct RetryPolicy {
 }
 
 /// A job as a client submits it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobSpec {
     /// The kind of work.
     pub kind: JobKind,
@@ -145,7 +150,7 @@ impl JobSpec {
 }
 
 /// A grant of a job to a session. Every command of the worker about the job carries the token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
     /// The job's id.
     pub job: JobId,
@@ -160,7 +165,7 @@ pub struct Grant {
 }
 
 /// A worker's exclusive right to run a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Lease {
     /// The holder's session.
     pub session: SessionId,
@@ -180,7 +185,7 @@ pub struct Lease {
 ///                     |                   |--session lost / Release--> ready (losses+1)
 ///                     `--- any state --Cancel--> cancelling -> cancelled
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobState {
     /// Other jobs have to be done first.
@@ -234,7 +239,9 @@ impl JobState {
 }
 
 /// A [`JobState`] without its data, for filters and counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobPhase {
     /// Other jobs have to be done first.
@@ -315,7 +322,7 @@ impl FromStr for JobPhase {
 pub struct ParsePhaseError(String);
 
 /// A result of a job. It becomes visible only when the job's `Complete` is applied.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Output {
     /// A replay segment.
@@ -327,7 +334,7 @@ pub enum Output {
 }
 
 /// A replay segment in the blob store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentRecord {
     /// The hash of the segment file.
     pub hash: BlobHash,
@@ -344,7 +351,7 @@ pub struct SegmentRecord {
 }
 
 /// A network in the blob store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelRecord {
     /// The hash of the weights file, which is the model's id.
     pub hash: BlobHash,
@@ -365,7 +372,9 @@ pub struct ModelRecord {
 }
 
 /// A participant in a match: a network with a search budget, or a baseline.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Player {
     /// Uniform choice over legal actions. Its rating is the anchor, 0.
@@ -457,7 +466,7 @@ impl fmt::Display for Player {
 }
 
 /// The result of a match of paired games (same opening, seats exchanged).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MatchRecord {
     /// The player being judged.
     pub candidate: Player,
@@ -470,7 +479,7 @@ pub struct MatchRecord {
 }
 
 /// The cluster's record of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobRecord<N = String> {
     /// The job's id.
     pub id: JobId,

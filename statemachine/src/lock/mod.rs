@@ -9,12 +9,13 @@ pub(crate) mod table;
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{FencingToken, Millis};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::display::token_position;
 
 /// An operation on a lock.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LockVerb {
     /// Acquires a free lock with a new token. Refused while the lock is held, even by the same owner, because a
@@ -46,7 +47,7 @@ pub enum LockVerb {
 }
 
 /// A lock that is currently held.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LockRecord {
     /// The lock's name.
     pub name: String,
@@ -61,7 +62,7 @@ pub struct LockRecord {
 }
 
 /// A condition on a command: it is refused unless the lock is held under this very token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LockGuard {
     /// The lock's name.
     pub name: String,

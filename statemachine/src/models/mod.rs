@@ -8,6 +8,7 @@ pub(crate) mod registry;
 pub(crate) mod sprt;
 
 use riftmesh_base::{BlobHash, Millis, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::ModelRecord;
@@ -33,7 +34,7 @@ pub enum RejectReason {
 }
 
 /// The status of a model in the registry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ModelState<N = String> {
     /// Waiting for evidence.
@@ -55,7 +56,7 @@ pub enum ModelState<N = String> {
 }
 
 /// A model in the registry. Its rating is not part of the state: see [`Rating`](crate::query::Rating).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelEntry<N = String> {
     /// The model as it was registered.
     pub record: ModelRecord,
@@ -117,7 +118,7 @@ impl StoredModel {
 }
 
 /// Games of a candidate against one opponent.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Evidence {
     /// The champion against which the games were played, or `None` for the untrained network.
     pub opponent: Option<BlobHash>,
@@ -131,7 +132,7 @@ pub struct Evidence {
 }
 
 /// The result of the promotion test.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// The champion pointer moved to the candidate.

@@ -5,10 +5,11 @@ pub(crate) mod table;
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A blob from which the next attempt at a job can start, instead of from the beginning.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobCheckpoint {
     /// The hash of the checkpoint. Only the job's runner interprets the contents.
     pub blob: BlobHash,

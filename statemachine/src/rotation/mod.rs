@@ -10,6 +10,7 @@ pub(crate) mod table;
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, Millis, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A request to replace the current certificate authority.
@@ -24,7 +25,9 @@ pub struct AuthorityChange {
 }
 
 /// A phase of a rotation. Nodes report their progress as the last phase that they completed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum RotationPhase {
     /// Nodes learn to trust the next authority, and voters get its key.
@@ -106,7 +109,7 @@ pub struct RotationView {
 }
 
 /// An event in a rotation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RotationEvent {
     /// A rotation began.

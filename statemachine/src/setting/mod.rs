@@ -5,12 +5,13 @@ pub(crate) mod table;
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::Millis;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::lock::LockGuard;
 
 /// Writes or deletes one setting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingWrite {
     /// The key: 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
     pub key: String,
@@ -25,7 +26,7 @@ pub struct SettingWrite {
 }
 
 /// The condition of a compare-and-set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Expected {
     /// The write is unconditional.
@@ -37,7 +38,7 @@ pub enum Expected {
 }
 
 /// The current value of a setting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingRecord {
     /// The setting's key.
     pub key: String,
@@ -52,7 +53,7 @@ pub struct SettingRecord {
 }
 
 /// An entry in the history of settings.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingChange {
     /// Counts the changes of all settings from 1.
     pub revision: u64,

@@ -11,6 +11,7 @@ pub(crate) mod table;
 use std::fmt::{Display, Formatter, Result};
 
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::rotation::{RotationEvent, RotationVerb};
@@ -52,7 +53,7 @@ pub enum TrustVerb {
 }
 
 /// The parameters of a new join token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewToken {
     /// The token's random id.
     pub id: JoinTokenId,
@@ -84,7 +85,7 @@ pub struct Spend {
 }
 
 /// A join token for display, without the hash of its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinTokenView {
     /// The join token's id.
     pub id: JoinTokenId,
@@ -103,7 +104,7 @@ pub struct JoinTokenView {
 }
 
 /// A certificate the cluster has issued to a node that joined with a token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateRecord {
     /// The node's id.
     pub node: NodeId,
@@ -120,7 +121,7 @@ pub struct CertificateRecord {
 }
 
 /// The record of a revoked node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Revocation {
     /// The node's id.
     pub node: NodeId,
@@ -133,7 +134,9 @@ pub struct Revocation {
 }
 
 /// The reason why a node may not join or renew its certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum JoinFault {
     /// The token does not exist, or was evicted after it expired.
@@ -185,7 +188,7 @@ impl JoinFault {
 }
 
 /// A change to join tokens, certificates or the certificate authority.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustEvent {
     /// A join token was made.
