@@ -14,7 +14,7 @@ pub mod exit_evidence;
 mod gossip;
 pub mod hardware;
 pub mod hosts;
-mod http;
+pub mod http;
 pub mod job;
 pub mod leader;
 pub mod logging;

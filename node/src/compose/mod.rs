@@ -189,6 +189,8 @@ pub async fn start(
         http_handlers,
         mut tasks,
     } = started;
+    let mut routes = http::routes::routes(&http_handlers);
+    routes.extend(http::metrics::routes(&http_handlers.metrics));
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
     let publishing = hardware::publish_metadata(
@@ -235,7 +237,7 @@ pub async fn start(
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
     let (failed, is_open) = (parts.failed.clone(), parts.config.http_open);
     work.spawn(async move {
-        if let Err(error) = http::serve(listener, http_handlers, is_open).await {
+        if let Err(error) = http::serve(listener, routes, is_open).await {
             failed.send_replace(Some(format!("HTTP: {error}")));
         }
     });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Query as UrlQuery};
 use axum::http::Uri;
 use axum::http::request::Parts;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{AnswerError, HttpHandlers, QueryService};
@@ -68,8 +69,11 @@ fn unescaped(pair: &str) -> Result<String, String> {
     Ok(consistency.read)
 }
 
-#[derive(Deserialize)]
-struct ReadParameter {
+/// The query parameter that [`Reader`] takes.
+#[derive(Deserialize, JsonSchema)]
+pub struct ReadParameter {
+    /// The consistency: `linearizable`, `bounded:MILLISECONDS` or `stale`.
+    #[schemars(with = "Option<String>")]
     read: String,
 }
 

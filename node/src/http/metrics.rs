@@ -1,10 +1,12 @@
 //! The local node's metrics, in the Prometheus text format.
 
+use super::route::Route;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
 use riftmesh_base::Millis;
+use riftmesh_base::Scope;
 use riftmesh_transport::{OversizeCounts, PeerTraffic, QuicLink};
 
 use crate::gossip::{MeshState, SharedMesh};
@@ -32,6 +34,23 @@ struct Metrics {
     bytes_sent: u64,
     traffic: PeerTraffic,
     oversize: OversizeCounts,
+}
+
+/// Returns the route `/metrics`.
+pub fn routes(metrics: &Arc<MetricsHandler>) -> Vec<Route> {
+    let metrics = Arc::clone(metrics);
+    let headers = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
+    let handler = move || async move { (headers, metrics.text()) };
+    vec![
+        Route::get(
+            "/metrics",
+            Scope::Read,
+            "Returns Prometheus metrics.",
+            handler,
+            (),
+        )
+        .answers_with("text/plain"),
+    ]
 }
 
 impl MetricsHandler {

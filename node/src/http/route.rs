@@ -1,0 +1,175 @@
+//! The route table. Each route states its scope and types once, for the router, the key check and the OpenAPI
+//! description.
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::routing::{self, MethodRouter};
+use riftmesh_base::Scope;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+/// The content type of JSON bodies.
+pub const JSON: &str = "application/json";
+
+/// The right that a route needs on a listener that asks for keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// The route needs no key, because it tells nothing about the cluster.
+    Public,
+    /// The route needs a key that allows this scope.
+    Key(Scope),
+}
+
+impl From<Scope> for Access {
+    fn from(scope: Scope) -> Self {
+        Self::Key(scope)
+    }
+}
+
+/// Generates the JSON Schema of a type.
+pub type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+/// The form of a request's or response's body.
+#[derive(Debug, Clone, Copy)]
+pub struct BodySpec {
+    /// The content type.
+    pub content_type: &'static str,
+    /// The schema, if the body is JSON.
+    pub schema: Option<SchemaFn>,
+}
+
+impl BodySpec {
+    fn json<T: JsonSchema>() -> Self {
+        Self {
+            content_type: JSON,
+            schema: Some(SchemaGenerator::subschema_for::<T>),
+        }
+    }
+}
+
+/// The description of a route.
+#[derive(Debug, Clone)]
+pub struct RouteSpec {
+    /// The HTTP method.
+    pub method: Method,
+    /// The path, with parameters in braces.
+    pub path: &'static str,
+    /// The right that callers need.
+    pub access: Access,
+    /// One sentence that says what the route does.
+    pub summary: &'static str,
+    /// The structs whose fields are the query parameters.
+    pub query: Vec<SchemaFn>,
+    /// The request's body.
+    pub body: Option<BodySpec>,
+    /// The forms of a successful response.
+    pub answers: Vec<BodySpec>,
+}
+
+/// A handler with its description.
+#[derive(Clone)]
+#[must_use]
+pub struct Route {
+    /// The route's description.
+    pub spec: RouteSpec,
+    handler: MethodRouter,
+}
+
+impl Route {
+    /// Creates a `GET` route whose handler can extract `state`.
+    pub fn get<T: 'static, S: Clone + Send + Sync + 'static>(
+        path: &'static str,
+        access: impl Into<Access>,
+        summary: &'static str,
+        handler: impl Handler<T, S>,
+        state: S,
+    ) -> Self {
+        let handler = routing::get(handler).with_state(state);
+        Self::new(Method::GET, path, access.into(), summary, handler)
+    }
+
+    /// Creates a `POST` route whose handler can extract `state`.
+    pub fn post<T: 'static, S: Clone + Send + Sync + 'static>(
+        path: &'static str,
+        access: impl Into<Access>,
+        summary: &'static str,
+        handler: impl Handler<T, S>,
+        state: S,
+    ) -> Self {
+        let handler = routing::post(handler).with_state(state);
+        Self::new(Method::POST, path, access.into(), summary, handler)
+    }
+
+    /// Creates a route from a `handler` that serves `method`.
+    pub fn new(
+        method: Method,
+        path: &'static str,
+        access: Access,
+        summary: &'static str,
+        handler: MethodRouter,
+    ) -> Self {
+        let spec = RouteSpec {
+            method,
+            path,
+            access,
+            summary,
+            query: Vec::new(),
+            body: None,
+            answers: Vec::new(),
+        };
+        Self { spec, handler }
+    }
+
+    /// Declares the fields of `Q` as query parameters.
+    pub fn query<Q: JsonSchema>(mut self) -> Self {
+        self.spec.query.push(Q::json_schema);
+        self
+    }
+
+    /// Declares the request's JSON body.
+    pub fn body<B: JsonSchema>(mut self) -> Self {
+        self.spec.body = Some(BodySpec::json::<B>());
+        self
+    }
+
+    /// Declares a request body that is not JSON.
+    pub fn body_with(mut self, content_type: &'static str) -> Self {
+        self.spec.body = Some(BodySpec {
+            content_type,
+            schema: None,
+        });
+        self
+    }
+
+    /// Replaces the default limit of 2 MiB on the request's body.
+    pub fn body_limit(mut self, bytes: usize) -> Self {
+        self.handler = self.handler.layer(DefaultBodyLimit::max(bytes));
+        self
+    }
+
+    /// Declares a JSON response.
+    pub fn answers<A: JsonSchema>(mut self) -> Self {
+        self.spec.answers.push(BodySpec::json::<A>());
+        self
+    }
+
+    /// Declares a response that is not JSON.
+    pub fn answers_with(mut self, content_type: &'static str) -> Self {
+        self.spec.answers.push(BodySpec {
+            content_type,
+            schema: None,
+        });
+        self
+    }
+}
+
+/// Mounts the routes. `guard` wraps each handler in the checks that the listener needs.
+pub fn router(
+    routes: Vec<Route>,
+    guard: impl Fn(&RouteSpec, MethodRouter) -> MethodRouter,
+) -> Router {
+    routes.into_iter().fold(Router::new(), |router, route| {
+        router.route(route.spec.path, guard(&route.spec, route.handler))
+    })
+}

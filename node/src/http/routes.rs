@@ -1,0 +1,598 @@
+//! The routes for the cluster's state, jobs, models, Raft, the mesh and certificates.
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, Query as UrlQuery, State};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use riftmesh_api::answers::{
+    AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer,
+    MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, ModelAnswer, ModelEnteredAnswer,
+    PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer, RaftAnswer, SettingAnswer,
+    SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
+};
+use riftmesh_api::history::{HistoryAnswer, HistoryQuery};
+use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
+use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
+use riftmesh_base::Scope::{self, Admin, Read, Submit};
+use riftmesh_base::limits::MESSAGE_BYTES_MAX;
+use riftmesh_base::{JobId, LogIndex, NodeId};
+use riftmesh_statemachine::job::{JobKind, JobRecord};
+use riftmesh_statemachine::lock::LockRecord;
+use riftmesh_statemachine::query::QueueView;
+use riftmesh_statemachine::trust::JoinTokenView;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::HttpHandlers;
+use super::consistency::{ReadParameter, Reader};
+use super::events::Lines;
+use super::route::{Access, JSON, Route};
+use crate::queries::JOBS_LISTED_MAX;
+use crate::service::AnswerError;
+
+/// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
+const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+/// The content type of streams with one JSON value per line.
+const LINES: &str = "application/x-ndjson";
+
+type Node = State<HttpHandlers>;
+
+/// Returns the routes of this module.
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    let groups = [
+        cluster_routes,
+        job_routes,
+        model_routes,
+        raft_routes,
+        mesh_routes,
+        trust_routes,
+    ];
+    groups.iter().flat_map(|group| group(node)).collect()
+}
+
+fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        Route::get(
+            "/healthz",
+            Access::Public,
+            "Checks that the process answers.",
+            || async { "ok\n" },
+            (),
+        )
+        .answers_with("text/plain"),
+        query_route::<StatusAnswer>(
+            node,
+            "/v1/status",
+            Read,
+            "Returns health, problems and progress.",
+            Query::Status,
+        ),
+        query_route::<LeaderAnswer>(
+            node,
+            "/v1/leader",
+            Read,
+            "Returns the leader.",
+            Query::Leader,
+        ),
+        query_route::<QuorumAnswer>(
+            node,
+            "/v1/quorum",
+            Read,
+            "Returns the state of each voter.",
+            Query::Quorum,
+        ),
+        query_route::<Vec<MemberAnswer>>(
+            node,
+            "/v1/members",
+            Read,
+            "Lists the nodes.",
+            Query::Members,
+        ),
+        query_route::<Vec<LockRecord>>(
+            node,
+            "/v1/locks",
+            Read,
+            "Lists the held locks.",
+            Query::Locks,
+        ),
+        query_route::<Vec<SettingAnswer>>(
+            node,
+            "/v1/settings",
+            Read,
+            "Lists the settings.",
+            Query::Settings,
+        ),
+        Route::get(
+            "/v1/settings/changes",
+            Read,
+            "Lists changes of settings.",
+            setting_changes,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .query::<ChangesOf>()
+        .answers::<Envelope<Vec<SettingChangeAnswer>>>(),
+        Route::get(
+            "/v1/events",
+            Read,
+            "Streams changes of the state.",
+            events,
+            node.clone(),
+        )
+        .query::<Watching>()
+        .answers_with(LINES),
+    ]
+}
+
+fn job_routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        Route::get(
+            "/v1/jobs",
+            Read,
+            "Lists jobs, newest first.",
+            jobs,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .query::<JobFilter>()
+        .answers::<Envelope<Vec<JobRecord>>>(),
+        Route::get("/v1/jobs/{id}", Read, "Returns a job.", job, node.clone())
+            .query::<ReadParameter>()
+            .answers::<Envelope<JobAnswer>>(),
+        Route::get(
+            "/v1/history",
+            Read,
+            "Searches the jobs that have ended.",
+            history,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .query::<HistoryQuery>()
+        .answers::<Envelope<HistoryAnswer<JobAnswer>>>(),
+        query_route::<QueueView>(
+            node,
+            "/v1/queue",
+            Read,
+            "Summarizes the queue.",
+            Query::Queue,
+        ),
+        query_route::<OrderMark>(
+            node,
+            "/v1/orders",
+            Read,
+            "Returns the mark that makes an order safe to retry.",
+            Query::OrderMark,
+        ),
+        Route::post(
+            "/v1/orders",
+            Submit,
+            "Changes the cluster.",
+            order,
+            node.clone(),
+        )
+        .body::<OrderRequest>()
+        .query::<OrderMark>()
+        .body_limit(ORDER_BYTES_MAX)
+        .answers::<Envelope<OrderAnswer>>(),
+        Route::post(
+            "/v1/matches",
+            Submit,
+            "Submits a match.",
+            matches,
+            node.clone(),
+        )
+        .body::<MatchRequest>()
+        .answers::<Envelope<Vec<JobId>>>(),
+    ]
+}
+
+fn model_routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        query_route::<Vec<ProgressAnswer>>(
+            node,
+            "/v1/progress",
+            Read,
+            "Returns the progress of learning.",
+            Query::Progress,
+        ),
+        query_route::<Vec<ModelAnswer>>(
+            node,
+            "/v1/models",
+            Read,
+            "Lists models, newest first.",
+            Query::Models,
+        ),
+        Route::post(
+            "/v1/models",
+            Admin,
+            "Imports a network.",
+            import_model,
+            node.clone(),
+        )
+        .body_with(FILE)
+        .body_limit(BUNDLE_BYTES_MAX)
+        .answers::<Envelope<ModelEnteredAnswer>>(),
+        Route::get(
+            "/v1/models/{model}",
+            Read,
+            "Returns a model.",
+            model,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .answers::<Envelope<ModelAnswer>>(),
+        Route::get(
+            "/v1/models/{model}/parcel",
+            Read,
+            "Downloads a network.",
+            bundle,
+            node.clone(),
+        )
+        .answers_with(FILE),
+        Route::get(
+            "/v1/models/{model}/lineage",
+            Read,
+            "Lists a model and its ancestors.",
+            lineage,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .answers::<Envelope<Vec<ModelAnswer>>>(),
+    ]
+}
+
+fn raft_routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        query_route::<RaftAnswer>(
+            node,
+            "/v1/raft",
+            Read,
+            "Returns this node's Raft status.",
+            Query::Raft,
+        ),
+        Route::post(
+            "/v1/raft/members",
+            Admin,
+            "Changes the voters.",
+            change_members,
+            node.clone(),
+        )
+        .body::<MemberRequest>()
+        .answers::<Envelope<MemberChangeAnswer>>(),
+        Route::post(
+            "/v1/raft/snapshot",
+            Admin,
+            "Takes a snapshot.",
+            snapshot,
+            node.clone(),
+        )
+        .body::<()>()
+        .answers::<Envelope<SnapshotAnswer>>(),
+        Route::get(
+            "/v1/raft/snapshot",
+            Admin,
+            "Downloads a new snapshot.",
+            saved_snapshot,
+            node.clone(),
+        )
+        .answers_with(FILE),
+    ]
+}
+
+fn mesh_routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        Route::post(
+            "/v1/mesh/ping",
+            Admin,
+            "Measures round trips to a node.",
+            ping,
+            node.clone(),
+        )
+        .body::<PingRequest>()
+        .answers::<Envelope<PingAnswer>>(),
+        Route::get(
+            "/v1/mesh/events",
+            Read,
+            "Streams changes of the mesh.",
+            mesh_events,
+            node.clone(),
+        )
+        .query::<Following>()
+        .answers_with(LINES),
+        Route::get(
+            "/v1/mesh/timing",
+            Read,
+            "Returns the mesh's timeouts.",
+            timing,
+            node.clone(),
+        )
+        .answers::<Envelope<TimingAnswer>>(),
+        Route::post(
+            "/v1/mesh/leave",
+            Admin,
+            "Makes this node leave and stop.",
+            leave,
+            node.clone(),
+        )
+        .body::<()>()
+        .answers::<Envelope<NodeId>>(),
+    ]
+}
+
+fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
+    vec![
+        query_route::<Vec<JoinTokenView>>(
+            node,
+            "/v1/tokens",
+            Admin,
+            "Lists join tokens.",
+            Query::Tokens,
+        ),
+        query_route::<CertificatesAnswer>(
+            node,
+            "/v1/certificates",
+            Read,
+            "Lists issued and revoked certificates.",
+            Query::Certificates,
+        ),
+        Route::get(
+            "/v1/certificate",
+            Read,
+            "Returns this node's certificate.",
+            own_certificate,
+            node.clone(),
+        )
+        .answers::<Envelope<CertificateAnswer>>(),
+        Route::post(
+            "/v1/certificate/renew",
+            Admin,
+            "Renews this node's certificate.",
+            renew_certificate,
+            node.clone(),
+        )
+        .body::<()>()
+        .answers::<Envelope<CertificateAnswer>>(),
+        query_route::<AuthorityAnswer>(
+            node,
+            "/v1/authority",
+            Read,
+            "Returns the certificate authority.",
+            Query::Authority,
+        ),
+        Route::post(
+            "/v1/authority/rotate",
+            Admin,
+            "Rotates the certificate authority.",
+            rotate_authority,
+            node.clone(),
+        )
+        .body::<()>()
+        .answers::<Envelope<CertificateAnswer>>(),
+    ]
+}
+
+/// Returns a `GET` route for a query without parameters, whose answer is an `A`.
+pub fn query_route<A: JsonSchema>(
+    node: &HttpHandlers,
+    path: &'static str,
+    scope: Scope,
+    summary: &'static str,
+    query: Query,
+) -> Route {
+    let handler = move |reader: Reader| async move { reader.answer(query).await.map(json) };
+    Route::get(path, scope, summary, handler, node.clone())
+        .query::<ReadParameter>()
+        .answers::<Envelope<A>>()
+}
+
+/// Query string of `/v1/jobs`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct JobFilter {
+    kind: Option<KindName>,
+    state: Option<String>,
+    #[serde(default = "default_limit")]
+    limit: u32,
+}
+
+/// Job kinds as they are spelled in URLs.
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum KindName {
+    Selfplay,
+    Train,
+    Evaluate,
+}
+
+fn default_limit() -> u32 {
+    100
+}
+
+async fn jobs(
+    reader: Reader,
+    UrlQuery(filter): UrlQuery<JobFilter>,
+) -> Result<Response, AnswerError> {
+    let kind = filter.kind.map(|kind| match kind {
+        KindName::Selfplay => JobKind::Selfplay,
+        KindName::Train => JobKind::Train,
+        KindName::Evaluate => JobKind::Evaluate,
+    });
+    let limit = filter.limit;
+    if limit > JOBS_LISTED_MAX {
+        let reason = format!("limit={limit}: one answer lists at most {JOBS_LISTED_MAX} jobs");
+        return Err(AnswerError::Invalid(reason));
+    }
+    let query = Query::Jobs {
+        kind,
+        state: filter.state,
+        limit,
+    };
+    Ok(json(reader.answer(query).await?))
+}
+
+async fn job(reader: Reader, Path(id): Path<String>) -> Result<Response, AnswerError> {
+    Ok(json(reader.answer(Query::Job(job_id(&id)?)).await?))
+}
+
+async fn history(
+    reader: Reader,
+    UrlQuery(wanted): UrlQuery<HistoryQuery>,
+) -> Result<Response, AnswerError> {
+    Ok(json(reader.answer(Query::History(wanted)).await?))
+}
+
+fn job_id(text: &str) -> Result<JobId, AnswerError> {
+    text.parse()
+        .map_err(|error: riftmesh_base::ParseIdError| AnswerError::Invalid(error.to_string()))
+}
+
+async fn model(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
+    Ok(json(reader.answer(Query::Model(model)).await?))
+}
+
+async fn bundle(State(node): Node, Path(model): Path<String>) -> Result<Response, AnswerError> {
+    Ok(file(node.models.export(model).await?))
+}
+
+async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
+    Ok(json(reader.answer(Query::Lineage(model)).await?))
+}
+
+/// Requires the binary content type, which cross-origin pages cannot send (CSRF protection).
+async fn import_model(
+    State(node): Node,
+    headers: HeaderMap,
+    bundle: Bytes,
+) -> Result<Response, AnswerError> {
+    let kind = headers.get(header::CONTENT_TYPE);
+    if kind.is_none_or(|kind| kind != FILE) {
+        let reason = format!("a network is sent as {FILE}");
+        return Err(AnswerError::Invalid(reason));
+    }
+    Ok(json(node.models.import(bundle).await?))
+}
+
+/// Query string of `/v1/settings/changes`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ChangesOf {
+    key: Option<String>,
+}
+
+async fn setting_changes(
+    reader: Reader,
+    UrlQuery(of): UrlQuery<ChangesOf>,
+) -> Result<Response, AnswerError> {
+    let query = Query::SettingChanges(of.key);
+    Ok(json(reader.answer(query).await?))
+}
+
+async fn order(
+    State(node): Node,
+    UrlQuery(mark): UrlQuery<OrderMark>,
+    Json(request): Json<OrderRequest>,
+) -> Result<Response, AnswerError> {
+    Ok(json(node.commands.order(request, mark).await?))
+}
+
+async fn change_members(
+    State(node): Node,
+    Json(request): Json<MemberRequest>,
+) -> Result<Response, AnswerError> {
+    Ok(json(node.commands.change_members(request).await?))
+}
+
+/// Requires a JSON body, which cross-origin pages cannot send (CSRF protection).
+async fn snapshot(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
+    Ok(json(node.commands.snapshot().await?))
+}
+
+/// Query string of `/v1/events`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Watching {
+    after: Option<LogIndex>,
+}
+
+async fn events(
+    State(node): Node,
+    UrlQuery(from): UrlQuery<Watching>,
+) -> Result<Response, AnswerError> {
+    Ok(as_lines(node.commands.events(from.after)?))
+}
+
+async fn saved_snapshot(State(node): Node) -> Result<Response, AnswerError> {
+    Ok(file(node.commands.saved_snapshot().await?))
+}
+
+async fn ping(
+    State(node): Node,
+    Json(request): Json<PingRequest>,
+) -> Result<Response, AnswerError> {
+    Ok(json(node.mesh.ping(&request).await?))
+}
+
+async fn timing(State(node): Node) -> Result<Response, AnswerError> {
+    Ok(json(node.mesh.timing()?))
+}
+
+/// Query string of `/v1/mesh/events`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Following {
+    #[serde(default)]
+    follow: bool,
+}
+
+async fn mesh_events(
+    State(node): Node,
+    UrlQuery(how): UrlQuery<Following>,
+) -> Result<Response, AnswerError> {
+    Ok(as_lines(node.mesh.events(how.follow)?))
+}
+
+/// Requires a JSON body as CSRF protection.
+async fn leave(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
+    Ok(json(node.mesh.leave()?))
+}
+
+async fn own_certificate(State(node): Node) -> Result<Response, AnswerError> {
+    Ok(json(node.certificates.show().await?))
+}
+
+/// Requires a JSON body as CSRF protection.
+async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
+    Ok(json(node.certificates.renew().await?))
+}
+
+/// Requires a JSON body as CSRF protection.
+async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
+    Ok(json(node.certificates.rotate().await?))
+}
+
+async fn matches(
+    State(node): Node,
+    Json(request): Json<MatchRequest>,
+) -> Result<Response, AnswerError> {
+    Ok(json(node.commands.submit(request).await?))
+}
+
+fn as_lines(lines: Lines) -> Response {
+    let body = Body::from_stream(lines);
+    ([(header::CONTENT_TYPE, LINES)], body).into_response()
+}
+
+/// The content type of binary uploads and downloads.
+pub const FILE: &str = "application/octet-stream";
+
+/// Responds with a binary file.
+pub fn file(bytes: Vec<u8>) -> Response {
+    ([(header::CONTENT_TYPE, FILE)], bytes).into_response()
+}
+
+/// Responds with encoded JSON.
+pub fn json(text: String) -> Response {
+    ([(header::CONTENT_TYPE, JSON)], text).into_response()
+}
