@@ -8,6 +8,7 @@ pub mod codec;
 pub mod consensus;
 pub mod duration;
 pub mod engine;
+pub mod histogram;
 pub mod ids;
 pub mod limits;
 pub mod role;

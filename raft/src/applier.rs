@@ -21,7 +21,7 @@ use crate::mutants::{Mutant, as_applied, is_planted};
 use crate::types::{
     Entry, LogId, Membership, Replies, Snapshot, SnapshotBytes, SnapshotMeta, TypeConfig,
 };
-use crate::watch::Feed;
+use crate::watch::{Feed, Stamp};
 
 /// A handle to the state machine. Clones share it.
 #[derive(Clone)]
@@ -169,7 +169,7 @@ impl Applier {
     }
 
     /// Applies one entry. An entry that this build cannot read is not applied: the core stops before it.
-    fn apply_entry(&self, entry: Entry) -> Result<(Replies, Vec<Effect>), io::Error> {
+    fn apply_entry(&self, entry: Entry) -> io::Result<(Replies, Vec<Effect>, Stamp)> {
         let index = LogIndex(entry.log_id.index);
         let batch = match &entry.payload {
             EntryPayload::Normal(payload) => Some(
@@ -195,7 +195,11 @@ impl Applier {
         if let EntryPayload::Membership(members) = entry.payload {
             applied.membership = Membership::new(Some(entry.log_id), members);
         }
-        Ok((Replies(replies), effects))
+        let stamp = Stamp {
+            at: applied.state.now(),
+            date: batch.and_then(|batch| batch.date),
+        };
+        Ok((Replies(replies), effects, stamp))
     }
 
     /// Puts a snapshot in the slot unless a newer one is there; blocks on the disk.
@@ -256,12 +260,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let index = LogIndex(entry.log_id.index);
-            let (replies, effects) = self.apply_entry(entry)?;
+            let (replies, effects, stamp) = self.apply_entry(entry)?;
             self.0.index.send_replace(index);
             if let Some(responder) = responder {
                 responder.send(replies);
             }
-            self.0.feed.applied(index, effects);
+            self.0.feed.applied(index, stamp, effects);
         }
         Ok(())
     }

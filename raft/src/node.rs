@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::errors::{InitializeError, RaftError};
+use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{Clock, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::{Command, Reply, State};
 use riftmesh_transport::SharedLink;
@@ -64,6 +65,8 @@ pub(crate) struct Inner {
     pub epoch: Epoch,
     pub amnesia: LostWriteRecord,
     pub proposer: Proposer,
+    /// The latencies of committed proposals.
+    pub commits: Mutex<DurationHistogram>,
     pub reads: ReadRounds,
     pub members: Members,
     pub inbox: SnapshotInbox,
@@ -131,6 +134,7 @@ impl RaftNode {
             node: settings.node,
             timings: settings.timings,
             proposer: Proposer::start(core.clone(), applier.clone(), Arc::clone(&clock)),
+            commits: Mutex::default(),
             reads: ReadRounds::start(core.clone()),
             members,
             core,
@@ -200,7 +204,13 @@ impl RaftNode {
         if self.is_superseded() {
             return Err(ProposeError::NotLeader { hint: None });
         }
+        let began = Instant::now();
         let outcome = self.0.proposer.propose(&command, deadline).await;
+        if outcome.is_ok() {
+            let commits = self.0.commits.lock();
+            let mut commits = commits.unwrap_or_else(PoisonError::into_inner);
+            commits.record(began.elapsed());
+        }
         if self.is_superseded() {
             let reason = "a forced recovery superseded this node's epoch during the proposal";
             return Err(ProposeError::Unknown(reason.to_owned()));

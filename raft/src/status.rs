@@ -1,10 +1,12 @@
 //! Makes a [`RaftStatus`] from what openraft and this node know.
 
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, RaftMetrics};
+use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 
 use crate::node::RaftNode;
@@ -59,6 +61,8 @@ impl RaftNode {
             purged: index(metrics.purged.map(|id| id.index)),
             sync_p50_micros: micros(times.p50),
             sync_p99_micros: micros(times.p99),
+            sync_count: times.all.count,
+            sync_total_micros: micros(times.all.sum),
             dead,
         }
     }
@@ -78,6 +82,17 @@ impl RaftNode {
         let metrics = metrics.borrow_watched();
         let leads = metrics.state.is_leader();
         leads.then_some(Term(metrics.current_term))
+    }
+
+    /// Returns the durations of this node's log writes, including fsync.
+    pub fn sync_latency(&self) -> DurationHistogram {
+        self.0.log.sync_times().all
+    }
+
+    /// Returns the times from proposal to reply of the commands that this node committed as leader.
+    pub fn commit_latency(&self) -> DurationHistogram {
+        let commits = self.0.commits.lock();
+        *commits.unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use riftmesh_base::LogIndex;
+use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::Effect;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -21,12 +21,23 @@ pub enum Change {
     Applied {
         /// The entry's log index.
         index: LogIndex,
+        /// The entry's cluster time.
+        at: Millis,
+        /// The leader's wall-clock time for the entry. `None` below level 8.
+        date: Option<Millis>,
         /// The entry's effects, in order.
         effects: Arc<[Effect]>,
     },
     /// Changes were lost, because the watcher was slow or away for too long, or a snapshot was installed: read the
     /// state afresh.
     Gap,
+}
+
+/// The cluster time and date of an entry.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Stamp {
+    pub at: Millis,
+    pub date: Option<Millis>,
 }
 
 /// A subscription to state changes. Dropping it unsubscribes.
@@ -66,7 +77,7 @@ pub(crate) struct Feed {
 /// The last changes, oldest first.
 #[derive(Debug)]
 struct ReplayBuffer {
-    changes: VecDeque<(LogIndex, Arc<[Effect]>)>,
+    changes: VecDeque<(LogIndex, Stamp, Arc<[Effect]>)>,
     /// The total number of effects in `changes`.
     effects: usize,
     /// The buffer holds every change after this index.
@@ -82,11 +93,11 @@ impl ReplayBuffer {
         }
     }
 
-    fn push(&mut self, index: LogIndex, effects: Arc<[Effect]>) {
+    fn push(&mut self, index: LogIndex, stamp: Stamp, effects: Arc<[Effect]>) {
         self.effects += effects.len();
-        self.changes.push_back((index, effects));
+        self.changes.push_back((index, stamp, effects));
         while self.changes.len() > CHANGES_KEPT || self.effects > EFFECTS_KEPT {
-            let Some((oldest, effects)) = self.changes.pop_front() else {
+            let Some((oldest, _, effects)) = self.changes.pop_front() else {
                 return;
             };
             self.effects -= effects.len();
@@ -112,9 +123,11 @@ impl Feed {
         let mut early = VecDeque::new();
         if let Some(after) = after {
             early.extend((after < buffer.since).then_some(Change::Gap));
-            let missed = buffer.changes.iter().filter(|(index, _)| *index > after);
-            early.extend(missed.map(|(index, effects)| Change::Applied {
+            let missed = buffer.changes.iter().filter(|(index, ..)| *index > after);
+            early.extend(missed.map(|(index, stamp, effects)| Change::Applied {
                 index: *index,
+                at: stamp.at,
+                date: stamp.date,
                 effects: Arc::clone(effects),
             }));
         }
@@ -125,14 +138,19 @@ impl Feed {
         }
     }
 
-    pub fn applied(&self, index: LogIndex, effects: Vec<Effect>) {
+    pub fn applied(&self, index: LogIndex, stamp: Stamp, effects: Vec<Effect>) {
         if effects.is_empty() {
             return;
         }
         let effects: Arc<[Effect]> = effects.into();
         let mut buffer = self.buffer();
-        buffer.push(index, Arc::clone(&effects));
-        self.publish(Change::Applied { index, effects });
+        buffer.push(index, stamp, Arc::clone(&effects));
+        self.publish(Change::Applied {
+            index,
+            at: stamp.at,
+            date: stamp.date,
+            effects,
+        });
     }
 
     /// Reports that a snapshot at `index` has replaced the state.
@@ -160,7 +178,11 @@ mod tests {
 
     fn apply_entry(feed: &Feed, index: u64) {
         let job = JobId(index);
-        feed.applied(LogIndex(index), vec![Effect::JobReady { job }]);
+        feed.applied(
+            LogIndex(index),
+            Stamp::default(),
+            vec![Effect::JobReady { job }],
+        );
     }
 
     /// The indexes of the next `count` changes, 0 for a gap.

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use riftmesh_base::histogram::DurationHistogram;
+
 use crate::error::StorageError;
 use crate::log::{LogEngine, LogOp};
 
@@ -34,12 +36,14 @@ pub struct SyncTimes {
     pub writes: u64,
     /// Requests acknowledged by these writes.
     pub requests: u64,
+    /// The latencies of all writes since the thread started.
+    pub all: DurationHistogram,
 }
 
 #[derive(Debug, Default)]
 struct Times {
     last: VecDeque<Duration>,
-    writes: u64,
+    all: DurationHistogram,
     requests: u64,
 }
 
@@ -110,7 +114,8 @@ impl LogWriter {
         SyncTimes {
             p50: at(50),
             p99: at(99),
-            writes: times.writes,
+            writes: times.all.count,
+            all: times.all,
             requests: times.requests,
         }
     }
@@ -171,7 +176,7 @@ fn record_latency(times: &Mutex<Times>, took: Duration, requests: usize) {
         times.last.pop_front();
     }
     times.last.push_back(took);
-    times.writes += 1;
+    times.all.record(took);
     times.requests += requests as u64;
 }
 

@@ -55,7 +55,7 @@ fn lines(
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     changes.filter_map(|change| async move {
         let line = match change {
-            Change::Applied { index, effects } => EventLine::Applied {
+            Change::Applied { index, effects, .. } => EventLine::Applied {
                 index,
                 effects: effects.to_vec(),
             },
@@ -90,6 +90,8 @@ mod tests {
         let changes = [
             Change::Applied {
                 index: LogIndex(7),
+                at: riftmesh_base::Millis(0),
+                date: None,
                 effects: vec![effect.clone()].into(),
             },
             Change::Gap,

@@ -622,7 +622,7 @@ async fn watchers_see_effects_in_order_or_a_gap() {
     for _ in 0..3 {
         node.propose(submit(1, 1), SOON).await.unwrap();
         match watch.next().await {
-            Some(Change::Applied { index, effects }) => {
+            Some(Change::Applied { index, effects, .. }) => {
                 assert!(index > last && matches!(effects[0], Effect::JobReady { .. }));
                 last = index;
             }

@@ -148,6 +148,16 @@ impl State {
         groups.collect()
     }
 
+    /// Counts the ready jobs by tenant and kind.
+    pub fn ready_counts(&self) -> BTreeMap<(String, JobKind), usize> {
+        let mut counts = BTreeMap::new();
+        for (class, jobs) in self.queue.ready_classes() {
+            let key = (class.tenant().to_owned(), class.kind());
+            *counts.entry(key).or_default() += jobs.len();
+        }
+        counts
+    }
+
     /// Returns the job that has been ready for longest, and since when.
     pub fn longest_ready(&self) -> Option<(JobId, Millis)> {
         let (since, job) = self.groups().ready_since.first()?;

@@ -70,6 +70,10 @@ impl Class {
         }
     }
 
+    pub fn kind(&self) -> JobKind {
+        self.kind
+    }
+
     pub fn tenant(&self) -> &str {
         &self.tenant
     }
