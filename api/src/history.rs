@@ -3,20 +3,22 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use riftmesh_base::{BlobHash, ConfigurationName, JobId};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, StoredJob};
-use riftmesh_statemachine::query::JobFilter;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::filter::{ListFilter, ResolvedFilter, last_node};
 
 /// The maximum number of jobs in one page.
 pub const HISTORY_JOBS_MAX: u32 = 200;
 /// The maximum number of archive batches (16 MB in total) read for one page, to bound the response time.
 pub const HISTORY_BATCHES: usize = 16;
 
-/// The filters and the cursor of a history query. Also the query string of `/v1/history`.
+/// The filters and the cursor of a history query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HistoryQuery {
@@ -125,7 +127,8 @@ impl TryFrom<String> for HistoryPlace {
 #[derive(Debug)]
 pub struct HistoryLook {
     job: Option<JobId>,
-    filter: JobFilter,
+    filter: ResolvedFilter,
+    limit: usize,
     /// Skip everything up to this job.
     skip_through: Option<JobId>,
     /// The next batch to read.
@@ -139,19 +142,32 @@ impl HistoryLook {
     /// # Errors
     /// Fails if the cursor's job is being retried, which invalidates the cursor.
     pub fn through_state(query: &HistoryQuery, state: &State) -> Result<Self, String> {
+        Self::filtered(query, &ListFilter::default(), state)
+    }
+
+    /// Like [`HistoryLook::through_state`], but also applies the tenant, node and date of `filter`.
+    ///
+    /// # Errors
+    /// Also fails as [`ListFilter::resolve`] does.
+    pub fn filtered(
+        query: &HistoryQuery,
+        filter: &ListFilter,
+        state: &State,
+    ) -> Result<Self, String> {
+        let filter = ListFilter {
+            kind: query.kind,
+            state: query.state,
+            configuration: query.configuration.clone(),
+            ..filter.clone()
+        };
         let limit = match query.limit {
             0 => HISTORY_JOBS_MAX,
             limit => limit.min(HISTORY_JOBS_MAX),
         };
         let mut scan = Self {
             job: query.job,
-            filter: JobFilter {
-                phase: query.state,
-                kind: query.kind,
-                configuration: query.configuration.clone(),
-                limit: limit as usize,
-                ..JobFilter::default()
-            },
+            filter: filter.resolve(state)?,
+            limit: limit as usize,
             skip_through: None,
             at: state.archive_head(),
             answer: HistoryAnswer {
@@ -186,7 +202,7 @@ impl HistoryLook {
 
     fn state(&mut self, state: &State) {
         for record in state.ended() {
-            if self.visit(record) {
+            if self.visit(record, last_node(state, record)) {
                 self.answer.next = Some(HistoryPlace::After(record.id));
                 self.at = None;
                 return;
@@ -195,7 +211,7 @@ impl HistoryLook {
     }
 
     /// Adds the job to the page if it matches. Returns true if the page is full.
-    fn visit(&mut self, record: &StoredJob) -> bool {
+    fn visit(&mut self, record: &StoredJob, node: Option<NodeId>) -> bool {
         if let Some(skip_through) = self.skip_through {
             if record.id == skip_through {
                 self.skip_through = None;
@@ -203,10 +219,10 @@ impl HistoryLook {
             return false;
         }
         let id_matches = self.job.is_none_or(|job| job == record.id);
-        if id_matches && self.filter.admits(record) {
+        if id_matches && self.filter.admits(record, node) {
             self.answer.jobs.push(record.rendered());
         }
-        self.answer.jobs.len() >= self.filter.limit
+        self.answer.jobs.len() >= self.limit
     }
 
     /// Continues the scan in the archive, for at most [`HISTORY_BATCHES`] batches. `read` loads a batch by its hash.
@@ -231,12 +247,18 @@ impl HistoryLook {
                 .iter()
                 .flat_map(|batch| batch.jobs.iter().rev())
             {
-                if self.visit(record) {
+                if self.visit(record, None) {
                     self.answer.next = Some(HistoryPlace::Within(record.id, link));
                     return Ok(self.answer);
                 }
             }
-            self.at = walked.next;
+            // Batches are in the order in which their jobs ended, and record no nodes.
+            let mut jobs = walked.batches.iter().flat_map(|batch| &batch.jobs);
+            let is_hopeless =
+                !self.filter.admits_node(None) || jobs.all(|job| job.changed < self.filter.since);
+            self.at = walked
+                .next
+                .filter(|_| !is_hopeless || self.skip_through.is_some());
         }
         match (self.at, self.skip_through) {
             (None, Some(job)) => {

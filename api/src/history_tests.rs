@@ -102,3 +102,25 @@ fn invalid_cursors_are_refused() {
         assert!(text.parse::<HistoryPlace>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn the_tenant_filter_reaches_into_the_archive() {
+    let (state, files) = ended_jobs(600);
+    let query = HistoryQuery {
+        job: Some(JobId(1)),
+        ..HistoryQuery::default()
+    };
+    for (tenant, expected) in [("", vec![1]), ("other", vec![])] {
+        let filter = ListFilter {
+            tenant: Some(tenant.to_owned()),
+            ..ListFilter::default()
+        };
+        let look = HistoryLook::filtered(&query, &filter, &state).unwrap();
+        assert_eq!(
+            ids(&look
+                .through_archive(|hash| Ok(files[hash].clone()))
+                .unwrap()),
+            expected
+        );
+    }
+}

@@ -5,7 +5,10 @@
 pub mod answers;
 pub mod client;
 pub mod dates;
+pub mod events;
+pub mod filter;
 pub mod history;
 pub mod model_bundle;
 pub mod orders;
 pub mod payload;
+pub mod trace;

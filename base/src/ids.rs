@@ -234,6 +234,11 @@ hex_bytes!(
     BlobHash, 32, "blob hash", "64 hexadecimal digits"
 );
 
+hex_bytes!(
+    /// Connects the log lines of one request on all nodes, as in W3C Trace Context.
+    TraceId, 16, "trace id", "32 hexadecimal digits"
+);
+
 impl BlobHash {
     /// Returns the hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {

@@ -25,7 +25,7 @@ pub use codec::{DecodeError, decode, encode};
 pub use engine::{Engine, EngineMix};
 pub use ids::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, NodeId,
-    ParseIdError, SessionId, Term,
+    ParseIdError, SessionId, Term, TraceId,
 };
 pub use role::Role;
 pub use scope::Scope;

@@ -94,6 +94,7 @@ enum Command {
     Input(Input),
     Call(NodeId, Bytes, oneshot::Sender<Result<Bytes, Refused>>),
     Leave(oneshot::Sender<()>),
+    Ping(oneshot::Sender<()>),
     /// A peer with this node's certificate called from this address.
     Twin(SocketAddr),
 }
@@ -223,6 +224,12 @@ impl Membership {
             .await
             .ok();
         Ok(())
+    }
+
+    /// Waits for one turn of the driver's loop. Returns false if the driver has stopped.
+    pub async fn is_running(&self) -> bool {
+        let (done, answer) = oneshot::channel();
+        self.inputs.send(Command::Ping(done)).await.is_ok() && answer.await.is_ok()
     }
 
     /// Leaves the mesh gracefully. Returns once the goodbye messages have been sent.
@@ -368,6 +375,10 @@ impl Driver {
                 self.step(Input::Request { from, ticket, body });
             }
             Command::Twin(address) => self.ask_twin(address),
+            Command::Ping(done) => {
+                // The caller may have stopped waiting.
+                done.send(()).ok();
+            }
             Command::Leave(_) => {}
         }
     }

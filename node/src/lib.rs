@@ -25,6 +25,7 @@ pub mod reach;
 mod router;
 mod service;
 mod sessions;
+mod trace;
 mod trust;
 mod voter;
 mod worker;
@@ -74,6 +75,8 @@ pub struct NodeConfig {
     pub http: SocketAddr,
     /// True if a proxy or firewall protects the HTTP API, so it may accept remote clients and any host name.
     pub http_open: bool,
+    /// The listen address for health checks alone.
+    pub health: Option<SocketAddr>,
     /// Voter or worker.
     pub role: Role,
     /// The nodes to contact first.

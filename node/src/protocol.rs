@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use riftmesh_api::answers::Query;
+use riftmesh_api::filter::JobListQuery;
 
 /// A request to a voter. Only the leader answers, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,20 +82,7 @@ pub enum Request {
     },
     /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter, except that
     /// voters of the first release reject it as malformed.
-    JobPage(JobPageQuery),
-}
-
-/// A [`Query::Jobs`] with a cursor.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobPageQuery {
-    /// Selects only jobs of this kind.
-    pub kind: Option<JobKind>,
-    /// Selects only jobs in this state.
-    pub state: Option<String>,
-    /// Selects only jobs older than this job.
-    pub before: Option<JobId>,
-    /// The maximum number of jobs, over this and all later pages.
-    pub limit: u32,
+    JobPage(JobListQuery),
 }
 
 /// The trusted certificate authorities and the state of their rotation.

@@ -61,9 +61,10 @@ async fn respond(
     from: Peer,
     request: Bytes,
 ) -> Result<Bytes, Refused> {
-    let request: Request = riftmesh_base::decode(&request)
+    let (trace, request) = crate::trace::split(&request);
+    let request: Request = riftmesh_base::decode(request)
         .map_err(|error| Refused(format!("malformed request: {error}")))?;
-    let response = service.handle(Caller::Peer(from), request).await;
+    let response = crate::trace::within(trace, service.handle(Caller::Peer(from), request)).await;
     Ok(riftmesh_base::encode(&response).into())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter, Result as Written};
 
-use riftmesh_base::{JobId, Millis, NodeId};
+use riftmesh_base::{JobId, Millis, NodeId, TraceId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -63,28 +63,39 @@ pub enum JobOption {
     /// The maximum duration of an attempt, from `TIME_LIMIT_MIN` to `TIME_LIMIT_MAX`. The worker enforces it and
     /// reports `TimedOut`.
     TimeLimit(Millis),
+    /// The trace of the request that submitted the job, for logs only. Grants omit it.
+    Trace(TraceId),
 }
 
 impl JobOption {
-    const KINDS: usize = 1;
+    /// Returns the trace id, if this option is one.
+    pub fn trace(&self) -> Option<TraceId> {
+        match self {
+            Self::Trace(trace) => Some(*trace),
+            Self::TimeLimit(_) => None,
+        }
+    }
 
     fn check(&self) -> Result<(), Cause> {
         match self {
             Self::TimeLimit(limit) => Quantity::TimeLimit.check(limit.0),
+            Self::Trace(_) => Ok(()),
         }
     }
 }
 
 /// Returns the time limit among some options.
 pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
-    let limits = options.iter().map(|option| match option {
-        JobOption::TimeLimit(limit) => *limit,
+    let limits = options.iter().filter_map(|option| match option {
+        JobOption::TimeLimit(limit) => Some(*limit),
+        JobOption::Trace(_) => None,
     });
     limits.max()
 }
 
 fn check_options(options: &[JobOption]) -> Result<(), Cause> {
-    if options.len() > JobOption::KINDS {
+    let traces = options.iter().filter_map(JobOption::trace).count();
+    if traces > 1 || options.len() - traces > 1 {
         return Err(Cause::DuplicateOption);
     }
     options.iter().try_for_each(JobOption::check)
@@ -94,6 +105,7 @@ impl Display for JobOption {
     fn fmt(&self, f: &mut Formatter<'_>) -> Written {
         match self {
             Self::TimeLimit(limit) => write!(f, "within {limit}"),
+            Self::Trace(trace) => write!(f, "in trace {trace}"),
         }
     }
 }
@@ -182,6 +194,11 @@ impl State {
         }
         self.record_order(context, submission.ordered_at, Ordered::Submitted, new);
         Ok(reply)
+    }
+
+    /// Returns the trace of the request that submitted the job.
+    pub fn trace(&self, job: JobId) -> Option<TraceId> {
+        self.options.of(job).iter().find_map(JobOption::trace)
     }
 
     /// Returns the maximum duration of an attempt at the job, if it has one.

@@ -1,6 +1,6 @@
 //! Responses about jobs, settings and per-node job counts: records of the state, with dates and names added.
 
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::{Millis, NodeId, TraceId};
 use riftmesh_statemachine::job::JobRecord;
 use riftmesh_statemachine::setting::{SettingChange, SettingRecord};
 use schemars::JsonSchema;
@@ -21,6 +21,9 @@ pub struct JobAnswer {
     /// The time limit of one attempt. `None` means no limit.
     #[serde(default)]
     pub time_limit_ms: Option<u64>,
+    /// The trace of the request that submitted the job.
+    #[serde(default)]
+    pub trace: Option<TraceId>,
     /// The most recent attempts, oldest first, including the running one.
     #[serde(default)]
     pub attempts: Vec<AttemptAnswer>,

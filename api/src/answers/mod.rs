@@ -13,6 +13,8 @@ use riftmesh_statemachine::job::JobKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::events::EventPageQuery;
+use super::filter::{JobListQuery, ListFilter};
 use super::history::HistoryQuery;
 
 pub use job::{AttemptAnswer, JobAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer};
@@ -78,6 +80,12 @@ pub enum Query {
     History(HistoryQuery),
     /// Returns an [`OrderMark`](super::orders::OrderMark).
     OrderMark,
+    /// Returns a `Vec<ListedJob>`, newest first.
+    JobList(JobListQuery),
+    /// Like [`Query::History`], but also filters by tenant, node and date.
+    FilteredHistory(HistoryQuery, Box<ListFilter>),
+    /// Returns an [`EventPage`](super::events::EventPage).
+    Events(EventPageQuery),
 }
 
 /// True if this JSON response is marked as linearizable, which means that a quorum confirmed it.
@@ -91,6 +99,7 @@ pub fn is_confirmed(json: &str) -> bool {
 
 /// Wraps every response with the responding node and the freshness of its data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Envelope_of_{T}")]
 pub struct Envelope<T> {
     /// The responding node's id.
     pub node: NodeId,

@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use riftmesh_transport::link::{BoxFuture, CallError, Lane, Peer, SharedLink, Target};
+use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -280,11 +280,7 @@ impl NodeClient {
         }
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(ATTEMPT_TIMEOUT);
-        match self
-            .link
-            .call(target, Lane::Client, bytes.clone(), left)
-            .await
-        {
+        match crate::trace::call(&self.link, target, bytes, left).await {
             Ok(reply) => match riftmesh_base::decode(&reply) {
                 Ok(response) => Attempt::Answer(response),
                 Err(error) => Attempt::Lost(format!(

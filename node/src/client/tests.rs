@@ -8,11 +8,12 @@ use riftmesh_base::{LogIndex, Seed, Term};
 use riftmesh_raft::MemberOrder;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_transport::MemoryNetwork;
+use riftmesh_transport::link::Lane;
 use riftmesh_transport::link::{Handler, Link, Refused};
 use tokio::time::sleep;
 
 use super::*;
-use crate::protocol::JobPageQuery;
+use riftmesh_api::filter::JobListQuery;
 
 /// Longer than any attempt.
 const LONG: Duration = Duration::from_secs(10);
@@ -261,12 +262,7 @@ async fn job_page_is_not_retried_at_an_older_voter() {
         None,
         1,
     );
-    let page = Request::JobPage(JobPageQuery {
-        kind: None,
-        state: None,
-        before: None,
-        limit: 1,
-    });
+    let page = Request::JobPage(JobListQuery::default());
     let outcome = client.ask_any(page, LONG).await;
     assert!(
         matches!(outcome, Err(CallFailure::Refused(_))),

@@ -191,6 +191,9 @@ pub async fn start(
     } = started;
     let mut routes = http::routes::routes(&http_handlers);
     routes.extend(http::metrics::routes(&http_handlers.metrics));
+    routes.extend(parts.probes(&http_handlers).await?);
+    // Last, so that it describes all routes.
+    let routes = http::openapi::described("riftmesh", routes);
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
     let publishing = hardware::publish_metadata(
@@ -335,6 +338,17 @@ impl Parts {
             http_handlers,
             tasks: vec![revoked, authorities],
         }
+    }
+
+    async fn probes(&self, handlers: &HttpHandlers) -> anyhow::Result<Vec<http::route::Route>> {
+        let parts = http::probes::ProbedParts {
+            queries: Arc::clone(&handlers.queries),
+            membership: self.membership.clone(),
+            consensus: self.consensus.clone(),
+            failures: self.failed.subscribe(),
+            stopping: self.stopping.clone(),
+        };
+        http::probes::start(parts, self.config.health, &self.work).await
     }
 
     /// Starts serving requests from peers.

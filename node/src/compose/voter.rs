@@ -203,6 +203,7 @@ impl Parts {
         self.work
             .spawn(set_addresses(raft.clone(), self.membership.clone()));
         self.work.spawn(stay_confirmed(raft.clone()));
+        self.work.spawn(crate::trace::log_applied(raft.clone()));
         let (failed, raft, link, known) = (
             self.failed.clone(),
             raft.clone(),

@@ -6,19 +6,36 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::{self, BoxStream, StreamExt};
-use riftmesh_base::LogIndex;
+use riftmesh_api::dates::rfc3339;
+use riftmesh_base::{LogIndex, Millis};
 use riftmesh_raft::{Change, RaftNode};
+use riftmesh_statemachine::Effect;
+use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::AnswerError;
-use riftmesh_api::answers::EventLine;
 
 /// The maximum number of concurrent event streams per node.
 const WATCHERS_MAX: usize = 64;
 
 /// A stream of newline-terminated JSON values.
 pub type Lines = BoxStream<'static, Result<Bytes, Infallible>>;
+
+/// A line of `/v1/events`. Rust clients read it as an `EventLine`, which has no times.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum DatedLine {
+    /// An entry was applied, at this cluster time and RFC 3339 date.
+    Applied {
+        index: LogIndex,
+        effects: Vec<Effect>,
+        at: Millis,
+        date: Option<String>,
+    },
+    /// Some lines are missing here.
+    Gap,
+}
 
 /// Opens event streams and limits their number.
 #[derive(Clone)]
@@ -31,17 +48,21 @@ impl Default for Watchers {
 }
 
 impl Watchers {
+    /// Counts a stream as open until the permit is dropped.
+    pub(super) fn admit(&self) -> Result<OwnedSemaphorePermit, AnswerError> {
+        Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
+            AnswerError::Unavailable(format!(
+                "{WATCHERS_MAX} clients are already watching this node"
+            ))
+        })
+    }
+
     /// Streams state changes from now, or from after the entry `after`, until the node stops.
     ///
     /// # Errors
     /// [`AnswerError::Unavailable`] if too many streams are open.
     pub fn watch(&self, raft: &RaftNode, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
-        let place = Arc::clone(&self.0).try_acquire_owned();
-        let place = place.map_err(|_| {
-            AnswerError::Unavailable(format!(
-                "{WATCHERS_MAX} clients are already watching this node"
-            ))
-        })?;
+        let place = self.admit()?;
         let watching = (raft.subscribe(after), place);
         let changes = stream::unfold(watching, |(mut watch, place)| async move {
             Some((watch.next().await?, (watch, place)))
@@ -55,11 +76,18 @@ fn lines(
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     changes.filter_map(|change| async move {
         let line = match change {
-            Change::Applied { index, effects, .. } => EventLine::Applied {
+            Change::Applied {
+                index,
+                at,
+                date,
+                effects,
+            } => DatedLine::Applied {
                 index,
                 effects: effects.to_vec(),
+                at,
+                date: date.and_then(rfc3339),
             },
-            Change::Gap => EventLine::Gap,
+            Change::Gap => DatedLine::Gap,
         };
         as_line(&line)
     })
@@ -78,8 +106,8 @@ pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, Infallible>> {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_api::answers::EventLine;
     use riftmesh_base::JobId;
-    use riftmesh_statemachine::Effect;
 
     use super::*;
 
@@ -90,7 +118,7 @@ mod tests {
         let changes = [
             Change::Applied {
                 index: LogIndex(7),
-                at: riftmesh_base::Millis(0),
+                at: Millis(9),
                 date: None,
                 effects: vec![effect.clone()].into(),
             },

@@ -5,10 +5,15 @@ pub(crate) mod commands;
 mod connections;
 pub mod consistency;
 pub mod error;
+mod event_stream;
 pub mod events;
+mod lists;
 pub(crate) mod mesh;
 pub mod metrics;
 pub(crate) mod models;
+pub mod openapi;
+pub mod probes;
+mod request_log;
 pub mod route;
 pub mod routes;
 
@@ -89,7 +94,7 @@ pub async fn serve(
     let is_private = !is_open && listener.local_addr()?.ip().is_loopback();
     let router = route::router(routes, |_, handler| handler);
     let router = match is_private {
-        true => router.layer(middleware::from_fn(reject_foreign_hosts)),
+        true => error::with_json_errors(router.layer(middleware::from_fn(reject_foreign_hosts))),
         false => router,
     };
     connections::serve(listener, router, connections::limit()).await;

@@ -9,6 +9,11 @@ use axum::routing::{self, MethodRouter};
 use riftmesh_base::Scope;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
+use super::error::with_json_errors;
+use super::request_log::logged;
+
+/// The content type of server-sent events.
+pub const EVENT_STREAM: &str = "text/event-stream";
 /// The content type of JSON bodies.
 pub const JSON: &str = "application/json";
 
@@ -35,7 +40,7 @@ pub type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 pub struct BodySpec {
     /// The content type.
     pub content_type: &'static str,
-    /// The schema, if the body is JSON.
+    /// The schema of a JSON body, or of each item of a stream.
     pub schema: Option<SchemaFn>,
 }
 
@@ -154,6 +159,15 @@ impl Route {
         self
     }
 
+    /// Declares a response that is a stream of `A`.
+    pub fn streams<A: JsonSchema>(mut self, content_type: &'static str) -> Self {
+        self.spec.answers.push(BodySpec {
+            content_type,
+            ..BodySpec::json::<A>()
+        });
+        self
+    }
+
     /// Declares a response that is not JSON.
     pub fn answers_with(mut self, content_type: &'static str) -> Self {
         self.spec.answers.push(BodySpec {
@@ -164,12 +178,16 @@ impl Route {
     }
 }
 
-/// Mounts the routes. `guard` wraps each handler in the checks that the listener needs.
+/// Mounts the routes, with traces and JSON errors. `guard` wraps each handler in the checks that the listener needs.
 pub fn router(
     routes: Vec<Route>,
     guard: impl Fn(&RouteSpec, MethodRouter) -> MethodRouter,
 ) -> Router {
-    routes.into_iter().fold(Router::new(), |router, route| {
-        router.route(route.spec.path, guard(&route.spec, route.handler))
-    })
+    with_json_errors(
+        routes
+            .into_iter()
+            .fold(Router::new(), |router, Route { spec, handler }| {
+                router.route(spec.path, logged(&spec, guard(&spec, handler)))
+            }),
+    )
 }

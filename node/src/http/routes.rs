@@ -8,17 +8,15 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer,
-    MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, ModelAnswer, ModelEnteredAnswer,
-    PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer, RaftAnswer, SettingAnswer,
-    SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
+    MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, ModelAnswer,
+    ModelEnteredAnswer, PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer, RaftAnswer,
+    SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
 };
-use riftmesh_api::history::{HistoryAnswer, HistoryQuery};
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
-use riftmesh_base::{JobId, LogIndex, NodeId};
-use riftmesh_statemachine::job::{JobKind, JobRecord};
+use riftmesh_base::{JobId, NodeId};
 use riftmesh_statemachine::lock::LockRecord;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::trust::JoinTokenView;
@@ -28,14 +26,13 @@ use serde::Deserialize;
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
 use super::events::Lines;
-use super::route::{Access, JSON, Route};
-use crate::queries::JOBS_LISTED_MAX;
+use super::route::{JSON, Route};
 use crate::service::AnswerError;
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 /// The content type of streams with one JSON value per line.
-const LINES: &str = "application/x-ndjson";
+pub const LINES: &str = "application/x-ndjson";
 
 type Node = State<HttpHandlers>;
 
@@ -48,20 +45,14 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
         raft_routes,
         mesh_routes,
         trust_routes,
+        super::lists::routes,
+        super::event_stream::routes,
     ];
     groups.iter().flat_map(|group| group(node)).collect()
 }
 
 fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
     vec![
-        Route::get(
-            "/healthz",
-            Access::Public,
-            "Checks that the process answers.",
-            || async { "ok\n" },
-            (),
-        )
-        .answers_with("text/plain"),
         query_route::<StatusAnswer>(
             node,
             "/v1/status",
@@ -114,43 +105,14 @@ fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
         .query::<ReadParameter>()
         .query::<ChangesOf>()
         .answers::<Envelope<Vec<SettingChangeAnswer>>>(),
-        Route::get(
-            "/v1/events",
-            Read,
-            "Streams changes of the state.",
-            events,
-            node.clone(),
-        )
-        .query::<Watching>()
-        .answers_with(LINES),
     ]
 }
 
 fn job_routes(node: &HttpHandlers) -> Vec<Route> {
     vec![
-        Route::get(
-            "/v1/jobs",
-            Read,
-            "Lists jobs, newest first.",
-            jobs,
-            node.clone(),
-        )
-        .query::<ReadParameter>()
-        .query::<JobFilter>()
-        .answers::<Envelope<Vec<JobRecord>>>(),
         Route::get("/v1/jobs/{id}", Read, "Returns a job.", job, node.clone())
             .query::<ReadParameter>()
             .answers::<Envelope<JobAnswer>>(),
-        Route::get(
-            "/v1/history",
-            Read,
-            "Searches the jobs that have ended.",
-            history,
-            node.clone(),
-        )
-        .query::<ReadParameter>()
-        .query::<HistoryQuery>()
-        .answers::<Envelope<HistoryAnswer<JobAnswer>>>(),
         query_route::<QueueView>(
             node,
             "/v1/queue",
@@ -196,13 +158,6 @@ fn model_routes(node: &HttpHandlers) -> Vec<Route> {
             Read,
             "Returns the progress of learning.",
             Query::Progress,
-        ),
-        query_route::<Vec<ModelAnswer>>(
-            node,
-            "/v1/models",
-            Read,
-            "Lists models, newest first.",
-            Query::Models,
         ),
         Route::post(
             "/v1/models",
@@ -300,7 +255,7 @@ fn mesh_routes(node: &HttpHandlers) -> Vec<Route> {
             node.clone(),
         )
         .query::<Following>()
-        .answers_with(LINES),
+        .streams::<MeshLine>(LINES),
         Route::get(
             "/v1/mesh/timing",
             Read,
@@ -387,63 +342,12 @@ pub fn query_route<A: JsonSchema>(
         .answers::<Envelope<A>>()
 }
 
-/// Query string of `/v1/jobs`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct JobFilter {
-    kind: Option<KindName>,
-    state: Option<String>,
-    #[serde(default = "default_limit")]
-    limit: u32,
-}
-
-/// Job kinds as they are spelled in URLs.
-#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum KindName {
-    Selfplay,
-    Train,
-    Evaluate,
-}
-
-fn default_limit() -> u32 {
-    100
-}
-
-async fn jobs(
-    reader: Reader,
-    UrlQuery(filter): UrlQuery<JobFilter>,
-) -> Result<Response, AnswerError> {
-    let kind = filter.kind.map(|kind| match kind {
-        KindName::Selfplay => JobKind::Selfplay,
-        KindName::Train => JobKind::Train,
-        KindName::Evaluate => JobKind::Evaluate,
-    });
-    let limit = filter.limit;
-    if limit > JOBS_LISTED_MAX {
-        let reason = format!("limit={limit}: one answer lists at most {JOBS_LISTED_MAX} jobs");
-        return Err(AnswerError::Invalid(reason));
-    }
-    let query = Query::Jobs {
-        kind,
-        state: filter.state,
-        limit,
-    };
-    Ok(json(reader.answer(query).await?))
-}
-
 async fn job(reader: Reader, Path(id): Path<String>) -> Result<Response, AnswerError> {
     Ok(json(reader.answer(Query::Job(job_id(&id)?)).await?))
 }
 
-async fn history(
-    reader: Reader,
-    UrlQuery(wanted): UrlQuery<HistoryQuery>,
-) -> Result<Response, AnswerError> {
-    Ok(json(reader.answer(Query::History(wanted)).await?))
-}
-
-fn job_id(text: &str) -> Result<JobId, AnswerError> {
+/// Parses a job id from a path.
+pub(super) fn job_id(text: &str) -> Result<JobId, AnswerError> {
     text.parse()
         .map_err(|error: riftmesh_base::ParseIdError| AnswerError::Invalid(error.to_string()))
 }
@@ -509,20 +413,6 @@ async fn snapshot(State(node): Node, Json(()): Json<()>) -> Result<Response, Ans
     Ok(json(node.commands.snapshot().await?))
 }
 
-/// Query string of `/v1/events`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Watching {
-    after: Option<LogIndex>,
-}
-
-async fn events(
-    State(node): Node,
-    UrlQuery(from): UrlQuery<Watching>,
-) -> Result<Response, AnswerError> {
-    Ok(as_lines(node.commands.events(from.after)?))
-}
-
 async fn saved_snapshot(State(node): Node) -> Result<Response, AnswerError> {
     Ok(file(node.commands.saved_snapshot().await?))
 }
@@ -579,7 +469,8 @@ async fn matches(
     Ok(json(node.commands.submit(request).await?))
 }
 
-fn as_lines(lines: Lines) -> Response {
+/// Responds with a stream of JSON lines.
+pub(super) fn as_lines(lines: Lines) -> Response {
     let body = Body::from_stream(lines);
     ([(header::CONTENT_TYPE, LINES)], body).into_response()
 }

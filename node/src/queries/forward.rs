@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use riftmesh_api::filter::JobListQuery;
 use riftmesh_base::NodeId;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
@@ -9,10 +10,10 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::cluster_view::{add_metadata, from_mesh};
-use super::job_page::JobPage;
+use super::job_page::{JobPage, plain_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use crate::protocol::{JobPageQuery, Request, Response};
+use crate::protocol::{Request, Response};
 use crate::service::{AnswerError, QueryService, to_json, unconfirmed};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
@@ -30,16 +31,15 @@ pub struct QueryForwarder {
 
 impl QueryForwarder {
     async fn forward(&self, query: Query) -> Result<String, AnswerError> {
-        if let Query::Jobs { kind, state, limit } = query.clone() {
-            match self
-                .list_jobs(JobPageQuery {
-                    kind,
-                    state,
-                    before: None,
-                    limit,
-                })
-                .await
-            {
+        let list = match &query {
+            Query::Jobs { kind, state, limit } => {
+                Some(plain_query(*kind, state.as_deref(), *limit)?)
+            }
+            Query::JobList(list) => Some(list.clone()),
+            _ => None,
+        };
+        if let Some(list) = list {
+            match self.list_jobs(list).await {
                 Ok(jobs) => return to_json(&jobs),
                 // An older voter does not know pages, so send the plain query.
                 Err(CallFailure::Refused(_)) => {}
@@ -55,6 +55,11 @@ impl QueryForwarder {
                 }
                 _ => AnswerError::Invalid(refusal.to_string()),
             }),
+            Err(error) if error.to_string().contains("malformed request") => {
+                Err(AnswerError::Unavailable(format!(
+                    "the voters' build is too old for this request; upgrade them ({error})"
+                )))
+            }
             Err(error) => self.by_gossip(&query, &error.to_string()),
         }
     }
@@ -71,7 +76,7 @@ impl QueryForwarder {
     /// Joins the pages of a job list. Each page is a separate read, and the list is stale if any page is.
     async fn list_jobs(
         &self,
-        mut query: JobPageQuery,
+        mut query: JobListQuery,
     ) -> Result<Envelope<Vec<Box<RawValue>>>, CallFailure> {
         let mut first = self.job_page(&query).await?;
         let JobPage { mut jobs, mut next } = std::mem::take(&mut first.answer);
@@ -89,7 +94,7 @@ impl QueryForwarder {
         Ok(first.with(jobs))
     }
 
-    async fn job_page(&self, query: &JobPageQuery) -> Result<Envelope<JobPage>, CallFailure> {
+    async fn job_page(&self, query: &JobListQuery) -> Result<Envelope<JobPage>, CallFailure> {
         let json = self.ask(Request::JobPage(query.clone())).await?;
         serde_json::from_str(&json)
             .map_err(|error| CallFailure::Unavailable(format!("malformed job list: {error}")))
@@ -131,6 +136,9 @@ impl QueryForwarder {
                 progress: Vec::new(),
             }),
             Query::Jobs { .. }
+            | Query::JobList(_)
+            | Query::FilteredHistory(..)
+            | Query::Events(_)
             | Query::Job(_)
             | Query::Models
             | Query::Model(_)

@@ -1,5 +1,6 @@
 //! Queries about finished jobs.
 
+use riftmesh_api::filter::ListFilter;
 use riftmesh_base::BlobHash;
 use riftmesh_raft::RaftNode;
 
@@ -14,10 +15,11 @@ impl Sources {
     pub(super) fn history(
         &self,
         query: &HistoryQuery,
+        filter: &ListFilter,
     ) -> Result<HistoryAnswer<JobAnswer>, AnswerError> {
         let look = self
             .raft
-            .read(|_, state| HistoryLook::through_state(query, state))
+            .read(|_, state| HistoryLook::filtered(query, filter, state))
             .map_err(AnswerError::Invalid)?;
         let looked = look.through_archive(|hash| {
             // A newly closed batch may not have been written to disk yet.

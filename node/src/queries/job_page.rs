@@ -1,15 +1,95 @@
-//! Splits a job list into pages that fit in one message between nodes.
+//! Selects the jobs of a list, and splits it into pages that fit in one message between nodes.
 
 use std::sync::Arc;
 
+use riftmesh_api::filter::{JobListQuery, ListFilter, ListedJob, last_node};
 use riftmesh_base::JobId;
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
-use riftmesh_statemachine::job::StoredJob;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
+use riftmesh_statemachine::query::JobFilter;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::{JOBS_LISTED_MAX, records};
+use crate::service::AnswerError;
+
 /// A page ends with the job that reaches this size.
 const PAGE_BYTES: usize = MESSAGE_BYTES_MAX / 4;
+
+/// A job whose record is shared and not copied, because payloads can be large.
+type SharedJob = ListedJob<Arc<StoredJob>>;
+
+/// Converts the fields of `Query::Jobs`.
+pub fn plain_query(
+    kind: Option<JobKind>,
+    state: Option<&str>,
+    limit: u32,
+) -> Result<JobListQuery, AnswerError> {
+    let state = state.map(phase_named).transpose()?;
+    Ok(JobListQuery {
+        filter: ListFilter {
+            kind,
+            state,
+            ..ListFilter::default()
+        },
+        before: None,
+        limit,
+    })
+}
+
+fn phase_named(name: &str) -> Result<JobPhase, AnswerError> {
+    let named = JobPhase::ALL
+        .into_iter()
+        .find(|phase| phase.to_string() == name);
+    named.ok_or_else(|| {
+        let names: Vec<_> = JobPhase::ALL.iter().map(ToString::to_string).collect();
+        AnswerError::Invalid(format!(
+            "`{name}` is not a job state; expected one of: {}",
+            names.join(", ")
+        ))
+    })
+}
+
+/// Returns the matching jobs, newest first. Tenant, node and date have no index, so a search by them reads the state
+/// in steps, between which entries can be applied.
+pub fn select(raft: &RaftNode, query: &JobListQuery) -> Result<Vec<SharedJob>, AnswerError> {
+    let filter = raft
+        .read(|_, state| query.filter.resolve(state))
+        .map_err(AnswerError::Invalid)?;
+    let limit = query.limit.min(JOBS_LISTED_MAX) as usize;
+    let mut step = JobFilter {
+        phase: query.filter.state,
+        kind: query.filter.kind,
+        configuration: query.filter.configuration.clone(),
+        node: None,
+        before: query.before,
+        limit,
+    };
+    let mut jobs = Vec::new();
+    loop {
+        step.before = raft.read(|_, state| {
+            let read = state.shared_jobs(&step);
+            let next = read
+                .last()
+                .filter(|_| read.len() == step.limit)
+                .map(|job| job.id);
+            let matching = read
+                .into_iter()
+                .filter(|job| filter.admits(job, last_node(state, job)));
+            jobs.extend(matching.take(limit - jobs.len()).map(|record| ListedJob {
+                submitted_date: records::date(state, record.submitted),
+                changed_date: records::date(state, record.changed),
+                record,
+            }));
+            next
+        });
+        if step.before.is_none() || jobs.len() == limit {
+            return Ok(jobs);
+        }
+        step.limit = JOBS_LISTED_MAX as usize;
+    }
+}
 
 /// One page of a job list, newest first.
 #[derive(Default, Serialize, Deserialize)]
@@ -22,14 +102,14 @@ pub struct JobPage {
 
 impl JobPage {
     /// Returns the first page of `jobs`.
-    pub fn first(jobs: &[Arc<StoredJob>]) -> serde_json::Result<Self> {
+    pub fn first(jobs: &[SharedJob]) -> serde_json::Result<Self> {
         let (mut page, mut bytes) = (Self::default(), 0);
         for job in jobs {
-            let json = to_raw_value(job.as_ref())?;
+            let json = to_raw_value(job)?;
             bytes += json.get().len();
             page.jobs.push(json);
             if bytes >= PAGE_BYTES && page.jobs.len() < jobs.len() {
-                page.next = Some(job.id);
+                page.next = Some(job.record.id);
                 break;
             }
         }

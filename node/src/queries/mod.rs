@@ -5,10 +5,11 @@
 
 pub mod cluster_view;
 mod coalescer;
+mod event_page;
 mod facts;
 pub mod forward;
 mod history;
-mod job_page;
+pub mod job_page;
 pub mod progress;
 mod records;
 mod sources;
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use riftmesh_api::filter::JobListQuery;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::{AutopilotReport, RaftNode};
 use riftmesh_statemachine::query::RosterRow;
@@ -32,7 +34,7 @@ pub use self::stalls::StallWatch;
 use super::blobs::BlobAccess;
 use super::client::NodeClient;
 use super::gossip::SharedMesh;
-use super::protocol::{JobPageQuery, Request, Response};
+use super::protocol::{Request, Response};
 use super::trust::Expiries;
 use crate::service::{AnswerError, unconfirmed};
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
@@ -105,7 +107,7 @@ impl QueryHandler {
     ///
     /// # Errors
     /// Fails if the query is invalid.
-    pub async fn job_page(&self, query: JobPageQuery) -> Result<String, AnswerError> {
+    pub async fn job_page(&self, query: JobListQuery) -> Result<String, AnswerError> {
         let (mode, sources) = (self.read_mode().await, self.sources.clone());
         let _permit = self.permits.acquire().await.map_err(unavailable)?;
         spawn_blocking(move || sources.job_page(&query, mode))

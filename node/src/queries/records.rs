@@ -42,6 +42,7 @@ pub fn job(state: &State, record: JobRecord) -> JobAnswer {
         submitted_date: date(state, record.submitted),
         changed_date: date(state, record.changed),
         time_limit_ms: state.time_limit(record.id).map(|limit| limit.0),
+        trace: state.trace(record.id),
         attempts: ended.chain(running).collect(),
         record,
     }

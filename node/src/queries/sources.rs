@@ -6,26 +6,25 @@ use std::sync::Arc;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftStatus};
-use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 
 use riftmesh_statemachine::lock::LockRecord;
-use riftmesh_statemachine::query::{JobFilter, QueueView, RosterRow};
+use riftmesh_statemachine::query::{QueueView, RosterRow};
 use serde::Serialize;
 use tokio::sync::watch;
 
 use super::facts::{RatingCache, StateFacts};
 use super::job_page::JobPage;
 use super::stalls::StallWatch;
-use super::{JOBS_LISTED_MAX, cluster_view, name_of, progress, records, unavailable};
+use super::{cluster_view, event_page, job_page, name_of, progress, records, unavailable};
 use crate::blobs::BlobAccess;
 use crate::gossip::{MeshMember, SharedMesh};
-use crate::protocol::JobPageQuery;
 use crate::service::{AnswerError, to_json};
 use crate::trust::Expiries;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, MemberAnswer, ModelAnswer, Query,
     RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
 };
+use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::orders::OrderMark;
 
 /// Shared handles to the data behind a voter's answers.
@@ -82,9 +81,15 @@ impl Sources {
             }
             Query::Members => self.wrap(&status, mode, self.members()),
             Query::Jobs { kind, state, limit } => {
-                let jobs = self.jobs(*kind, state.as_deref(), None, *limit)?;
-                let jobs: Vec<&StoredJob> = jobs.iter().map(Arc::as_ref).collect();
-                self.wrap(&status, mode, jobs)
+                let query = job_page::plain_query(*kind, state.as_deref(), *limit)?;
+                self.answer(&Query::JobList(query), mode)
+            }
+            Query::JobList(query) => self.wrap(&status, mode, job_page::select(&self.raft, query)?),
+            Query::Events(query) => {
+                self.wrap(&status, mode, event_page::read(&self.raft, query, mode)?)
+            }
+            Query::FilteredHistory(query, filter) => {
+                self.wrap(&status, mode, self.history(query, filter)?)
             }
             Query::Job(job) => self.wrap(&status, mode, self.job(*job)?),
             Query::Models => self.wrap(&status, mode, self.models()),
@@ -111,20 +116,17 @@ impl Sources {
             }
             Query::Certificates => self.wrap(&status, mode, self.certificates()),
             Query::Authority => self.wrap(&status, mode, self.authority()),
-            Query::History(wanted) => self.wrap(&status, mode, self.history(wanted)?),
+            Query::History(wanted) => {
+                self.wrap(&status, mode, self.history(wanted, &ListFilter::default())?)
+            }
             Query::OrderMark => self.wrap(&status, mode, self.order_mark()),
         }
     }
 
     /// Returns one page of a job list, as a JSON envelope.
-    pub fn job_page(&self, query: &JobPageQuery, mode: ReadMode) -> Result<String, AnswerError> {
+    pub fn job_page(&self, query: &JobListQuery, mode: ReadMode) -> Result<String, AnswerError> {
         let status = self.raft.status();
-        let jobs = self.jobs(
-            query.kind,
-            query.state.as_deref(),
-            query.before,
-            query.limit,
-        )?;
+        let jobs = job_page::select(&self.raft, query)?;
         self.wrap(&status, mode, JobPage::first(&jobs).map_err(unavailable)?)
     }
 
@@ -271,24 +273,6 @@ impl Sources {
         self.raft.read(|_, state| state.roster())
     }
 
-    /// Returns shared records instead of copies, because payloads can be large.
-    fn jobs(
-        &self,
-        kind: Option<JobKind>,
-        state: Option<&str>,
-        before: Option<JobId>,
-        limit: u32,
-    ) -> Result<Vec<Arc<StoredJob>>, AnswerError> {
-        let filter = JobFilter {
-            phase: state.map(phase_named).transpose()?,
-            kind,
-            before,
-            limit: limit.min(JOBS_LISTED_MAX) as usize,
-            ..JobFilter::default()
-        };
-        Ok(self.raft.read(|_, state| state.shared_jobs(&filter)))
-    }
-
     fn job(&self, job: JobId) -> Result<JobAnswer, AnswerError> {
         let record = self.raft.read(|_, state| {
             let record = state.job_record(job)?;
@@ -343,19 +327,6 @@ fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAnswer,
     found.ok_or_else(|| {
         AnswerError::NotFound(format!(
             "no model has the number {wanted}, or a hash that begins with it (six digits or more)"
-        ))
-    })
-}
-
-fn phase_named(name: &str) -> Result<JobPhase, AnswerError> {
-    let named = JobPhase::ALL
-        .into_iter()
-        .find(|phase| phase.to_string() == name);
-    named.ok_or_else(|| {
-        let names: Vec<_> = JobPhase::ALL.iter().map(ToString::to_string).collect();
-        AnswerError::Invalid(format!(
-            "`{name}` is not a job state; expected one of: {}",
-            names.join(", ")
         ))
     })
 }

@@ -146,13 +146,21 @@ impl VoterService {
         if self.raft.read(|_, state| state.level() >= BASE_LEVEL) {
             command.body = command.body.ordered_at(node);
         }
+        if self.raft.read(|_, state| state.level() > BASE_LEVEL) {
+            crate::trace::attach(&mut command.body);
+        }
         let is_claim = matches!(command.body, Body::Claim { .. });
         let outcome = self.raft.propose(command, PROPOSE_TIMEOUT).await;
         if is_claim {
             self.waiting.claimed(node);
         }
         match outcome {
-            Ok((index, reply)) => Response::Applied { index, reply },
+            Ok((index, reply)) => {
+                if crate::trace::current().is_some() {
+                    tracing::info!(index = index.0, from = %node, "committed");
+                }
+                Response::Applied { index, reply }
+            }
             Err(ProposeError::NotLeader { .. }) => self.not_leader(),
             Err(ProposeError::Overloaded { retry_after }) => Response::Overloaded { retry_after },
             Err(error @ ProposeError::TooLarge { .. }) => Response::Invalid {

@@ -6,6 +6,7 @@
 
 mod devices;
 mod grant;
+mod job_trace;
 mod prepare;
 mod process;
 mod report;
@@ -29,6 +30,7 @@ use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tracing::Instrument;
 
 pub use self::devices::WorkerDevices;
 use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
@@ -326,8 +328,9 @@ impl WorkerAgent {
             silence: self.config.silence,
         };
         let ended = (grant.job, grant.token);
+        let span = job_trace::span(Arc::clone(&runner.client), grant.job);
         session.jobs.spawn(async move {
-            runner.run(granted, signalled).await;
+            runner.run(granted, signalled).instrument(span).await;
             ended
         });
     }

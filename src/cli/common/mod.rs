@@ -7,6 +7,7 @@ pub mod journal;
 pub mod json_text;
 pub mod members;
 pub mod model_files;
+pub mod moment;
 pub mod nodes;
 pub mod normalize;
 pub mod order;

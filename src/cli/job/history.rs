@@ -1,13 +1,14 @@
 //! `job history`: lists finished jobs, page by page.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, JobAnswer};
 use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace, HistoryQuery};
+use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 
 use super::KindArg;
+use super::filter::{JobFilterArgs, parameter};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
@@ -21,6 +22,7 @@ Examples:
   riftmesh job history                          the last thirty that ended
   riftmesh job history j42                      one job, however old
   riftmesh job history --kind train --state dead --limit 500
+  riftmesh job history --tenant lab --node gpu-1 --since 12h
   riftmesh job history --from j42               continue an earlier listing
 The state keeps the last ten thousand jobs that ended; older ones are read from the archive of the voter that answers.
 Exit codes: 0 done, 1 there is no such job, or a part of the archive is missing or damaged there, 3 no node answered";
@@ -39,6 +41,11 @@ pub struct HistoryArgs {
     /// Only jobs of this configuration, such as `hex8_2p`
     #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
+    /// Only jobs that this node (name or id) ran last; archived jobs name no node
+    #[arg(long)]
+    node: Option<String>,
+    #[command(flatten)]
+    filter: JobFilterArgs,
     /// Maximum number of jobs to list
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
@@ -50,15 +57,19 @@ pub struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    fn query(&self, from: Option<HistoryPlace>, left: u32) -> HistoryQuery {
-        HistoryQuery {
-            kind: self.kind.map(Into::into),
-            state: self.state,
-            configuration: self.configuration.clone(),
-            job: self.id,
-            from,
-            limit: left.min(HISTORY_JOBS_MAX),
-        }
+    fn path(&self, from: Option<HistoryPlace>, left: u32) -> String {
+        let kind = self.kind.and_then(|kind| kind.to_possible_value());
+        [
+            format!("/v1/history?limit={}", left.min(HISTORY_JOBS_MAX)),
+            parameter("kind", kind.as_ref().map(|kind| kind.get_name())),
+            parameter("state", self.state),
+            parameter("configuration", self.configuration.as_ref()),
+            parameter("node", self.node.as_ref()),
+            parameter("job", self.id),
+            parameter("from", from),
+            self.filter.parameters(),
+        ]
+        .concat()
     }
 }
 
@@ -100,7 +111,7 @@ fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, Ask
     let (mut jobs, mut from) = (Vec::new(), args.from);
     loop {
         let left = limit - u32::try_from(jobs.len()).unwrap_or(limit).min(limit);
-        let path = path(&args.query(from, left));
+        let path = args.path(from, left);
         let envelope: Envelope<HistoryAnswer<JobAnswer>> = asker.get(&path)?;
         jobs.extend_from_slice(&envelope.answer.jobs);
         from = envelope.answer.next;
@@ -112,31 +123,6 @@ fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, Ask
             return Ok(envelope.with(answer));
         }
     }
-}
-
-/// Returns the request path for `query`. None of the values needs URL escaping.
-fn path(query: &HistoryQuery) -> String {
-    let kind = query.kind.and_then(|kind| serde_json::to_value(kind).ok());
-    let parts = [
-        (
-            "kind",
-            kind.and_then(|kind| kind.as_str().map(str::to_owned)),
-        ),
-        ("state", query.state.map(|state| state.to_string())),
-        (
-            "configuration",
-            query.configuration.as_ref().map(ToString::to_string),
-        ),
-        ("job", query.job.map(|job| job.to_string())),
-        ("from", query.from.map(|from| from.to_string())),
-    ];
-    let given = parts.into_iter();
-    let given = given.filter_map(|(name, value)| Some(format!("&{name}={}", value?)));
-    format!(
-        "/v1/history?limit={}{}",
-        query.limit,
-        given.collect::<String>()
-    )
 }
 
 fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {

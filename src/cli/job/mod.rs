@@ -3,6 +3,7 @@
 mod cancel;
 mod change;
 mod exec;
+mod filter;
 mod history;
 mod list;
 mod release;

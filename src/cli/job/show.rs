@@ -75,6 +75,9 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     if let Some(key) = &spec.unique_key {
         say("key", key.clone());
     }
+    if let Some(trace) = job.trace {
+        say("trace", trace.to_string());
+    }
     say("payload", spec.payload.clone());
     // Omit the note if it repeats the last attempt's reason.
     let last = job.attempts.last();
@@ -142,6 +145,7 @@ mod tests {
             submitted_date: None,
             changed_date: None,
             time_limit_ms: None,
+            trace: None,
             attempts: Vec::new(),
         }
     }

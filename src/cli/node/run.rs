@@ -77,6 +77,9 @@ pub struct RunArgs {
     /// firewall or an authenticating proxy
     #[arg(long)]
     http_open: bool,
+    /// Also answer health checks at this address, and nothing else: /readyz, and /healthz under any other path
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    health: Option<SocketAddr>,
     /// Role of the node. Default: voter with --credential, worker without
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
@@ -197,6 +200,7 @@ impl RunArgs {
             advertise: self.advertise,
             dial_out: self.dial_out,
             pause_tolerance: self.pause_tolerance,
+            health: self.health,
             http: self.http,
             http_open: self.http_open,
             role,

@@ -51,8 +51,10 @@ impl State {
         });
         let checkpoints: Vec<_> = from.collect();
         let options = grants.iter().filter_map(|grant| {
-            let options = self.options.of(grant.job);
-            (!options.is_empty()).then(|| (grant.job, options.to_vec()))
+            let mut options = self.options.of(grant.job).to_vec();
+            // Workers of the first release cannot decode a grant with options.
+            options.retain(|option| option.trace().is_none());
+            (!options.is_empty()).then_some((grant.job, options))
         });
         let options: Vec<_> = options.collect();
         if !options.is_empty() {

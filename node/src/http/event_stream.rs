@@ -1,0 +1,378 @@
+//! Server-sent events. A stream polls for pages of changes through the query service, so it works alike on voters and
+//! workers and outlives any voter. It reads the next page only when its client has taken the last.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, Query as UrlQuery, State};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use futures::stream::{self, StreamExt};
+use riftmesh_api::answers::{Envelope, Query, ReadWish};
+use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
+use riftmesh_api::filter::ListFilter;
+use riftmesh_base::{ConfigurationName, JobId, Millis, Scope};
+use riftmesh_statemachine::job::{JobKind, JobPhase};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+
+use super::HttpHandlers;
+use super::error::accepts;
+use super::events::{DatedLine, Watchers};
+use super::lists::Since;
+use super::route::{EVENT_STREAM, Route};
+use super::routes::{LINES, as_lines, job_id};
+use crate::service::{AnswerError, QueryService};
+
+/// The pause between polls.
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// The interval between reads of all running jobs. Workers report progress every two seconds.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// The longest silence, so that proxies keep the connection open.
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
+/// The age of a voter's state beyond which its streams count as out of contact.
+const STALENESS_MAX: Millis = Millis::from_secs(3);
+
+type Streams = State<(HttpHandlers, Watchers)>;
+
+/// Returns the routes of the event streams.
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    let state = (node.clone(), Watchers::default());
+    vec![
+        Route::get(
+            "/v1/events",
+            Scope::Read,
+            "Streams changes and progress.",
+            cluster_events,
+            state.clone(),
+        )
+        .query::<StreamParameters>()
+        .streams::<StreamEvent>(EVENT_STREAM)
+        .streams::<DatedLine>(LINES),
+        Route::get(
+            "/v1/jobs/{id}/events",
+            Scope::Read,
+            "Follows a job until it ends.",
+            job_events,
+            state,
+        )
+        .query::<JobStreamParameters>()
+        .streams::<StreamEvent>(EVENT_STREAM),
+    ]
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct StreamParameters {
+    /// Continues after this event. The header `Last-Event-ID` takes precedence.
+    after: Option<EventId>,
+    /// Selects only events of jobs of this kind.
+    kind: Option<JobKind>,
+    /// Selects only events that put a job in this state.
+    state: Option<JobPhase>,
+    /// Selects only events of this configuration.
+    configuration: Option<ConfigurationName>,
+    /// Selects only events of this tenant.
+    tenant: Option<String>,
+    /// Selects only events of the node with this name or id.
+    node: Option<String>,
+    /// Starts with the buffered events from this RFC 3339 date on.
+    since: Option<Since>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct JobStreamParameters {
+    /// Continues after this event. The header `Last-Event-ID` takes precedence.
+    after: Option<EventId>,
+}
+
+async fn cluster_events(
+    State((node, watchers)): Streams,
+    headers: HeaderMap,
+    UrlQuery(given): UrlQuery<StreamParameters>,
+) -> Result<Response, AnswerError> {
+    let StreamParameters {
+        after,
+        kind,
+        state,
+        configuration,
+        tenant,
+        node: name,
+        since,
+    } = given;
+    let filter = ListFilter {
+        kind,
+        state,
+        configuration,
+        tenant,
+        node: name,
+        since: since.map(|since| since.0),
+    };
+    let is_new_form =
+        filter != ListFilter::default() || after.is_some_and(|after| after.effects.is_some());
+    if !is_new_form && !accepts(&headers, EVENT_STREAM) {
+        return Ok(as_lines(
+            node.commands.events(after.map(|after| after.index))?,
+        ));
+    }
+    if let Some(state @ (JobPhase::Waiting | JobPhase::Delayed)) = state {
+        let reason =
+            format!("no event announces that a job is {state}; ask /v1/jobs?state={state}");
+        return Err(AnswerError::Invalid(reason));
+    }
+    let oldest = since.map(|_| riftmesh_base::LogIndex(0).into());
+    let after = last_event_id(&headers)?.or(after).or(oldest);
+    let query = EventPageQuery {
+        after,
+        filter,
+        job: None,
+        with_jobs: true,
+    };
+    open(node.queries, query, watchers.admit()?).await
+}
+
+async fn job_events(
+    State((node, watchers)): Streams,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    UrlQuery(given): UrlQuery<JobStreamParameters>,
+) -> Result<Response, AnswerError> {
+    let query = EventPageQuery {
+        after: last_event_id(&headers)?.or(given.after),
+        filter: ListFilter::default(),
+        job: Some(job_id(&id)?),
+        with_jobs: true,
+    };
+    open(node.queries, query, watchers.admit()?).await
+}
+
+fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, AnswerError> {
+    let value = headers
+        .get("last-event-id")
+        .filter(|value| !value.is_empty());
+    let id = value.map(|value| String::from_utf8_lossy(value.as_bytes()).parse());
+    id.transpose()
+        .map_err(|error| AnswerError::Invalid(format!("Last-Event-ID: {error}")))
+}
+
+/// Starts a stream. A missing quorum is an event and not an error, because browsers give up after an error status.
+async fn open(
+    queries: Arc<dyn QueryService>,
+    query: EventPageQuery,
+    permit: OwnedSemaphorePermit,
+) -> Result<Response, AnswerError> {
+    let mut poller = Poller {
+        queries,
+        position: Position::new(query),
+        jobs_read: Instant::now(),
+        _permit: permit,
+    };
+    let first = poller.poll().await?;
+    let rest = stream::unfold(poller, |mut poller| async move {
+        Some((poller.next_text().await?, poller))
+    });
+    let texts = stream::iter([first]).chain(rest).map(Ok::<_, Infallible>);
+    // The last header keeps nginx from buffering the stream.
+    let headers = [
+        ("content-type", EVENT_STREAM),
+        ("cache-control", "no-store"),
+        ("x-accel-buffering", "no"),
+    ];
+    Ok((headers, Body::from_stream(texts)).into_response())
+}
+
+struct Poller {
+    queries: Arc<dyn QueryService>,
+    position: Position,
+    jobs_read: Instant,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Poller {
+    /// Waits for more text. After an error the stream ends, and a client that reconnects gets it as the response.
+    async fn next_text(&mut self) -> Option<String> {
+        let began = Instant::now();
+        while !self.position.has_ended {
+            if !self.position.has_more {
+                sleep(POLL_EVERY).await;
+            }
+            let query = &mut self.position.query;
+            query.with_jobs = query.job.is_some() || self.jobs_read.elapsed() >= PROGRESS_EVERY;
+            if query.with_jobs {
+                self.jobs_read = Instant::now();
+            }
+            let text = self.poll().await.ok()?;
+            if !text.is_empty() {
+                return Some(text);
+            }
+            if began.elapsed() >= KEEP_ALIVE_EVERY {
+                // The id lets a filtered stream resume from here instead of from its last match.
+                return Some(format!(
+                    ": keep-alive\n{}\n",
+                    id_line(self.position.query.after)
+                ));
+            }
+        }
+        None
+    }
+
+    async fn poll(&mut self) -> Result<String, AnswerError> {
+        let consistency = match self.position.is_live {
+            Some(true) => ReadWish::Bounded(STALENESS_MAX),
+            // The stream must see a job that was submitted just before.
+            Some(false) | None => ReadWish::Linearizable,
+        };
+        let query = Query::Events(self.position.query.clone());
+        let malformed = |error: serde_json::Error| AnswerError::Unavailable(error.to_string());
+        let events = match self.queries.answer(query, consistency).await {
+            Ok(json) => {
+                let page: Envelope<EventPage> = serde_json::from_str(&json).map_err(malformed)?;
+                self.position.advance(page.answer)?
+            }
+            Err(error) if error == crate::service::unconfirmed() => self
+                .position
+                .interrupt("no quorum of voters answers".to_owned()),
+            Err(AnswerError::Unavailable(reason)) => self.position.interrupt(reason),
+            Err(error) => return Err(error),
+        };
+        events
+            .iter()
+            .map(|(id, event)| encode(*id, event).map_err(malformed))
+            .collect()
+    }
+}
+
+fn id_line(id: Option<EventId>) -> String {
+    id.map(|id| format!("id: {id}\n")).unwrap_or_default()
+}
+
+/// Formats an event. JSON escapes line breaks, so the data is one line.
+fn encode(id: Option<EventId>, event: &StreamEvent) -> serde_json::Result<String> {
+    let fields = serde_json::to_value(event)?;
+    let name = fields["event"].as_str().unwrap_or_default();
+    Ok(format!(
+        "{}event: {name}\ndata: {}\n\n",
+        id_line(id),
+        fields["data"]
+    ))
+}
+
+/// Events, each with the position from which a client resumes after it.
+type Events = Vec<(Option<EventId>, StreamEvent)>;
+
+/// What a stream has sent so far.
+struct Position {
+    query: EventPageQuery,
+    jobs: BTreeMap<JobId, JobStatus>,
+    /// `None` before the first poll.
+    is_live: Option<bool>,
+    has_more: bool,
+    has_ended: bool,
+}
+
+impl Position {
+    fn new(query: EventPageQuery) -> Self {
+        Self {
+            query,
+            jobs: BTreeMap::new(),
+            is_live: None,
+            has_more: false,
+            has_ended: false,
+        }
+    }
+
+    fn interrupt(&mut self, reason: String) -> Events {
+        self.has_more = false;
+        let is_news = self.is_live.replace(false) != Some(false);
+        Vec::from_iter(is_news.then_some((None, StreamEvent::Unavailable { reason })))
+    }
+
+    fn advance(&mut self, page: EventPage) -> Result<Events, AnswerError> {
+        let mut events = Events::new();
+        let next = page.changes.is_empty().then_some(page.next);
+        if self.is_live.replace(true) != Some(true) {
+            events.push((self.query.after.or(next), StreamEvent::Live {}));
+        }
+        events.extend(page.gap.then_some((next, StreamEvent::Gap {})));
+        let changes = page.changes.into_iter();
+        events
+            .extend(changes.map(|change| (Some(change.id), StreamEvent::Change(Box::new(change)))));
+        (self.query.after, self.has_more) = (Some(page.next), page.more);
+        let Some(jobs) = page.jobs else {
+            return Ok(events);
+        };
+        if let Some(job) = self.query.job.filter(|_| jobs.is_empty()) {
+            return Err(AnswerError::NotFound(format!(
+                "there is no job {job} among the unfinished and recently finished jobs; /v1/history?job={job} looks further"
+            )));
+        }
+        for job in &jobs {
+            match (job.state.is_final(), self.jobs.get(&job.id) == Some(job)) {
+                (false, false) => events.push((None, StreamEvent::Progress(job.clone()))),
+                // End at the second sight, because a voter publishes a change just after applying it.
+                (true, true) if !page.more => {
+                    events.push((None, StreamEvent::End(job.clone())));
+                    self.has_ended = true;
+                }
+                _ => {}
+            }
+        }
+        self.jobs = jobs.into_iter().map(|job| (job.id, job)).collect();
+        Ok(events)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn page(state: &str, done: u64) -> EventPage {
+        let job = json!({
+            "id": "j1", "kind": "train", "tenant": "", "configuration": "hex8_2p",
+            "state": state, "done": done, "total": 8, "note": "a\n\nevent: end",
+        });
+        let page = json!({"gap": false, "changes": [], "next": "9", "more": false, "jobs": [job]});
+        serde_json::from_value(page).unwrap()
+    }
+
+    #[test]
+    fn a_stream_tells_each_thing_once() {
+        let mut position = Position::new(EventPageQuery {
+            job: Some(JobId(1)),
+            ..EventPageQuery::default()
+        });
+        let mut events = position.advance(page("leased", 1)).unwrap();
+        for _ in 0..2 {
+            events.extend(position.interrupt("no quorum".to_owned()));
+        }
+        for (state, done) in [("leased", 1), ("leased", 2), ("done", 2), ("done", 2)] {
+            assert!(!position.has_ended);
+            events.extend(position.advance(page(state, done)).unwrap());
+        }
+        assert!(position.has_ended);
+        let text: String = events
+            .iter()
+            .map(|(id, event)| encode(*id, event).unwrap())
+            .collect();
+        assert!(
+            text.starts_with("id: 9\nevent: live\ndata: {}\n\n"),
+            "{text}"
+        );
+        let names: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("event: "))
+            .collect();
+        assert_eq!(
+            names,
+            ["live", "progress", "unavailable", "live", "progress", "end"]
+        );
+    }
+}

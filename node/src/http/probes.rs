@@ -1,0 +1,202 @@
+//! `/healthz` and `/readyz`, for supervisors and load balancers. They need no key, so they name no other node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::routing::{MethodRouter, get};
+use riftmesh_api::answers::{Query, ReadWish};
+use riftmesh_base::Millis;
+use riftmesh_membership::Membership;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+
+use super::connections;
+use super::error::{ApiError, with_json_errors};
+use super::route::{Access, Route};
+use crate::service::QueryService;
+
+/// The time within which a loop must respond.
+const LOOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A voter stays ready for this long after its last contact with a quorum, which covers an election.
+const CONTACT_AGE_MAX: Millis = Millis::from_secs(5);
+/// The time for which a result is reused, so that callers without a key cannot load the loops or the voters.
+const REUSE_FOR: Duration = Duration::from_millis(500);
+/// The connection limit of the `--health` listener.
+const CONNECTIONS_MAX: usize = 32;
+
+/// The result of a check, with the reason for a failure.
+type Finding = Result<(), String>;
+
+/// The parts of a node that the probes check.
+pub(crate) struct ProbedParts {
+    pub queries: Arc<dyn QueryService>,
+    pub membership: Membership,
+    pub consensus: Handle,
+    /// The failure of a component. Raft's watchdog reports a stuck core here.
+    pub failures: watch::Receiver<Option<String>>,
+    pub stopping: watch::Receiver<bool>,
+}
+
+impl ProbedParts {
+    async fn check_loops(&self) -> Finding {
+        if self.failures.borrow().is_some() {
+            return Err("a component has failed; see the node's log".to_owned());
+        }
+        responds("the consensus runtime", async {
+            self.consensus.spawn(async {}).await.is_ok()
+        })
+        .await?;
+        responds("the gossip loop", self.membership.is_running()).await
+    }
+
+    async fn check_quorum(&self) -> Finding {
+        let answer = self
+            .queries
+            .answer(Query::OrderMark, ReadWish::Bounded(CONTACT_AGE_MAX))
+            .await;
+        let reason =
+            "this node reaches no quorum of voters; `riftmesh quorum` shows which are missing";
+        answer.map(drop).map_err(|_| reason.to_owned())
+    }
+}
+
+async fn responds(part: &str, ping: impl Future<Output = bool>) -> Finding {
+    match timeout(LOOP_TIMEOUT, ping).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(format!("{part} has stopped")),
+        Err(_) => Err(format!("{part} has not responded for {LOOP_TIMEOUT:?}")),
+    }
+}
+
+/// The last result of a check.
+#[derive(Default)]
+struct Recent(Mutex<Option<(Instant, Finding)>>);
+
+impl Recent {
+    async fn or_check(&self, check: impl Future<Output = Finding>) -> Finding {
+        let mut last = self.0.lock().await;
+        if let Some((at, finding)) = &*last
+            && at.elapsed() < REUSE_FOR
+        {
+            return finding.clone();
+        }
+        let finding = check.await;
+        *last = Some((Instant::now(), finding.clone()));
+        finding
+    }
+}
+
+struct Probes {
+    parts: ProbedParts,
+    loops: Recent,
+    quorum: Recent,
+}
+
+/// Returns the probes' routes, and also serves them alone at `address` on the runtime `work`.
+///
+/// # Errors
+/// Fails if the address is in use or not local.
+pub(crate) async fn start(
+    parts: ProbedParts,
+    address: Option<SocketAddr>,
+    work: &Handle,
+) -> anyhow::Result<Vec<Route>> {
+    let probes = Arc::new(Probes {
+        parts,
+        loops: Recent::default(),
+        quorum: Recent::default(),
+    });
+    if let Some(address) = address {
+        let listener = work.spawn(TcpListener::bind(address)).await?.with_context(|| {
+            format!("cannot serve health checks at {address}; stop what uses it or give another --health")
+        })?;
+        let router = health_router(
+            get(healthz).with_state(Arc::clone(&probes)),
+            get(readyz).with_state(Arc::clone(&probes)),
+        );
+        work.spawn(connections::serve(listener, router, CONNECTIONS_MAX));
+    }
+    let routes = [
+        Route::get(
+            "/healthz",
+            Access::Public,
+            "Checks that the node's loops run.",
+            healthz,
+            Arc::clone(&probes),
+        ),
+        Route::get(
+            "/readyz",
+            Access::Public,
+            "Checks that the node reaches a quorum.",
+            readyz,
+            probes,
+        ),
+    ];
+    Ok(routes.map(|route| route.answers_with("text/plain")).into())
+}
+
+/// Returns the router of a `--health` listener. Every path but `/readyz` is the health check, because platforms differ
+/// in the path that they ask for.
+pub fn health_router(healthz: MethodRouter, readyz: MethodRouter) -> Router {
+    with_json_errors(
+        Router::new()
+            .route("/readyz", readyz)
+            .fallback_service(healthz),
+    )
+}
+
+fn failure(code: &'static str, reason: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, reason).retry_after(REUSE_FOR)
+}
+
+async fn healthz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiError> {
+    let finding = probes.loops.or_check(probes.parts.check_loops()).await;
+    finding
+        .map(|()| "ok\n")
+        .map_err(|reason| failure("unhealthy", reason))
+}
+
+async fn readyz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiError> {
+    if *probes.parts.stopping.borrow() {
+        return Err(failure("not-ready", "this node is stopping"));
+    }
+    healthz(State(Arc::clone(&probes))).await?;
+    let finding = probes.quorum.or_check(probes.parts.check_quorum()).await;
+    finding
+        .map(|()| "ready\n")
+        .map_err(|reason| failure("not-ready", reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stuck_loop_is_named_until_it_responds_again() {
+        let recent = Recent::default();
+        let stuck = Err("gossip has not responded for 2s".to_owned());
+        assert_eq!(recent.or_check(responds("gossip", pending())).await, stuck);
+        assert_eq!(
+            recent.or_check(responds("gossip", ready(true))).await,
+            stuck
+        );
+        tokio::time::sleep(REUSE_FOR).await;
+        assert_eq!(
+            recent.or_check(responds("gossip", ready(true))).await,
+            Ok(())
+        );
+        assert_eq!(
+            responds("gossip", ready(false)).await,
+            Err("gossip has stopped".to_owned())
+        );
+    }
+}

@@ -1,0 +1,253 @@
+//! Reads a page of recent changes for an event stream. The voter keeps nothing per stream, so any voter can answer
+//! the next request.
+
+use futures::FutureExt;
+use riftmesh_api::answers::ReadMode;
+use riftmesh_api::dates::rfc3339;
+use riftmesh_api::events::{ChangeEvent, EventId, EventPage, EventPageQuery, JobStatus};
+use riftmesh_api::filter::{ResolvedFilter, last_node, meets};
+use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, NodeId};
+use riftmesh_raft::{Change, RaftNode};
+use riftmesh_statemachine::job::{JobPhase, StoredJob};
+use riftmesh_statemachine::query::JobFilter;
+use riftmesh_statemachine::{Effect, State};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::unavailable;
+use crate::service::AnswerError;
+
+/// The number of effects examined for one page, which bounds its size and the time to build it.
+const EFFECTS_MAX: usize = 512;
+/// The maximum number of running jobs in a page, newest first.
+const RUNNING_MAX: usize = 2_048;
+
+/// The things that an effect is about. Effects name them alike, so they are read from its JSON fields.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Subjects {
+    job: Option<JobId>,
+    jobs: Vec<JobId>,
+    node: Option<NodeId>,
+    configuration: Option<ConfigurationName>,
+    tenant: Option<String>,
+}
+
+/// An effect with its place in the log.
+struct Logged {
+    id: EventId,
+    at: Millis,
+    date: Option<Millis>,
+    effect: Effect,
+}
+
+/// Returns the page that follows `query.after`.
+pub fn read(
+    raft: &RaftNode,
+    query: &EventPageQuery,
+    mode: ReadMode,
+) -> Result<EventPage, AnswerError> {
+    let (applied, filter) = raft.read(|index, state| (index, query.filter.resolve(state)));
+    let filter = filter.map_err(AnswerError::Invalid)?;
+    let jobs = query
+        .with_jobs
+        .then(|| raft.read(|_, state| watched_jobs(state, query.job, &filter)));
+    // An id beyond a confirmed state is from another cluster, or from before a restore.
+    let after = query
+        .after
+        .filter(|after| mode != ReadMode::Linearizable || after.index <= applied);
+    let start = after.unwrap_or(applied.into());
+    let whole = start.index.0.saturating_sub(start.effects.is_some().into());
+    let mut watch = raft.subscribe(Some(LogIndex(whole)));
+    let (gap, effects) = effects_after(start, std::iter::from_fn(|| watch.next().now_or_never()?));
+    let unmoved = if gap {
+        applied.max(start.index).into()
+    } else {
+        start
+    };
+    // Lost changes do not matter if they are older than the stream's start.
+    let is_too_old = effects
+        .first()
+        .is_some_and(|oldest| oldest.date < query.filter.since);
+    let mut page = EventPage {
+        gap: (gap && !is_too_old) || after != query.after,
+        changes: Vec::new(),
+        next: effects.last().map_or(unmoved, |last| last.id),
+        more: effects.len() == EFFECTS_MAX,
+        jobs,
+    };
+    for logged in effects {
+        let (mut change, subjects) = describe(&logged).map_err(unavailable)?;
+        let is_wanted = raft.read(|_, state| {
+            let job = subjects.job.and_then(|job| state.job_record(job));
+            change.job = job.map(|job| status(state, job));
+            admits(state, &filter, query.job, &logged, &subjects)
+        });
+        page.changes.extend(is_wanted.then_some(change));
+    }
+    Ok(page)
+}
+
+/// Returns whether changes were lost, and the next effects, at most [`EFFECTS_MAX`].
+fn effects_after(start: EventId, changes: impl Iterator<Item = Change>) -> (bool, Vec<Logged>) {
+    let (mut gap, mut found) = (false, Vec::new());
+    for change in changes {
+        let Change::Applied {
+            index,
+            at,
+            date,
+            effects,
+        } = change
+        else {
+            gap = true;
+            continue;
+        };
+        let sent = start.effects.filter(|_| index == start.index).unwrap_or(0);
+        for (before, effect) in effects.iter().enumerate().skip(sent) {
+            let effects = Some(before + 1).filter(|count| *count < effects.len());
+            found.push(Logged {
+                id: EventId { index, effects },
+                at,
+                date,
+                effect: effect.clone(),
+            });
+            if found.len() == EFFECTS_MAX {
+                return (gap, found);
+            }
+        }
+    }
+    (gap, found)
+}
+
+fn describe(logged: &Logged) -> serde_json::Result<(ChangeEvent, Subjects)> {
+    let (name, detail) = match serde_json::to_value(&logged.effect)? {
+        Value::Object(tagged) => tagged.into_iter().next().unwrap_or_default(),
+        name => (serde_json::from_value(name)?, Value::Null),
+    };
+    let subjects = Subjects::deserialize(&detail).unwrap_or_default();
+    let change = ChangeEvent {
+        id: logged.id,
+        index: logged.id.index,
+        at: logged.at,
+        date: logged.date.and_then(rfc3339),
+        name,
+        text: logged.effect.to_string(),
+        detail,
+        job: None,
+    };
+    Ok((change, subjects))
+}
+
+fn admits(
+    state: &State,
+    filter: &ResolvedFilter,
+    only: Option<JobId>,
+    logged: &Logged,
+    subjects: &Subjects,
+) -> bool {
+    let given = &filter.given;
+    let mut jobs = subjects.job.iter().chain(&subjects.jobs);
+    let by_job = jobs.any(|id| {
+        meets(only, Some(*id))
+            && state.job_record(*id).is_some_and(|job| {
+                filter.admits_spec(job) && filter.admits_node(node_at(state, job, logged.at))
+            })
+    });
+    let by_itself = meets(only, subjects.job)
+        && given.kind.is_none()
+        && meets(given.tenant.as_ref(), subjects.tenant.as_ref())
+        && meets(
+            given.configuration.as_ref(),
+            subjects.configuration.as_ref(),
+        )
+        && filter.admits_node(subjects.node);
+    (by_job || by_itself)
+        && meets(given.state, entered_state(&logged.effect))
+        && logged.date >= given.since
+}
+
+/// Returns the node that held the job at a cluster time.
+fn node_at(state: &State, job: &StoredJob, at: Millis) -> Option<NodeId> {
+    let mut attempts = state.attempts(job.id).iter();
+    let ended = attempts.find(|attempt| (attempt.began..=attempt.ended).contains(&at));
+    let running = job.state.lease().filter(|lease| lease.since <= at);
+    ended
+        .map(|attempt| attempt.node)
+        .or(running.map(|lease| lease.node))
+}
+
+/// Returns the state that an effect puts its job in.
+fn entered_state(effect: &Effect) -> Option<JobPhase> {
+    match effect {
+        Effect::JobReady { .. } => Some(JobPhase::Ready),
+        Effect::JobGranted { .. } => Some(JobPhase::Leased),
+        Effect::JobCancelling { .. } => Some(JobPhase::Cancelling),
+        Effect::JobDone { .. } => Some(JobPhase::Done),
+        Effect::JobCancelled { .. } => Some(JobPhase::Cancelled),
+        Effect::JobDead { .. } => Some(JobPhase::Dead),
+        _ => None,
+    }
+}
+
+fn watched_jobs(state: &State, only: Option<JobId>, filter: &ResolvedFilter) -> Vec<JobStatus> {
+    if let Some(job) = only {
+        return Vec::from_iter(state.job_record(job).map(|job| status(state, job)));
+    }
+    let running = state.jobs(&JobFilter {
+        phase: Some(JobPhase::Leased),
+        limit: usize::MAX,
+        ..JobFilter::default()
+    });
+    // Progress is news, however long ago the job was granted.
+    let mut filter = filter.clone();
+    filter.since = Millis(0);
+    let matching = running
+        .into_iter()
+        .filter(|job| filter.admits(job, last_node(state, job)));
+    matching
+        .take(RUNNING_MAX)
+        .map(|job| status(state, job))
+        .collect()
+}
+
+fn status(state: &State, job: &StoredJob) -> JobStatus {
+    JobStatus {
+        id: job.id,
+        kind: job.spec.kind,
+        tenant: job.terms.tenant.clone(),
+        configuration: job.spec.configuration.clone(),
+        state: job.state.phase(),
+        node: last_node(state, job),
+        done: job.progress.0,
+        total: job.progress.1,
+        note: job.note.to_string(),
+        trace: state.trace(job.id),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_entry_is_split_without_loss_or_repetition() {
+        let all: Vec<_> = (0..1_200)
+            .map(|job| Effect::JobReady { job: JobId(job) })
+            .collect();
+        let entry = Change::Applied {
+            index: LogIndex(7),
+            at: Millis(1),
+            date: None,
+            effects: all.clone().into(),
+        };
+        let (mut position, mut seen) = (EventId::from(LogIndex(6)), Vec::new());
+        for end in ["7.512", "7.1024", "7"] {
+            let (gap, effects) = effects_after(position, [entry.clone()].into_iter());
+            position = effects.last().unwrap().id;
+            assert_eq!((gap, position.to_string().as_str()), (false, end));
+            seen.extend(effects.into_iter().map(|logged| logged.effect));
+        }
+        assert_eq!(seen, all);
+        assert!(effects_after(position, [Change::Gap].into_iter()).0);
+    }
+}
