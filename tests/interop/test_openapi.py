@@ -1,0 +1,82 @@
+"""Holds the OpenAPI descriptions to outside validators, and every route to its description."""
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+from api_client import Api, send, submit, until, wait_for_dates
+from harness import Launcher, Server, free_port, program, wait_for
+
+CONFIGURATION = "hex8_2p"
+
+
+@pytest.fixture(scope="module")
+def cluster(module_launcher: Launcher) -> list[Server]:
+    """A voter and a worker that have played, trained and judged, so that few answers are empty."""
+    (voter,) = module_launcher.voters()
+    wait_for_dates(voter)
+    worker = module_launcher.node("w", [voter], "--role", "worker", "--slots", "1")
+    voter.run("lock", "acquire", "held", "--for", "10m")
+    voter.run("token", "create")
+    wait_for("two models", lambda: len(voter.ask("/v1/models")) >= 2)
+    voter.run("job", "watch", submit(voter))
+    # This job keeps the slot, so the models stay as they are.
+    running = submit(voter, games=1_000_000)
+    wait_for("a running job", lambda: voter.ask(f"/v1/jobs/{running}")["attempts"])
+    return [voter, worker]
+
+
+@pytest.mark.parametrize("validator", [["openapi-spec-validator"], ["openapi-generator-cli", "validate", "-i"]])
+def test_validators_accept_the_description(validator: list[str], cluster: list[Server], tmp_path: Path) -> None:
+    for server in (cluster[0],):
+        file = tmp_path / f"{server.name}.json"
+        file.write_text(json.dumps(Api(server).description))
+        subprocess.run([program(validator[0]), *validator[1:], file], check=True)
+
+
+def test_models_are_filtered_and_paged(cluster: list[Server]) -> None:
+    def listed(query: str) -> list[str]:
+        return [model["entry"]["record"]["hash"] for model in cluster[1].ask(f"/v1/models?{query}")]
+
+    models = listed("")
+    assert listed("limit=1") == models[:1]
+    assert listed(f"before={models[0]}&configuration={CONFIGURATION}&since=2020-01-01T00:00:00Z") == models[1:]
+    for query in ("configuration=square8_2p", "state=rolled-back", "since=2999-01-01T00:00:00Z"):
+        assert listed(query) == []
+
+
+def call_reads(api: Api, **names: str) -> None:
+    for method, route in sorted(api.uncalled):
+        if method == "get":
+            api.call(method, route, **names)
+
+
+def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> None:
+    voter, worker = cluster
+    api = Api(voter)
+    job = voter.ask("/v1/jobs?state=done")[0]["id"]
+    until(api.events("/v1/events", last="0"), lambda event: event["event"] == "progress")
+    until(api.events("/v1/jobs/{id}/events", id=job), lambda event: event["event"] == "end")
+    with send(f"{voter.url}/v1/events?after=0") as lines:
+        api.check(json.loads(next(lines)), {"$ref": "#/components/schemas/DatedLine"})
+    names = {"id": job, "model": "1", "node": "w", "configuration": CONFIGURATION, "path": "base.css"}
+    call_reads(api, **names)
+
+    ids = {member["name"]: member["node"] for member in voter.ask("/v1/members")}
+    match = {"configuration": CONFIGURATION, "candidate": "heuristic", "opponent": "random", "games": 2, "key": "k"}
+    bodies: dict[str, Any] = {
+        "/v1/orders": {"client": 1, "order": {"undrain-node": ids["w"]}},
+        "/v1/matches": match,
+        "/v1/models": api.call("get", "/v1/models/{model}/parcel", **names),
+        "/v1/mesh/ping": {"node": ids["w"], "timeout_ms": 1000},
+        "/v1/raft/members": {"order": {"add-voter": {"node": ids["v1"], "address": voter.address}}},
+        "/v1/raft/snapshot": None,
+        "/v1/certificate/renew": None,
+        "/v1/authority/rotate": None,
+    }
+    for route, body in bodies.items():
+        api.call("post", route, body)
+    Api(worker).call("post", "/v1/mesh/leave")
+    assert api.uncalled == {("post", "/v1/mesh/leave")}, "every route needs a call in this test"
