@@ -149,7 +149,7 @@ pub fn play_match(
 }
 
 /// Returns all seat assignments of `seating`. `true` marks a seat of the candidate.
-fn seatings(players: usize, seating: Seating) -> Vec<Vec<bool>> {
+pub fn seatings(players: usize, seating: Seating) -> Vec<Vec<bool>> {
     let all = (0u32..1 << players)
         .map(|mask| -> Vec<bool> { (0..players).map(|seat| mask >> seat & 1 == 1).collect() });
     let fits = |seats: &Vec<bool>| {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::CODEC_VERSION;
 use crate::record::{GameRecord, RULES_VERSION, SegmentHeader, game_id};
 use crate::replay::{GameDefect, ReplayedGame, entropy, replay};
+use crate::segment::SegmentError;
 use crate::weights::SEATS;
 
 /// An anomaly that is reported but does not exclude a game from training.
@@ -57,7 +58,8 @@ pub fn flags(game: &GameRecord) -> Vec<GameFlag> {
 /// Validates each game once before training and counts the results.
 #[derive(Debug, Default)]
 pub struct GameValidator {
-    seen: HashSet<BlobHash>,
+    /// Ids with final positions, because imported games of another cluster have the same job ids.
+    seen: HashSet<(BlobHash, u64)>,
     /// The number of accepted games.
     pub accepted: u64,
     /// The number of rejected games and segments, by reason.
@@ -163,7 +165,10 @@ impl GameValidator {
         game: &GameRecord,
     ) -> Result<ReplayedGame, GameDefect> {
         let options = RuleOptions { swap: header.swap };
-        let result = if self.seen.insert(game_id(header.job, game.number)) {
+        let result = if self
+            .seen
+            .insert((game_id(header.job, game.number), game.end))
+        {
             replay(configuration, options, game)
         } else {
             Err(GameDefect::Duplicate)
@@ -198,6 +203,20 @@ impl GameValidator {
     /// Counts a rejection detected elsewhere, such as a corrupt file.
     pub fn count(&mut self, reject: GameDefect) {
         *self.rejected.entry(reject).or_default() += 1;
+    }
+
+    /// Returns what was read, or counts it as damaged and returns `None`. Other errors are passed on.
+    pub(crate) fn unless_damaged<T>(
+        &mut self,
+        read: Result<T, SegmentError>,
+    ) -> Result<Option<T>, SegmentError> {
+        match read {
+            Err(error) if error.is_damage() => {
+                self.count(GameDefect::Damaged);
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
     }
 }
 

@@ -9,6 +9,9 @@
 //! footer. A file without a trailer is unfinished: its torn last record is dropped and the earlier games are valid. Any
 //! other inconsistency is corruption, and no game of a corrupt segment is used.
 
+mod index;
+mod merged;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -19,6 +22,9 @@ use riftmesh_base::{BlobHash, DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::record::{GameRecord, SegmentHeader};
+
+pub use index::SegmentIndex;
+pub use merged::{MERGED_MAGIC, merge, split};
 
 /// Version of the format.
 pub const SEGMENT_VERSION: u16 = 1;

@@ -93,6 +93,8 @@ const POOL_ROWS: usize = 4_096;
 pub struct RowStream<'a> {
     configuration: Configuration,
     games: &'a [WindowGame],
+    /// The number of rows in `games`.
+    rows: usize,
     search_share: f32,
     order: Vec<usize>,
     pool: Vec<TrainingRow>,
@@ -105,6 +107,7 @@ impl<'a> RowStream<'a> {
         Self {
             configuration,
             games,
+            rows: games.iter().map(|game| game.record.rows()).sum(),
             search_share: 0.0,
             order: Vec::new(),
             pool: Vec::new(),
@@ -128,12 +131,11 @@ impl<'a> RowStream<'a> {
 
     /// Returns the next `count` rows, or an empty vector if the games have no rows.
     pub fn draw(&mut self, count: usize) -> Vec<TrainingRow> {
-        let all: usize = self.games.iter().map(|game| game.record.rows()).sum();
-        if all == 0 {
+        if self.rows == 0 {
             return Vec::new();
         }
         // Keep the buffer full, but limit it to one pass over the games unless `count` needs more.
-        let target = POOL_ROWS.min(all).max(count);
+        let target = POOL_ROWS.min(self.rows).max(count);
         (0..count)
             .map(|_| {
                 while self.pool.len() < target {

@@ -23,7 +23,7 @@ use crate::npz::{ArraySummary, NpzWriter};
 use crate::record::{GameRecord, RULES_VERSION};
 use crate::replay::{GameDefect, replay};
 use crate::rows::{expected_values, rows_as_played};
-use crate::segment::{Segment, SegmentError};
+use crate::segment::{SegmentError, SegmentIndex};
 
 /// The version of the export format.
 pub const EXPORT_VERSION: u16 = 1;
@@ -123,11 +123,11 @@ struct SegmentGame<'a> {
     record: &'a GameRecord,
 }
 
-/// The games to export. Segments are read twice, to validate and to write, so that only one is in memory at a time.
-struct Selection<'a> {
+/// The games to export. They are read twice, to validate and to write, so that only one is in memory at a time.
+struct Selection {
     configuration: Configuration,
     /// For each segment, whether each of its games is exported.
-    segments: Vec<(&'a Path, Vec<bool>)>,
+    segments: Vec<(SegmentIndex, Vec<bool>)>,
     games: usize,
     rows: usize,
     rejected: BTreeMap<GameDefect, u64>,
@@ -201,19 +201,21 @@ fn describe(configuration: Configuration, revision: &str) -> Description {
 }
 
 /// Finds the games that pass validation.
-fn select<'a>(segments: &'a [PathBuf], stop: &AtomicBool) -> Result<Selection<'a>, ExportError> {
+fn select(segments: &[PathBuf], stop: &AtomicBool) -> Result<Selection, ExportError> {
     let mut gate = GameValidator::new();
     let mut configuration = None;
     let (mut selected, mut games, mut rows) = (Vec::new(), 0, 0);
+    let mut indexed = Vec::new();
     for path in segments {
-        let segment = match Segment::read(path) {
-            Ok(segment) => segment,
-            Err(error) if error.is_damage() => {
-                gate.count(GameDefect::Damaged);
-                continue;
-            }
-            Err(error) => return Err(error.into()),
-        };
+        indexed.extend(
+            gate.unless_damaged(SegmentIndex::of_file(path))?
+                .unwrap_or_default(),
+        );
+    }
+    for segment in indexed {
+        if gate.unless_damaged(segment.verify())?.is_none() {
+            continue;
+        }
         let ours = match configuration {
             Some(configuration) => configuration,
             None => *configuration.insert(segment.header.configuration.as_str().parse()?),
@@ -221,18 +223,20 @@ fn select<'a>(segments: &'a [PathBuf], stop: &AtomicBool) -> Result<Selection<'a
         if gate.admit_segment(&segment.header, ours).is_err() {
             continue;
         }
-        let mut exported = Vec::with_capacity(segment.games.len());
-        for record in &segment.games {
+        let mut exported = Vec::with_capacity(segment.games());
+        for record in segment.read_games(|_| true)? {
             if stop.load(Ordering::Relaxed) {
                 return Err(ExportError::Stopped);
             }
-            let admitted = gate.admit_game(&segment.header, ours, record).is_ok();
-            exported.push(admitted);
-            if admitted {
+            let record = gate.unless_damaged(record)?;
+            let admitted =
+                record.filter(|record| gate.admit_game(&segment.header, ours, record).is_ok());
+            exported.push(admitted.is_some());
+            if let Some(record) = admitted {
                 (games, rows) = (games + 1, rows + record.rows());
             }
         }
-        selected.push((path.as_path(), exported));
+        selected.push((segment, exported));
     }
     match configuration {
         Some(configuration) if games > 0 => Ok(Selection {
@@ -249,7 +253,7 @@ fn select<'a>(segments: &'a [PathBuf], stop: &AtomicBool) -> Result<Selection<'a
     }
 }
 
-impl Selection<'_> {
+impl Selection {
     /// Writes every array to `archive`, whose final path is `out`. Fails with [`io::ErrorKind::Interrupted`] if `stop`
     /// is set.
     fn write(
@@ -265,10 +269,9 @@ impl Selection<'_> {
         // The planes are by far the largest array, so they are streamed directly to the archive.
         let shape = [self.rows, PLANES, side, side];
         archive.array::<f32>("planes", &shape, |out| {
-            for (path, exported) in &self.segments {
-                let segment = Segment::read(path).map_err(io::Error::other)?;
-                let games = segment.games.iter().zip(exported);
-                for (record, _) in games.filter(|(_, exported)| **exported) {
+            for (segment, exported) in &self.segments {
+                let games = segment.read_games(|position| exported[position]);
+                for record in games.map_err(io::Error::other)? {
                     if stop.load(Ordering::Relaxed) {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
@@ -277,7 +280,7 @@ impl Selection<'_> {
                         options: RuleOptions {
                             swap: segment.header.swap,
                         },
-                        record,
+                        record: &record.map_err(io::Error::other)?,
                     };
                     write_game(game, self.configuration, &mut columns, out)?;
                     progress(ExportProgress {

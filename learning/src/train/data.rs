@@ -1,12 +1,18 @@
 //! Loads and validates the games of a training run.
 
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+
 use crate::checkpoint::DataRange;
 use crate::game_validation::{GameValidationReport, GameValidator};
-use crate::replay::GameDefect;
-use crate::segment::Segment;
+
+use crate::segment::{SegmentError, SegmentIndex};
 use crate::window::WindowGame;
 
 use super::{TrainError, TrainJob};
+
+/// Windows up to this size are always read whole, so that even a short run has enough validation games.
+const SAMPLE_ROWS_MIN: f64 = 50_000.0;
 
 /// The games of the window, split into training and validation sets.
 pub(super) struct Data {
@@ -30,35 +36,43 @@ pub(super) fn planned_steps(job: &TrainJob, data: &Data) -> u64 {
     (budget.ceil() as u64).clamp(1, job.settings.steps_max)
 }
 
-pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
-    let mut gate = GameValidator::new();
+/// Returns the share of a window's games that the run can use. A run visits games in random order, so reading a random
+/// sample of that size trains on the same distribution, at a cost that does not grow with the window.
+fn sampled_share(job: &TrainJob, window_rows: u64) -> f64 {
+    let settings = &job.settings;
+    let drawn = settings.steps_max as f64 * settings.batch as f64;
+    let needed = drawn / (1.0 - settings.validation_share);
+    (needed.max(SAMPLE_ROWS_MIN) / window_rows as f64).min(1.0)
+}
+
+/// Indexes the segments that fit the job's configuration.
+fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, SegmentError> {
     let mut segments = Vec::new();
     for path in &job.segments {
-        match Segment::read(path) {
-            Ok(segment) => {
-                if gate
-                    .admit_segment(&segment.header, job.configuration)
-                    .is_ok()
-                {
-                    segments.push(segment);
-                }
-            }
-            Err(error) if error.is_damage() => gate.count(GameDefect::Damaged),
-            Err(error) => return Err(TrainError::Segment(error)),
-        }
+        segments.extend(
+            gate.unless_damaged(SegmentIndex::of_file(path))?
+                .unwrap_or_default(),
+        );
     }
-    let sizes: Vec<u64> = segments
-        .iter()
-        .map(|segment| segment.rows() as u64)
-        .collect();
-    let used = match &job.settings.window {
-        Some(window) => window.segments(&sizes),
-        None => segments.len(),
-    };
-    let window = segments.split_off(segments.len() - used);
+    segments.retain(|segment| {
+        gate.admit_segment(&segment.header, job.configuration)
+            .is_ok()
+    });
+    Ok(segments)
+}
+
+/// Reads and validates a random `share` of the window's games.
+fn read_sample(
+    job: &TrainJob,
+    window: &[SegmentIndex],
+    share: f64,
+    gate: &mut GameValidator,
+) -> Result<Vec<WindowGame>, SegmentError> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", 0).0);
     let mut games = Vec::new();
     for segment in window {
-        for record in segment.games {
+        let records: Result<Vec<_>, _> = segment.read_games(|_| rng.random_bool(share))?.collect();
+        for record in gate.unless_damaged(records)?.unwrap_or_default() {
             if gate
                 .admit_game(&segment.header, job.configuration, &record)
                 .is_ok()
@@ -67,12 +81,32 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
             }
         }
     }
-    let range = DataRange {
+    Ok(games)
+}
+
+pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
+    let mut gate = GameValidator::new();
+    let segments = index(job, &mut gate).map_err(TrainError::Segment)?;
+    let sizes: Vec<u64> = segments.iter().map(|segment| segment.rows).collect();
+    let used = match &job.settings.window {
+        Some(window) => window.segments(&sizes),
+        None => segments.len(),
+    };
+    let window = &segments[segments.len() - used..];
+    let window_rows = window.iter().map(|segment| segment.rows).sum();
+    let sampled = sampled_share(job, window_rows);
+    let games = read_sample(job, window, sampled, &mut gate).map_err(TrainError::Segment)?;
+    let mut range = DataRange {
         segments: used as u64,
         games: games.len() as u64,
         rows: games.iter().map(|game| game.record.rows() as u64).sum(),
         rows_available: sizes.iter().sum(),
     };
+    if sampled < 1.0 {
+        // The manifest describes the window. The validation report counts the games that were read.
+        range.games = window.iter().map(|segment| segment.games() as u64).sum();
+        range.rows = window_rows;
+    }
     let share = job.settings.validation_share;
     let (validation, training): (Vec<_>, Vec<_>) =
         games.into_iter().partition(|game| game.is_held_out(share));

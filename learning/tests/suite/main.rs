@@ -7,6 +7,7 @@ mod damage;
 mod export;
 mod games;
 mod gradients;
+mod merged;
 mod mutations;
 mod networks;
 mod training;

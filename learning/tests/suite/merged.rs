@@ -1,0 +1,143 @@
+//! Merged files, and reading games through an index.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_base::{JobId, Seed};
+use riftmesh_learning::record::GameRecord;
+use riftmesh_learning::segment::{
+    Segment, SegmentError, SegmentIndex, SegmentWriter, merge, split,
+};
+use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings, train};
+use riftmesh_learning::{Backend, NetShape};
+
+use crate::common::{hex8, job, segment};
+
+fn indexed_games(path: &Path) -> Result<Vec<GameRecord>, SegmentError> {
+    let mut games = Vec::new();
+    for index in SegmentIndex::of_file(path)? {
+        for game in index.read_games(|_| true)? {
+            games.push(game?);
+        }
+        index.verify()?;
+    }
+    Ok(games)
+}
+
+/// Returns two segments and their merged file.
+fn files(folder: &Path) -> ([PathBuf; 2], PathBuf) {
+    let parts = [1, 2].map(|seed| segment(&job(hex8(), 2, 2, seed), folder, &seed.to_string()));
+    let merged = folder.join("merged");
+    fs::write(
+        &merged,
+        merge(&parts.each_ref().map(|part| fs::read(part).unwrap())).unwrap(),
+    )
+    .unwrap();
+    (parts, merged)
+}
+
+fn trained(segments: Vec<PathBuf>) -> TrainOutcome {
+    let job = TrainJob {
+        configuration: hex8(),
+        shape: NetShape::Tiny,
+        segments,
+        parent: None,
+        optimizer: None,
+        seed: Seed(3),
+        settings: TrainSettings {
+            batch: 8,
+            steps_max: 2,
+            window: None,
+            ..TrainSettings::default()
+        },
+        revision: "test".to_owned(),
+    };
+    train(&job, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false)).unwrap()
+}
+
+#[test]
+fn golden_bytes_also_of_a_second_merge() {
+    let inner = merge(&[b"ab".to_vec(), b"c".to_vec()]).unwrap();
+    let outer = merge(&[inner, b"d".to_vec()]).unwrap();
+    assert_eq!(
+        outer,
+        b"RMsm\x01\0\x04\0\0\0\xe5\x77\x2f\xf7\x03\x02\x01\x01abcd"
+    );
+    assert_eq!(split(&outer).unwrap(), [&b"ab"[..], b"c", b"d"]);
+}
+
+#[test]
+fn merging_does_not_change_the_trained_network() {
+    let folder = tempfile::tempdir().unwrap();
+    let (parts, merged) = files(folder.path());
+    assert_eq!(
+        trained(parts.to_vec()).checkpoint.manifest,
+        trained(vec![merged]).checkpoint.manifest
+    );
+}
+
+#[test]
+fn random_damage_never_yields_other_games() {
+    let folder = tempfile::tempdir().unwrap();
+    let ([plain, _], merged) = files(folder.path());
+    assert_eq!(
+        indexed_games(&plain).unwrap(),
+        Segment::read(&plain).unwrap().games
+    );
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(5);
+    for path in [plain, merged] {
+        let (intact, games) = (fs::read(&path).unwrap(), indexed_games(&path).unwrap());
+        for round in 0..600 {
+            let mut bytes = intact.clone();
+            // The structure is at both ends of the file.
+            let near = rng.random_range(0..100);
+            let at = [
+                near,
+                bytes.len() - 1 - near,
+                rng.random_range(0..bytes.len()),
+            ][round % 3];
+            match round % 2 {
+                0 => bytes.truncate(at),
+                _ => bytes[at] ^= rng.random_range(1..=u8::MAX),
+            }
+            fs::write(&path, &bytes).unwrap();
+            match indexed_games(&path) {
+                Ok(read) => assert!(games.starts_with(&read), "round {round}"),
+                Err(error) => assert!(error.is_damage(), "round {round}: {error}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_short_run_reads_only_a_sample_of_a_large_window() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut played = Segment::read(&files(folder.path()).0[0]).unwrap();
+    let game = played.games.remove(0);
+    let copies = 50_000 / game.rows() as u64;
+    let window = [1, 2, 3].map(|job| {
+        played.header.job = JobId(job);
+        let path = folder.path().join(format!("copy-{job}"));
+        let mut writer = SegmentWriter::create(&path, &played.header).unwrap();
+        (0..copies).for_each(|number| {
+            writer
+                .push(&GameRecord {
+                    number,
+                    ..game.clone()
+                })
+                .unwrap()
+        });
+        writer.finish().unwrap();
+        path
+    });
+    let outcome = trained(window.to_vec());
+    assert_eq!(outcome.checkpoint.manifest.data.games, 3 * copies);
+    assert!(
+        outcome.gate.accepted.abs_diff(copies) < copies / 5,
+        "{}",
+        outcome.gate
+    );
+}
