@@ -4,6 +4,7 @@
 
 pub mod answers;
 pub mod client;
+pub mod data;
 pub mod dates;
 pub mod events;
 pub mod filter;

@@ -5,6 +5,8 @@ use riftmesh_search::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_statemachine::job::{JobKind, Player};
 use serde::{Deserialize, Serialize};
 
+use crate::data::SegmentList;
+
 /// The maximum number of games per job, the same as for `riftmesh selfplay` and `riftmesh match`.
 const GAMES_MAX: u64 = 1_000_000;
 /// The maximum number of optimiser steps per job, the same as for `riftmesh train`.
@@ -45,6 +47,9 @@ pub enum Payload {
         /// The training progress from 0 to 100, for temperature schedules that depend on it.
         #[serde(default, skip_serializing_if = "is_default")]
         progress_percent: u32,
+        /// True if the second of two players may swap seats after the first turn.
+        #[serde(default, skip_serializing_if = "is_default")]
+        pie_rule: bool,
     },
     /// Training on a window of self-play games.
     Train(TrainParameters),
@@ -85,7 +90,7 @@ pub enum InitialPlayer {
 }
 
 /// The parameters of a training job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrainParameters {
     /// The run's seed.
@@ -96,6 +101,12 @@ pub struct TrainParameters {
     pub parent: Option<BlobHash>,
     /// Segments to sample from, oldest first.
     pub segments: Vec<BlobHash>,
+    /// Further segments, which the worker looks up in the ledger.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub list: Option<SegmentList>,
+    /// The peak learning rate. `None` uses the default for the shape.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate: Option<f32>,
     /// The number of optimiser steps.
     pub steps: u64,
     /// The batch size, in rows.
@@ -155,7 +166,12 @@ impl Payload {
                 within("progress_percent", (*progress_percent).into(), 0, 100)
             }
             Self::Train(order) => {
-                if order.segments.is_empty() {
+                if let Some(rate) = order.rate.filter(|rate| !(*rate > 0.0 && *rate <= 1.0)) {
+                    return Err(format!(
+                        "`rate` is {rate}: above 0 and up to 1 are possible"
+                    ));
+                }
+                if order.segments.is_empty() && order.list.is_none() {
                     return Err(
                         "`segments` is empty: training needs at least one segment".to_owned()
                     );
@@ -244,6 +260,7 @@ mod tests {
             engine: EngineMix::default(),
             temperature: None,
             progress_percent: 0,
+            pie_rule: false,
         };
         let json = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":16,"simulations":16,"full_percent":25,"shape":"tiny"}"#;
         assert_eq!(payload.to_json(), json);
@@ -320,6 +337,7 @@ mod tests {
             engine: EngineMix::default(),
             temperature: None,
             progress_percent: 0,
+            pie_rule: false,
         };
         assert_ne!(payload.job_seed(JobId(1)), payload.job_seed(JobId(2)));
     }

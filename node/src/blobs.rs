@@ -290,7 +290,7 @@ impl BlobAccess {
 
     /// Like [`Self::fetch`], but skips the nodes in `silent` and adds unresponsive nodes to it. A dead node then costs
     /// one timeout instead of one per blob.
-    async fn fetch_from(
+    pub(crate) async fn fetch_from(
         &self,
         hash: BlobHash,
         holders: &[Holder],

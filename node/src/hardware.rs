@@ -20,6 +20,8 @@ const NVML: &str = "libnvidia-ml.so.1";
 /// The retry interval for loading NVML, because a driver may be installed while the node runs.
 const NVML_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
+/// The prefix of devices that are scheduled like GPUs but compute on the CPU.
+pub const SIMULATED_GPU: &str = "simulated";
 
 /// Measures the machine, or the part of it that the node's container may use.
 struct Gauges {

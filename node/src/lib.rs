@@ -10,6 +10,7 @@ mod bootstrap;
 mod cgroup;
 mod client;
 mod compose;
+mod data;
 pub mod exit_evidence;
 mod gossip;
 pub mod hardware;
@@ -40,6 +41,7 @@ use std::time::Duration;
 use anyhow::Context;
 use rand::RngExt;
 use riftmesh_base::{ClusterId, HostAddress, Millis, time::wall_clock};
+use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::LogKind;
 use riftmesh_storage::panic_guard::is_panic_caught;
@@ -89,6 +91,8 @@ pub struct NodeConfig {
     pub join: Option<JoinToken>,
     /// The number of jobs to run at a time.
     pub slots: u16,
+    /// The kinds of jobs that the node claims.
+    pub kinds: Vec<JobKind>,
     /// CUDA devices for jobs.
     pub cuda: Vec<String>,
     /// The memory in MiB that jobs may reserve on each CUDA device.

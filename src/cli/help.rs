@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Jobs, models and settings",
-        &["job", "queue", "model", "config", "lock"],
+        &["job", "queue", "model", "ratings", "config", "lock"],
     ),
     (
         "Operating a cluster",

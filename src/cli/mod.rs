@@ -25,6 +25,7 @@ mod play;
 mod queue;
 mod quorum;
 mod raft;
+mod ratings;
 mod recover;
 mod report;
 mod rules;
@@ -92,6 +93,8 @@ enum Command {
     /// List, import, export, promote and reject models
     #[command(subcommand)]
     Model(model::ModelCommand),
+    /// List a configuration's players by strength
+    Ratings(ratings::RatingsArgs),
     /// Read and write cluster-wide settings
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -132,10 +135,10 @@ enum Command {
     Transfer(local::transfer::TransferArgs),
     /// Benchmark a CPU or GPU and check its results
     Measure(local::measure::MeasureArgs),
-    /// Inspect recorded games, or export them for Python
+    /// List, pull, push, inspect and export recorded games
     #[command(subcommand)]
     Data(data::DataCommand),
-    /// Draw charts from a folder of games, networks and matches
+    /// Draw charts of a cluster, or of a folder of games and networks
     Report(report::ReportArgs),
     /// Generate a shell completion script
     Completions(completions::CompletionsArgs),
@@ -227,6 +230,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Transfer(args) => local::transfer::run(&args),
         Command::Measure(args) => local::measure::run(&args),
         Command::Data(command) => data::run(&command),
+        Command::Ratings(args) => ratings::run(&args),
         Command::Report(args) => report::run(&args),
         Command::Completions(args) => completions::run(&args, Cli::command()),
         Command::Help { command } => Ok(help::run(&command)),

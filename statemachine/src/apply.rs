@@ -138,6 +138,10 @@ impl State {
                 reason,
             } => self.roll_back(context, configuration, *model, *expected, reason),
             Body::AddHolder { blob, node } => self.add_holder(context, *blob, *node),
+            Body::Data {
+                configuration,
+                verb,
+            } => self.change_data(context, configuration, verb),
             Body::Tick => Ok(Reply::Done),
             Body::DrainNode { node, grace: None } => self.drain(context, *node, true),
             Body::DrainNode {

@@ -8,6 +8,7 @@ use riftmesh_base::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::data::DataVerb;
 use crate::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::lock::LockVerb;
 use crate::note::{ModelReason, Note};
@@ -341,6 +342,13 @@ pub enum Body {
         job: JobId,
         /// The holder's fencing token.
         token: FencingToken,
+    },
+    /// Imports or merges games, or extends the curves. Needs level 8.
+    Data {
+        /// The configuration whose data changes.
+        configuration: ConfigurationName,
+        /// The change.
+        verb: DataVerb,
     },
 }
 

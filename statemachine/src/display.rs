@@ -208,6 +208,10 @@ impl Display for Body {
             },
             Self::Trust(verb) => verb.fmt(f),
             Self::Submit(submission) => submission.fmt(f),
+            Self::Data {
+                configuration,
+                verb,
+            } => write!(f, "{verb} of {configuration}"),
             Self::TimedOut { job, token } => {
                 write!(
                     f,

@@ -7,6 +7,7 @@ use riftmesh_base::{
 };
 
 use crate::bounds::CANCEL_GRACE;
+use crate::curves::CURVE_POINTS_MAX;
 use crate::job::queue::key_of;
 use crate::job::{DeviceNeed, JobState, StoredJob};
 use crate::models::ModelState;
@@ -260,6 +261,11 @@ impl State {
             ),
         ];
         sizes.extend(self.service_sizes());
+        sizes.extend(
+            self.curves
+                .values()
+                .map(|points| ("curve points", points.len(), CURVE_POINTS_MAX)),
+        );
         for configuration in self.configurations.values() {
             let models = configuration.registry.models().count();
             sizes.push((
@@ -316,11 +322,14 @@ impl State {
                     offered,
                 });
             }
-            // One job alone, or several that fit its memory together.
-            let fits = devices + usize::from(sharers > 0) <= usize::from(session.record.cuda)
-                && memory <= u64::from(session.record.gpu_memory_mib)
-                && memory == u64::from(session.gpu_memory_used);
-            if !fits || (devices + sharers > 0) != session.cuda_used {
+            // A device for each job, or jobs that fit the memory of one device together.
+            let gpus = usize::from(session.record.cuda) + session.abilities.further_gpus as usize;
+            let together =
+                gpus > 0 && devices == 0 && memory <= u64::from(session.record.gpu_memory_mib);
+            let apart = devices + sharers <= gpus
+                && memory <= sharers as u64 * u64::from(session.record.gpu_memory_mib);
+            let fits = (apart || together) && memory == session.gpu_memory_used;
+            if !fits || devices + sharers != session.cuda_jobs as usize {
                 found.push(Violation::Device {
                     session: session_id,
                     jobs: devices + sharers,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::HOLDERS_MAX;
 use crate::cause::Cause;
+use crate::data::{NO_JOB, SegmentMerge};
 use crate::effect::Effect;
 use crate::job::SegmentRecord;
 use crate::reply::Reply;
@@ -34,7 +35,7 @@ pub struct LedgerTotals {
     pub rows: u64,
     /// The total size in bytes.
     pub bytes: u64,
-    /// The number of segments that are no longer listed.
+    /// The number of segments that are no longer listed, or were merged into another entry.
     pub retired: u64,
 }
 
@@ -45,7 +46,7 @@ pub struct SegmentEntry {
     pub serial: u64,
     /// The segment as its job reported it.
     pub record: SegmentRecord,
-    /// The job that made it.
+    /// The job that made it, or [`NO_JOB`] for an imported or merged file.
     pub job: JobId,
     /// Nodes known to have the bytes, at most `HOLDERS_MAX`, oldest first.
     pub holders: Vec<NodeId>,
@@ -98,6 +99,56 @@ impl Ledger {
         self.by_hash.insert(record.hash, serial);
         self.segments.insert(serial, Arc::new(entry));
         true
+    }
+
+    /// Replaces the parts by one entry. It takes the oldest part's place, so that old games never pass for new ones,
+    /// and the newest part's time, so that it is excluded whenever one of its parts would be.
+    pub fn merge(&mut self, merge: &SegmentMerge) -> Result<(), Cause> {
+        if self.by_hash.contains_key(&merge.hash) {
+            return Ok(());
+        }
+        let parts = self.parts(merge)?;
+        let (oldest, newest) = parts.first().zip(parts.last()).ok_or(Cause::EmptySegment)?;
+        let records = || parts.iter().map(|part| &part.record);
+        let entry = SegmentEntry {
+            serial: oldest.serial,
+            record: SegmentRecord {
+                hash: merge.hash,
+                bytes: merge.bytes,
+                games: records()
+                    .map(|part| part.games)
+                    .fold(0, u32::saturating_add),
+                rows: records().map(|part| part.rows).fold(0, u32::saturating_add),
+                ..newest.record
+            },
+            job: NO_JOB,
+            holders: vec![merge.holder],
+            accepted: newest.accepted,
+        };
+        for part in &parts {
+            self.segments.remove(&part.serial);
+            self.by_hash.remove(&part.record.hash);
+        }
+        self.totals.retired += parts.len() as u64 - 1;
+        self.by_hash.insert(merge.hash, entry.serial);
+        self.segments.insert(entry.serial, Arc::new(entry));
+        Ok(())
+    }
+
+    /// Finds the entries of a merge. Their serials must rise, which rules out repeats and bounds their number.
+    fn parts(&self, merge: &SegmentMerge) -> Result<Vec<Arc<SegmentEntry>>, Cause> {
+        let mut parts: Vec<Arc<SegmentEntry>> = Vec::new();
+        for &blob in &merge.parts {
+            let after = parts.last().map_or(0, |part| part.serial);
+            let entry = self
+                .by_hash
+                .get(&blob)
+                .and_then(|serial| self.segments.get(serial));
+            let entry =
+                entry.filter(|entry| entry.serial > after && entry.record.holder == merge.holder);
+            parts.push(Arc::clone(entry.ok_or(Cause::UnknownBlob { blob })?));
+        }
+        Ok(parts)
     }
 
     /// Takes the oldest segment off the list if there are more than `kept`.

@@ -31,7 +31,7 @@ pub const BASE_LEVEL: u32 = 7;
 fn needs_level_8(body: &Body) -> bool {
     match body {
         Body::Submit(submission) => submission.needs_level_8(),
-        Body::TimedOut { .. } => true,
+        Body::TimedOut { .. } | Body::Data { .. } => true,
         Body::RejectModel { reason, .. } | Body::Rollback { reason, .. } => {
             reason.value().is_some()
         }
@@ -178,6 +178,7 @@ impl State {
             self.purposes = level7::purposes(self).collect();
         }
         self.level = Level(level);
+        self.derive_abilities();
         context.emit(Effect::LevelRaised { level });
 
         Ok(Reply::Done)

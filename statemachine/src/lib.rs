@@ -18,6 +18,8 @@ pub mod bounds;
 pub mod cause;
 mod clients;
 pub mod command;
+pub mod curves;
+pub mod data;
 mod dates;
 mod display;
 pub mod effect;

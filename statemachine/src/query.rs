@@ -542,7 +542,7 @@ fn session_view(session: &Session) -> SessionView {
     SessionView {
         record: session.record.clone(),
         slots_used: session.slots_used,
-        cuda_used: session.cuda_used,
+        cuda_used: session.cuda_jobs > 0,
         jobs: session.held.iter().copied().collect(),
     }
 }

@@ -43,7 +43,7 @@ const SECTIONS: [&str; 15] = [
 ];
 /// Optional sections of version 6, written in this order and only if they are not empty. Adding a section needs no new
 /// version: a build that lacks it reads snapshots without it, and names it in the error otherwise.
-const OPTIONAL_SECTIONS: [&str; 4] = ["attempts", "options", "dates", "purposes"];
+const OPTIONAL_SECTIONS: [&str; 5] = ["attempts", "options", "dates", "purposes", "curves"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SectionHeader {
@@ -127,6 +127,7 @@ impl State {
             attempts: self.attempts.frozen(),
             options: self.options.clone(),
             dates: self.dates.clone(),
+            curves: self.curves.clone(),
             purposes: self.purposes.clone(),
         })
     }
@@ -156,6 +157,7 @@ impl State {
             used(&self.options),
             used(&self.dates),
             used(&self.purposes),
+            used(&self.curves),
         ];
         let later = OPTIONAL_SECTIONS.into_iter().zip(later);
         let later = later.filter_map(|(name, bytes)| Some((name, bytes?)));
@@ -221,6 +223,7 @@ impl State {
             attempts: Attempts::default(),
             options: JobOptions::default(),
             dates: Dates::default(),
+            curves: BTreeMap::new(),
             purposes: BTreeMap::new(),
         };
         let mut known = OPTIONAL_SECTIONS.into_iter();
@@ -235,6 +238,7 @@ impl State {
             match name {
                 "attempts" => state.attempts = section(header, &mut rest)?,
                 "options" => state.options = section(header, &mut rest)?,
+                "curves" => state.curves = section(header, &mut rest)?,
                 "dates" => state.dates = section(header, &mut rest)?,
                 _ => state.purposes = section(header, &mut rest)?,
             }
@@ -261,6 +265,7 @@ impl State {
     }
 
     fn rebuild(&mut self) {
+        self.derive_abilities();
         self.clients.rebuild();
         self.queue.rebuild();
         self.matches.rebuild();

@@ -9,6 +9,7 @@ use crate::archive::Archive;
 use crate::attempt::table::Attempts;
 use crate::bounds::Bounds;
 use crate::clients::Clients;
+use crate::curves::Curves;
 use crate::dates::Dates;
 use crate::effect::Effect;
 use crate::job::queue::Queue;
@@ -50,6 +51,7 @@ pub struct State {
     pub(crate) attempts: Attempts,
     pub(crate) options: JobOptions,
     pub(crate) dates: Dates,
+    pub(crate) curves: Curves,
     /// The purposes of the unfinished jobs that the scheduler submitted.
     pub(crate) purposes: BTreeMap<JobId, JobPurpose>,
 }
@@ -132,6 +134,7 @@ impl State {
             attempts: Attempts::default(),
             options: JobOptions::default(),
             dates: Dates::default(),
+            curves: Curves::new(),
             purposes: BTreeMap::new(),
         }
     }

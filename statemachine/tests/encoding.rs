@@ -138,6 +138,7 @@ fn name(body: &Body) -> &'static str {
         Body::UpgradeTo { .. } => "UpgradeTo",
         Body::Trust(_) => "Trust",
         Body::Checkpoint { .. } => "Checkpoint",
+        Body::Data { .. } => "Data",
         Body::UndrainNode { .. } => "UndrainNode",
         Body::TimedOut { .. } => "TimedOut",
     }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::events::EventPageQuery;
 use super::filter::{JobListQuery, ListFilter};
+use super::data::DataQuery;
 use super::history::HistoryQuery;
 
 pub use job::{AttemptAnswer, JobAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer};
@@ -86,6 +87,8 @@ pub enum Query {
     FilteredHistory(HistoryQuery, Box<ListFilter>),
     /// Returns an [`EventPage`](super::events::EventPage).
     Events(EventPageQuery),
+    /// Returns games, ratings or curves. Voters of the first release reject it as malformed.
+    Data(DataQuery),
 }
 
 /// True if this JSON response is marked as linearizable, which means that a quorum confirmed it.

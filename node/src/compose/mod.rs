@@ -36,6 +36,7 @@ use super::trust::{
 };
 use super::worker::{AgentConfig, JobProgram, WorkerAgent, WorkerDevices};
 use crate::client::factory::ClientFactory;
+use crate::data::merger::SegmentMerger;
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
@@ -190,6 +191,7 @@ pub async fn start(
         mut tasks,
     } = started;
     let mut routes = http::routes::routes(&http_handlers);
+    routes.extend(crate::data::routes::routes(&http_handlers));
     routes.extend(http::metrics::routes(&http_handlers.metrics));
     routes.extend(parts.probes(&http_handlers).await?);
     // Last, so that it describes all routes.
@@ -225,6 +227,12 @@ pub async fn start(
         sweeping.await;
         Ok(())
     }));
+    let merger = SegmentMerger {
+        node,
+        blobs: Arc::clone(&parts.blobs),
+        client: clients.make(),
+    };
+    tasks.push(work.spawn(merger.run(parts.stopping.clone())));
     tasks.extend(parts.agent(clients)?);
     let (failed, addresses) = (parts.failed.clone(), parts.reach.to_watch());
     work.spawn(async move {
@@ -462,6 +470,7 @@ impl Parts {
             record: self.record(),
             generation: own.generation,
             slots: self.config.slots,
+            kinds: self.config.kinds.clone(),
             cuda: !self.config.cuda.is_empty(),
             devices: Arc::clone(&self.devices),
             gpu_memory_mib: self.config.gpu_memory_mib,

@@ -13,6 +13,7 @@ use super::{Parts, Started, Task};
 use crate::bootstrap::{self, Introductions};
 use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
+use crate::data::recorder::CurveRecorder;
 use crate::leader::Scheduler;
 use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
@@ -82,6 +83,13 @@ impl Parts {
             stalls.await;
             Ok(())
         }));
+        let recorder = CurveRecorder {
+            raft: raft.clone(),
+            mesh: Arc::clone(&self.mesh),
+            blobs: Arc::clone(&self.blobs),
+            client: clients.make(),
+        };
+        tasks.push(self.work.spawn(recorder.run(self.stopping.clone())));
         tasks.push(self.autopilot(&raft, report));
         let http_handlers = self.http_handlers(answers, &clients);
         Ok(Started {

@@ -233,6 +233,7 @@ pub fn run_tuned(
             engine,
             temperature,
             progress_percent,
+            pie_rule,
         } => {
             let player = context.player(*beginner, *shape, *seed)?;
             let settings = SelfPlaySettings {
@@ -246,6 +247,7 @@ pub fn run_tuned(
                 temperature: temperature
                     .unwrap_or_else(|| opening_temperature(configuration.board())),
                 progress: f64::from((*progress_percent).min(100)) / 100.0,
+                swap: *pie_rule && configuration.players() == 2,
                 ..SelfPlaySettings::default()
             };
             context.selfplay(player.as_ref(), settings, &mut progress)

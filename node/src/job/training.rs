@@ -46,7 +46,7 @@ impl TrainTuning {
                 power: 0.0,
             }),
             optimizer: OptimizerSettings {
-                rate: self.rate.unwrap_or(usual.rate),
+                rate: self.rate.or(order.rate).unwrap_or(usual.rate),
                 ..usual
             },
             ..TrainSettings::default()
@@ -239,6 +239,7 @@ mod tests {
             engine: EngineMix::default(),
             temperature: None,
             progress_percent: 0,
+            pie_rule: false,
         };
         let JobOutput::Segment { file, .. } = made(&assignment(folder.path(), games)).unwrap()
         else {
@@ -250,6 +251,8 @@ mod tests {
             let mut segments = vec![kept];
             segments.extend(missing);
             let order = TrainParameters {
+                list: None,
+                rate: None,
                 seed: Seed(7),
                 shape: NetShape::Tiny,
                 parent: None,

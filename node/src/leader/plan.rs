@@ -156,6 +156,7 @@ fn selfplay_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
                 engine: EngineMix::default(),
                 temperature: None,
                 progress_percent: 0,
+                pie_rule: false,
             };
             let serial = format!("{}.{i}", facts.serial);
             PlannedJob::new(
@@ -190,6 +191,8 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         shape: settings.shape,
         parent: parent.map(|model| model.hash),
         segments: window(facts, settings.window(facts.rows)),
+        list: None,
+        rate: None,
         steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
             .clamp(1, settings.steps_max),
         batch: settings.batch,

@@ -143,6 +143,7 @@ impl QueryForwarder {
             | Query::Models
             | Query::Model(_)
             | Query::Progress
+            | Query::Data(_)
             | Query::Queue
             | Query::Locks
             | Query::Settings

@@ -17,6 +17,7 @@ use super::job_page::JobPage;
 use super::stalls::StallWatch;
 use super::{cluster_view, event_page, job_page, name_of, progress, records, unavailable};
 use crate::blobs::BlobAccess;
+use crate::data::{self, naming::named};
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::service::{AnswerError, to_json};
 use crate::trust::Expiries;
@@ -95,6 +96,11 @@ impl Sources {
             Query::Models => self.wrap(&status, mode, self.models()),
             Query::Model(wanted) => self.wrap(&status, mode, self.model(wanted)?),
             Query::Progress => self.wrap(&status, mode, progress::all(&self.facts(), &self.blobs)),
+            Query::Data(query) => {
+                let rated = || self.ratings.configurations(&self.raft);
+                let answer = data::queries::answer(query, &self.raft, &self.mesh, rated)?;
+                self.wrap(&status, mode, answer)
+            }
             Query::Queue => self.wrap(&status, mode, self.queue()),
             Query::Locks => self.wrap(&status, mode, self.locks()),
             Query::Settings => self.wrap(&status, mode, self.settings()),
@@ -316,17 +322,3 @@ impl Sources {
     }
 }
 
-/// Finds a model by number or hash prefix.
-fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAnswer, AnswerError> {
-    let number = wanted.trim_start_matches('#').parse::<u32>().ok();
-    let fits = |model: &&ModelAnswer| {
-        Some(model.entry.number) == number
-            || (wanted.len() >= 6 && model.entry.record.hash.to_string().starts_with(wanted))
-    };
-    let found = models.iter().find(fits);
-    found.ok_or_else(|| {
-        AnswerError::NotFound(format!(
-            "no model has the number {wanted}, or a hash that begins with it (six digits or more)"
-        ))
-    })
-}

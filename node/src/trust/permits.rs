@@ -84,7 +84,8 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         Body::OpenSession { node, .. }
         | Body::AddHolder { node, .. } => *node == worker,
         // A worker may import only a model that it holds itself.
-        Body::RegisterModel { model, .. } => model.holder == worker,
+        Body::Data { verb, .. } => verb.holder() == Some(worker),
+Body::RegisterModel { model, .. } => model.holder == worker,
         Body::WriteSetting(write) => {
             let mut reserved = VOTER_ONLY_SETTINGS.into_iter();
             !reserved.any(|prefix| write.key.starts_with(prefix))

@@ -8,6 +8,7 @@ use riftmesh_base::FencingToken;
 use riftmesh_statemachine::job::{DeviceNeed, Needs};
 
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
+use crate::hardware::SIMULATED_GPU;
 use crate::job::fault::MachineFault;
 
 /// The maximum cooldown.
@@ -177,6 +178,15 @@ impl BoundDevice {
     /// Returns the name given to `riftmesh node run --cuda`, or `cpu`.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the device that the job's process computes on.
+    pub fn backend(&self) -> &str {
+        if self.name.starts_with(SIMULATED_GPU) {
+            "cpu"
+        } else {
+            &self.name
+        }
     }
 
     /// Starts a cooldown and returns its length. A missing or hung device affects only itself; other faults affect all

@@ -22,10 +22,12 @@ use std::time::Duration;
 
 use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_TTL};
 use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
+use riftmesh_statemachine::bounds::LABELS_MAX;
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::reply::{GrantedJob, Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::roster::abilities::ability_labels;
 use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -58,6 +60,8 @@ pub struct AgentConfig {
     pub generation: u64,
     /// Slots it offers.
     pub slots: u16,
+    /// The kinds of jobs to claim.
+    pub kinds: Vec<JobKind>,
     /// The memory in MiB that jobs may reserve on the CUDA devices, or zero.
     pub gpu_memory_mib: u32,
     /// Labels it offers.
@@ -187,11 +191,19 @@ impl WorkerAgent {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
         let (slots, cuda) = (config.slots, config.cuda);
+        let mut labels = config.labels.clone();
+        for label in ability_labels(&config.kinds, config.devices.jobs().len()) {
+            if labels.len() < LABELS_MAX {
+                labels.insert(label);
+            } else {
+                tracing::warn!(label, "cannot announce this ability; give fewer --label");
+            }
+        }
         let offer = Offer {
             slots,
             cuda,
             gpu_memory_mib: config.gpu_memory_mib,
-            labels: config.labels.iter().cloned().collect(),
+            labels: labels.into_iter().collect(),
         };
         Body::OpenSession {
             node,
@@ -300,6 +312,7 @@ impl WorkerAgent {
             session.id,
             self.free_slots(session),
             self.config.cuda,
+            self.config.kinds.clone(),
         )
     }
 
@@ -412,8 +425,8 @@ async fn claim(
     session: SessionId,
     slots: u16,
     cuda: bool,
+    kinds: Vec<JobKind>,
 ) -> Result<Option<Vec<GrantedJob>>, CallFailure> {
-    let kinds = vec![JobKind::Selfplay, JobKind::Train, JobKind::Evaluate];
     let wait = Request::WaitWork {
         kinds: kinds.clone(),
         slots,

@@ -12,6 +12,7 @@ use riftmesh_statemachine::preemption::JobCheckpoint;
 use super::GrantedJob;
 use super::grant::GrantRunner;
 use crate::client::deadlines;
+use crate::data::fetch::fetch_list;
 use crate::job::wire::Assignment;
 use crate::protocol::{Request, Response};
 
@@ -30,7 +31,7 @@ impl GrantRunner {
     pub(super) async fn prepare(
         &self,
         granted: &GrantedJob,
-        payload: Payload,
+        mut payload: Payload,
         scratch: &Path,
     ) -> anyhow::Result<PreparedJob> {
         let grant = &granted.grant;
@@ -57,13 +58,21 @@ impl GrantRunner {
         };
         needed.extend(champion);
         let configuration = &grant.spec.configuration;
-        let obtained = self
+        let mut obtained = self
             .blobs
             .gather(&self.client, configuration, &needed, games)
             .await?;
+        if let Payload::Train(order) = &mut payload
+            && let Some(list) = order.list.take()
+        {
+            let own = (self.node, &*self.client, &*self.blobs);
+            order
+                .segments
+                .extend(fetch_list(own, configuration, list, &mut obtained).await?);
+        }
         if !obtained.missing.is_empty() {
-            let (missing, named) = (obtained.missing.len(), games.len());
-            tracing::warn!(job = %grant.job, missing, named, "some segments are unavailable; training without them");
+            let missing = obtained.missing.len();
+            tracing::warn!(job = %grant.job, missing, "some segments are unavailable; training without them");
         }
         let unlisted = obtained.unlisted.into_iter().collect();
         let seed = payload.job_seed(grant.job);
@@ -79,7 +88,7 @@ impl GrantRunner {
             resume,
             out: scratch.to_owned(),
             optimizers: self.optimizers.clone(),
-            device: self.device.name().to_owned(),
+            device: self.device.backend().to_owned(),
             save_every: Some(SAVE_EVERY),
         };
         Ok(PreparedJob {

@@ -14,6 +14,7 @@ pub mod order;
 pub mod player;
 pub mod query;
 pub mod records;
+pub mod remote;
 pub mod state_summary;
 pub mod text_file;
 pub mod units;

@@ -127,6 +127,21 @@ impl PlayerArg {
         self.identity == PlayerIdentity::Random
     }
 
+    /// Like [`Self::resolve`], but `find` also gets names that are not paths, such as `champion`.
+    pub fn resolve_name(
+        &self,
+        find: impl FnOnce(&Path) -> anyhow::Result<BlobHash>,
+    ) -> anyhow::Result<Player> {
+        match &self.identity {
+            PlayerIdentity::Model(name) => Ok(Player::new(
+                Some(find(name)?),
+                self.engines,
+                self.simulations,
+            )),
+            _ => self.resolve(find),
+        }
+    }
+
     /// Converts to the [`Player`] used in jobs. `add_model` registers a model's files and returns its hash.
     ///
     /// # Errors

@@ -1,17 +1,27 @@
-//! `data`: inspects recorded games and exports them for Python.
+//! `data`: moves recorded games in and out of a cluster, inspects them and exports them for Python.
 
 mod export;
 mod inspect;
+mod list;
+mod pull;
+mod push;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
 use crate::cli::Exit;
+use crate::cli::common::remote::with_request_exit;
 
 /// The `data` family.
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
+    /// Count a cluster's games, or list the files of one configuration
+    List(list::DataListArgs),
+    /// Download a cluster's newest games
+    Pull(pull::PullArgs),
+    /// Upload games to a cluster, which checks them against the rules and trains on them
+    Push(push::PushArgs),
     /// Export recorded games as arrays for numpy and PyTorch
     #[command(
         after_help = "docs/python.md describes the arrays, with scripts that read them.\n\n\
@@ -42,6 +52,9 @@ pub enum DataCommand {
 /// Runs a `data` command.
 pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
     match command {
+        DataCommand::List(args) => list::run(args),
+        DataCommand::Pull(args) => with_request_exit(pull::run(args)),
+        DataCommand::Push(args) => with_request_exit(push::run(args)),
         DataCommand::Export {
             segments: given,
             out,

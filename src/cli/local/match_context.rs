@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use riftmesh_api::client::Asker;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
+use riftmesh_learning::NetShape;
 use riftmesh_learning::stats::MatchScore;
-use riftmesh_learning::{Backend, NetShape};
 use riftmesh_node::job::judge::seating;
 use riftmesh_node::job::wire::JobOutput;
 use riftmesh_rules::Configuration;
@@ -15,7 +16,9 @@ use riftmesh_statemachine::job::Player;
 use serde::Serialize;
 
 use super::LocalArgs;
+use super::cluster_matches::{ClusterMatchSettings, ClusterMatches};
 use super::runner::LocalRunner;
+use crate::cli::common::address::{AddressParser, LOCAL_NODES};
 use crate::cli::common::journal::{Entry, Journal};
 use crate::cli::common::player::PlayerArg;
 
@@ -31,6 +34,12 @@ pub struct GamesArgs {
     /// Folder in which to record the results for `riftmesh report`
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Play on all workers of a cluster. Models are its own, such as `champion` or `7@64`; the games count for ratings
+    #[arg(long, conflicts_with_all = ["local", "device"])]
+    cluster: bool,
+    /// HTTP addresses of the cluster's nodes, for --cluster
+    #[arg(long, env = "RIFTMESH_ADDR", value_parser = AddressParser, default_value = LOCAL_NODES)]
+    addr: Vec<String>,
     #[command(flatten)]
     pub local: LocalArgs,
 }
@@ -39,8 +48,8 @@ pub struct GamesArgs {
 #[derive(Debug, Serialize)]
 pub(super) struct MatchResult {
     configuration: ConfigurationName,
-    /// The device used for networks.
-    device: Backend,
+    /// The device used for networks, or `cluster`.
+    device: String,
     pub player: String,
     pub opponent: String,
     pub wins: u32,
@@ -83,15 +92,32 @@ impl MatchResult {
 pub(super) struct MatchContext<'a> {
     pub runner: LocalRunner<'a>,
     args: &'a GamesArgs,
+    cluster: Option<ClusterMatches>,
     journal: Option<Journal>,
     scratch: tempfile::TempDir,
 }
 
 impl<'a> MatchContext<'a> {
-    pub fn new(args: &'a GamesArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
+    /// Prepares one match for each of `pairs`, numbered in this order.
+    pub fn new(
+        args: &'a GamesArgs,
+        configuration: &ConfigurationName,
+        pairs: &[(&PlayerArg, &PlayerArg)],
+    ) -> anyhow::Result<Self> {
         let journal = args.out.as_deref().map(Journal::open).transpose()?;
+        let runner = LocalRunner::new(&args.local, configuration)?;
+        let cluster = args.cluster.then(|| {
+            let settings = ClusterMatchSettings {
+                configuration: configuration.clone(),
+                games: args.games,
+                seed: runner.seed(),
+                shape: args.shape,
+            };
+            ClusterMatches::submit(Asker::new(&args.addr), settings, pairs)
+        });
         Ok(Self {
-            runner: LocalRunner::new(&args.local, configuration)?,
+            runner,
+            cluster: cluster.transpose()?,
             args,
             journal,
             scratch: tempfile::tempdir()?,
@@ -105,16 +131,22 @@ impl<'a> MatchContext<'a> {
         opponent: &PlayerArg,
         number: u64,
     ) -> anyhow::Result<MatchResult> {
-        let candidate = player.resolve(|path| self.runner.add_model(path))?;
-        let against = opponent.resolve(|path| self.runner.add_model(path))?;
         let begin = Instant::now();
-        let players = Configuration::try_from(self.runner.configuration())?.players();
-        let chance = seating(&candidate, &against).chance(players);
-        let (job, score) = self.score(candidate, against, number)?;
+        let (job, device, (chance, score)) = match &mut self.cluster {
+            Some(cluster) => (
+                None,
+                "cluster".to_owned(),
+                cluster.wait(number as usize, || self.runner.stopped())?,
+            ),
+            None => {
+                let (job, chance, score) = self.play_here(player, opponent, number)?;
+                (Some(job), self.runner.device().to_string(), (chance, score))
+            }
+        };
         let (elo, elo_error) = score.elo();
         let played = MatchResult {
             configuration: self.runner.configuration().clone(),
-            device: self.runner.device(),
+            device,
             player: player.to_string(),
             opponent: opponent.to_string(),
             wins: score.wins,
@@ -130,7 +162,7 @@ impl<'a> MatchContext<'a> {
         if let Some(journal) = &mut self.journal {
             journal.add(&Entry::Match {
                 configuration: played.configuration.to_string(),
-                job: Some(job),
+                job,
                 player: played.player.clone(),
                 opponent: played.opponent.clone(),
                 wins: played.wins,
@@ -138,6 +170,21 @@ impl<'a> MatchContext<'a> {
             })?;
         }
         Ok(played)
+    }
+
+    /// Plays on this machine. Returns the job, the win rate by chance and the score.
+    fn play_here(
+        &mut self,
+        player: &PlayerArg,
+        opponent: &PlayerArg,
+        number: u64,
+    ) -> anyhow::Result<(JobId, f64, MatchScore)> {
+        let candidate = player.resolve(|path| self.runner.add_model(path))?;
+        let against = opponent.resolve(|path| self.runner.add_model(path))?;
+        let players = Configuration::try_from(self.runner.configuration())?.players();
+        let chance = seating(&candidate, &against).chance(players);
+        let (job, score) = self.score(candidate, against, number)?;
+        Ok((job, chance, score))
     }
 
     fn score(

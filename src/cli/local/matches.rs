@@ -6,6 +6,7 @@ use riftmesh_base::ConfigurationName;
 use super::match_context::{GamesArgs, MatchContext};
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
+use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{json, print_line};
 
@@ -19,6 +20,7 @@ follows the number: mcts, nnue-guided, nn-descent, mixed, or a weighted list.
 
 Examples:
   riftmesh match hex8_2p runs/net-2 heuristic
+  riftmesh match hex8_2p champion@64 heuristic --games 1000 --cluster
   riftmesh match hex8_2p runs/net-2@64 runs/net-1@64 --games 200 --json
   riftmesh match hex8_2p runs/net-2@64,nn-descent runs/net-2@64,gumbel=9,random=1")]
 pub struct MatchArgs {
@@ -35,8 +37,16 @@ pub struct MatchArgs {
 
 /// Runs `match`.
 pub fn run(args: &MatchArgs) -> anyhow::Result<Exit> {
-    let mut context = MatchContext::new(&args.games, &args.configuration)?;
-    let played = context.play(&args.candidate, &args.opponent, 0)?;
+    with_request_exit(play(args))
+}
+
+fn play(args: &MatchArgs) -> anyhow::Result<Exit> {
+    let pair = (&args.candidate, &args.opponent);
+    let played = MatchContext::new(&args.games, &args.configuration, &[pair])?.play(
+        &args.candidate,
+        &args.opponent,
+        0,
+    )?;
     if args.games.local.json {
         json(&played)?;
     } else {

@@ -2,6 +2,7 @@
 //! this process.
 
 pub mod bar;
+mod cluster_matches;
 pub mod match_context;
 pub mod matches;
 pub mod measure;
@@ -17,7 +18,7 @@ use clap::Args;
 /// Options shared by the commands that run without a cluster.
 #[derive(Debug, Clone, Args)]
 pub struct LocalArgs {
-    /// Run on this machine without a cluster; optional, because there is no other mode
+    /// Run on this machine without a cluster, which is the default
     #[arg(long)]
     local: bool,
     /// Device for networks: auto, cpu or cuda:<number>; append `:bf16` for mixed precision. The result names the device

@@ -298,6 +298,7 @@ mod tests {
             engine: EngineMix::default(),
             temperature: None,
             progress_percent: 0,
+            pie_rule: false,
         };
         let job = runner.job(&payload, 0, None);
         let mut listener = |_: run::ProgressReport| {};
@@ -352,6 +353,8 @@ mod tests {
                 shape: NetShape::Tiny,
                 parent: None,
                 segments: vec![segment],
+                list: None,
+                rate: None,
                 steps: 30,
                 batch: 8,
                 rows: 0,

@@ -113,6 +113,7 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
                 engine: args.engine,
                 temperature: args.temperature,
                 progress_percent: args.progress_percent,
+                pie_rule: false,
             };
             let job = runner.job(&payload, worker.into(), champion);
             (job, payload, args.out.join(job.to_string()))

@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::match_context::{GamesArgs, MatchContext, MatchResult};
 use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
+use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{json, print_line, table};
 
@@ -18,7 +19,8 @@ use crate::output::{json, print_line, table};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  riftmesh tournament hex8_2p random heuristic runs/net-1 runs/net-2 --games 60 --out runs/cup")]
+  riftmesh tournament hex8_2p random heuristic runs/net-1 runs/net-2 --games 60 --out runs/cup
+  riftmesh tournament hex8_2p heuristic 3 7 champion --cluster")]
 pub struct TournamentArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]
@@ -75,6 +77,10 @@ impl Tournament {
 
 /// Runs `tournament`: plays a round robin, then fits ratings to all games.
 pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
+    with_request_exit(play(args))
+}
+
+fn play(args: &TournamentArgs) -> anyhow::Result<Exit> {
     let mut names: Vec<String> = args.players.iter().map(ToString::to_string).collect();
     names.sort();
     names.dedup();
@@ -82,14 +88,20 @@ pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
         names.len() == args.players.len(),
         "a player is named twice: list each player once"
     );
-    let mut context = MatchContext::new(&args.games, &args.configuration)?;
+    let players = args.players.iter().enumerate();
+    let pairs: Vec<_> = players
+        .flat_map(|(index, player)| {
+            args.players[..index]
+                .iter()
+                .map(move |opponent| (player, opponent))
+        })
+        .collect();
+    let mut context = MatchContext::new(&args.games, &args.configuration, &pairs)?;
     let mut matches = Vec::new();
-    'all: for (index, player) in args.players.iter().enumerate() {
-        for opponent in &args.players[..index] {
-            matches.push(context.play(player, opponent, matches.len() as u64)?);
-            if context.runner.stopped() {
-                break 'all;
-            }
+    for (player, opponent) in pairs {
+        matches.push(context.play(player, opponent, matches.len() as u64)?);
+        if context.runner.stopped() {
+            break;
         }
     }
     let random = args.players.iter().find(|player| player.is_random());
@@ -101,6 +113,8 @@ pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
         stopped: context.runner.stopped(),
         matches,
     };
+    // Clears the progress bar.
+    drop(context);
     tournament.print(args.games.local.json)?;
     Ok(Exit::of(!tournament.stopped))
 }

@@ -140,6 +140,8 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
             .iter()
             .map(|path| runner.add_file(path))
             .collect::<Result<_, _>>()?,
+        list: None,
+        rate: None,
         steps: args.steps,
         batch: args.batch,
         rows: 0,

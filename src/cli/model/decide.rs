@@ -25,7 +25,7 @@ pub fn decide(
     wanted: &str,
     make: impl FnOnce(&ModelAnswer, Option<BlobHash>) -> Order,
 ) -> anyhow::Result<Exit> {
-    let is_alias = ["champion", "latest"].contains(&wanted);
+    let is_alias = matches!(wanted.split(':').next(), Some("champion" | "latest"));
     ensure!(
         ask.repeat.is_none() || !is_alias,
         "`{wanted}` may be another model by now: with --repeat, name it by its hash"

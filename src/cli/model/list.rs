@@ -1,21 +1,32 @@
 //! `model list`: lists the models in the registry.
 
 use riftmesh_api::answers::ModelAnswer;
+use riftmesh_api::client::Asker;
+use riftmesh_base::ConfigurationName;
 use riftmesh_statemachine::models::ModelState;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::table;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{json, print_freshness, table};
 
 /// Runs `model list`.
-pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
-        ask,
-        "/v1/models",
-        |models: &Vec<ModelAnswer>| print_models(models),
-        |_| Exit::Ok,
-    )
+pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let mut models = match Asker::new(&ask.addr).get::<Vec<ModelAnswer>>("/v1/models") {
+        Ok(models) => models,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    models
+        .answer
+        .retain(|model| configuration.is_none_or(|name| *name == model.configuration));
+    if ask.json {
+        json(&models)?;
+    } else {
+        print_models(&models.answer);
+        print_freshness(&models);
+    }
+    Ok(Exit::Ok)
 }
 
 pub fn print_models(models: &[ModelAnswer]) {

@@ -15,11 +15,13 @@ mod show;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use riftmesh_base::ConfigurationName;
 
 use self::decide::DECIDE_EXAMPLES;
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;
+use crate::cli::common::values::parse_configuration;
 
 /// The `model` family.
 #[derive(Debug, Subcommand)]
@@ -28,9 +30,12 @@ pub enum ModelCommand {
     #[command(after_help = "\
 Examples:
   riftmesh model list
-  riftmesh model list --json
+  riftmesh model list --configuration hex8_2p --json
 Exit codes: 0 listed, 3 no node answered")]
     List {
+        /// List only the models of this configuration, such as `hex8_2p`
+        #[arg(long, value_parser = parse_configuration)]
+        configuration: Option<ConfigurationName>,
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -38,10 +43,10 @@ Exit codes: 0 listed, 3 no node answered")]
     #[command(after_help = "\
 Examples:
   riftmesh model show 7
-  riftmesh model show champion --json
+  riftmesh model show champion:hex8_2p --json
 Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
     Show {
-        /// Hash prefix, model number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
         model: String,
         #[command(flatten)]
         ask: AskArgs,
@@ -52,7 +57,7 @@ Example:
   riftmesh model lineage 7
 Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
     Lineage {
-        /// Hash prefix, model number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
         model: String,
         #[command(flatten)]
         ask: AskArgs,
@@ -81,7 +86,7 @@ Examples:
 The optimiser state is not exported.
 Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no node answered")]
     Export {
-        /// Hash prefix, model number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
         model: String,
         /// Folder for `weights` and `manifest`; an existing network is not overwritten
         #[arg(long, value_name = "DIR")]
@@ -92,7 +97,7 @@ Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no nod
     /// Apply the promotion rule to a candidate now; it becomes champion only if it passes
     #[command(after_help = DECIDE_EXAMPLES)]
     Promote {
-        /// Hash prefix, model number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
         model: String,
         #[command(flatten)]
         ask: OrderArgs,
@@ -100,7 +105,7 @@ Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no nod
     /// Reject a candidate regardless of its match results
     #[command(after_help = DECIDE_EXAMPLES)]
     Reject {
-        /// Hash prefix, model number, `champion` or `latest`
+        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
         model: String,
         /// Reason to record
         #[arg(long)]
@@ -111,7 +116,7 @@ Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no nod
     /// Reinstate a former champion
     #[command(after_help = DECIDE_EXAMPLES)]
     Rollback {
-        /// Hash prefix or number of the former champion
+        /// Hash prefix or number of the former champion; `5:hex8_2p` names the configuration
         model: String,
         /// Reason to record
         #[arg(long)]
@@ -140,7 +145,7 @@ Exit codes: 0 all is well, 1 something is wrong with the files")]
 /// Runs a `model` command.
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
-        ModelCommand::List { ask } => list::run(ask),
+        ModelCommand::List { configuration, ask } => list::run(configuration.as_ref(), ask),
         ModelCommand::Show { model, ask } => show::run(model, ask),
         ModelCommand::Lineage { model, ask } => lineage::run(model, ask),
         ModelCommand::Import { path, weights, ask } => import::run(ask, path, weights.as_deref()),

@@ -7,8 +7,8 @@ use riftmesh_api::client::{AskError, Asker};
 
 use crate::cli::common::query::percent_encode;
 
-/// Returns the API path of the model `wanted`. Nodes accept numbers and hashes; the aliases `champion` and `latest` are
-/// resolved here.
+/// Returns the API path of the model `wanted`. The bare aliases `champion` and `latest` are resolved here, because
+/// nodes of the first release accept only numbers and hashes.
 ///
 /// # Errors
 /// Fails if the request fails, or an alias does not match exactly one model.
@@ -45,7 +45,7 @@ fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<String, String>
                 .map(|(of, hash)| format!("{} of {of}", hash.short()));
             let each: Vec<_> = each.collect();
             Err(format!(
-                "more than one model is the {wanted}, name it by its hash: {}",
+                "more than one model is the {wanted}, name it as {wanted}:CONFIGURATION or by its hash: {}",
                 each.join(", ")
             ))
         }

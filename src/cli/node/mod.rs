@@ -2,6 +2,7 @@
 
 pub mod config_file;
 mod drain;
+mod gpus;
 mod list;
 mod retire;
 mod run;

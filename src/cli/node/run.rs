@@ -7,20 +7,22 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{Args, value_parser};
 use riftmesh_base::{ConfigurationName, HostAddress, Millis, Role, Seed};
-use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_node::leader::settings::{LoopSettings, Preset};
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
+use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 
+use super::gpus::{find_devices, memory_mib, parse_cuda};
 use super::run_values::{
-    LogEngineArg, RedactedToken, parse_cuda, parse_http, parse_label, parse_name, parse_silence,
+    LogEngineArg, RedactedToken, parse_http, parse_label, parse_name, parse_silence,
     parse_tolerance, parse_zone,
 };
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;
 use crate::cli::common::values::{RoleArg, parse_configuration};
+use crate::cli::job::KindArg;
 
 pub const RUN_EXAMPLES: &str = "\
 Three machines, by hand:
@@ -99,11 +101,14 @@ pub struct RunArgs {
     /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: the cores of a worker, 0 on a voter
     #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
-    /// CUDA devices to spread jobs over, such as `cuda:0` or `cuda:0,cuda:1`; `cuda:0:bf16` uses mixed precision.
-    /// Default: jobs run on the CPU
+    /// Kinds of jobs this node runs
+    #[arg(long, value_delimiter = ',', default_value = "selfplay,train,evaluate")]
+    kinds: Vec<KindArg>,
+    /// CUDA devices to spread jobs over: `all`, `cuda:0` or `cuda:0,cuda:1`; append `:bf16` for mixed precision.
+    /// `simulated` is scheduled like a GPU but computes on the CPU. Default: jobs run on the CPU
     #[arg(long, value_delimiter = ',', value_parser = parse_cuda)]
     cuda: Vec<String>,
-    /// MiB of memory per CUDA device that jobs may reserve; with several devices, use the smallest
+    /// MiB of memory per CUDA device that jobs may reserve; 0 asks the driver for that of the smallest device
     #[arg(long, default_value_t = 0)]
     gpu_memory_mib: u32,
     /// Labels that jobs can ask for, such as `big-memory`
@@ -209,6 +214,7 @@ impl RunArgs {
             credential: self.credential,
             join,
             slots,
+            kinds: self.kinds.into_iter().map(JobKind::from).collect(),
             cuda: self.cuda,
             gpu_memory_mib: self.gpu_memory_mib,
             labels,
@@ -223,24 +229,13 @@ impl RunArgs {
 /// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let lifeline = args.lifeline;
-    let config = args.check()?;
-    find_devices(&config.cuda)?;
+    let mut config = args.check()?;
+    config.cuda = find_devices(&config.cuda)?;
+    if config.gpu_memory_mib == 0 {
+        config.gpu_memory_mib = memory_mib(&config.cuda);
+    }
     riftmesh_node::run(config, lifeline)?;
     Ok(Exit::Ok)
-}
-
-/// Checks that this build and machine can use the devices. Otherwise the node would return every job it claims.
-fn find_devices(cuda: &[String]) -> anyhow::Result<()> {
-    let mut known = BTreeSet::new();
-    for name in cuda {
-        let choice = name.parse()?;
-        if let DeviceChoice::Cuda(device) = choice {
-            let again = !known.insert(device.number);
-            anyhow::ensure!(!again, "--cuda: cuda:{} is named twice", device.number);
-        }
-        Backend::resolve(choice).context("--cuda")?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::{NODE_NAME_BYTES_MAX, ZONE_BYTES_MAX};
 use riftmesh_base::text::is_printable;
 use riftmesh_base::{HostAddress, Millis};
-use riftmesh_learning::DeviceChoice;
 use riftmesh_membership::PAUSE_TOLERANCES;
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::check_label;
@@ -136,16 +135,6 @@ pub fn parse_silence(text: &str) -> Result<Millis, String> {
     Err(format!(
         "{SILENCE_MIN} or more: healthy jobs are silent for several seconds"
     ))
-}
-
-pub fn parse_cuda(text: &str) -> Result<String, String> {
-    match text.parse() {
-        Ok(device @ DeviceChoice::Cuda(_)) => Ok(device.to_string()),
-        Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_) => Err(
-            "expected cuda:<number> or cuda:<number>:bf16; without --cuda jobs run on the CPU"
-                .to_owned(),
-        ),
-    }
 }
 
 #[cfg(test)]

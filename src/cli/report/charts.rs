@@ -113,9 +113,10 @@ fn extent(series: &[Series], diagonal: bool) -> (Range<f64>, Range<f64>) {
             .flat_map(|series| series.lines.iter().flatten())
     };
     let highest = points().map(|point| point.1).fold(0.0, f64::max);
+    let lowest = points().map(|point| point.1).fold(0.0, f64::min);
     (
         range(points().map(|point| point.0), 1.0),
-        0.0..1.05 * highest.max(0.1),
+        1.05 * lowest..1.05 * highest.max(0.1),
     )
 }
 

@@ -7,7 +7,7 @@ use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, JobId};
 use riftmesh_learning::ratings::{Pairing, rate};
 use riftmesh_learning::record::{GameRecord, game_id};
-use riftmesh_learning::segment::{SEGMENT_MAGIC, Segment};
+use riftmesh_learning::segment::{MERGED_MAGIC, SEGMENT_MAGIC, Segment, split};
 use riftmesh_learning::stats::MatchScore;
 use riftmesh_rules::Configuration;
 use serde::Serialize;
@@ -138,6 +138,10 @@ impl Collector {
             self.unreadable.extend(text.unreadable.iter().map(problem));
         } else if starts_with(path, &SEGMENT_MAGIC) {
             self.add_segment(&Segment::read(path)?)?;
+        } else if starts_with(path, &MERGED_MAGIC) {
+            for segment in split(&std::fs::read(path)?)? {
+                self.add_segment(&Segment::from_bytes(segment)?)?;
+            }
         } else if is_manifest(path) {
             let manifest = read_manifest(path)?;
             if self.models.insert(manifest.weights) {

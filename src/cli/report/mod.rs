@@ -1,6 +1,7 @@
-//! `report`: summarizes a folder of games, networks and matches in numbers and charts.
+//! `report`: summarizes a cluster, or a folder of games, networks and matches, in numbers and charts.
 
 mod charts;
+mod cluster;
 mod collect;
 mod losses;
 
@@ -9,12 +10,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
+use riftmesh_base::ConfigurationName;
 use serde::Serialize;
 
 use self::charts::{Axes, ReportChart, Series, Spread};
 use self::collect::{Collected, ConfigurationFacts, RatedPlayer};
 use self::losses::HEADS;
 use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::remote::with_request_exit;
+use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, print_line, table};
 
 /// Options of `report`.
@@ -24,17 +29,26 @@ Segments and manifests are recognized by their contents, so a cluster's folder (
 output of `riftmesh selfplay`, `train` and `match`. Games are not validated; `riftmesh data inspect` checks them
 against the rules.
 
-Example:
-  riftmesh report runs")]
+With --cluster it draws a running cluster's curves of strength, losses, speed, game length and outcome.
+
+Examples:
+  riftmesh report runs
+  riftmesh report --cluster --out curves")]
 pub struct ReportArgs {
     /// Folder to summarize
-    folder: PathBuf,
-    /// Folder for the charts [default: `report` inside FOLDER]
+    #[arg(required_unless_present = "cluster", conflicts_with = "cluster")]
+    folder: Option<PathBuf>,
+    /// Report on a running cluster instead of a folder
+    #[arg(long)]
+    cluster: bool,
+    /// Report only on this configuration, such as `hex8_2p`
+    #[arg(long, value_parser = parse_configuration)]
+    configuration: Option<ConfigurationName>,
+    /// Folder for the charts [default: `report`, inside FOLDER if one is given]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    ask: AskArgs,
 }
 
 /// The output of `report --json`.
@@ -48,29 +62,37 @@ struct Report {
 
 /// Runs `report`.
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
-    anyhow::ensure!(
-        args.folder.is_dir(),
-        "there is no folder {}",
-        args.folder.display()
-    );
-    let out = args
-        .out
-        .clone()
-        .unwrap_or_else(|| args.folder.join("report"));
+    match &args.folder {
+        Some(folder) => report_folder(args, folder),
+        None => with_request_exit(cluster::run(args)),
+    }
+}
+
+fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
+    anyhow::ensure!(folder.is_dir(), "there is no folder {}", folder.display());
+    let out = args.out.clone().unwrap_or_else(|| folder.join("report"));
     let Collected {
-        configurations,
+        mut configurations,
         unreadable,
-    } = collect::collect(&args.folder)?;
+    } = collect::collect(folder)?;
     anyhow::ensure!(
         !configurations.is_empty(),
         "{} has no segment, no manifest and no journal{}",
-        args.folder.display(),
+        folder.display(),
         if unreadable.is_empty() {
             ""
         } else {
             " that can be read"
         }
     );
+    if let Some(name) = &args.configuration {
+        configurations.retain(|facts| facts.configuration == name.as_str());
+        anyhow::ensure!(
+            !configurations.is_empty(),
+            "{} has nothing of {name}",
+            folder.display()
+        );
+    }
     fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
     let mut drawings = Vec::new();
     for facts in &configurations {
@@ -84,7 +106,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         unreadable,
         drawings,
     };
-    if args.json {
+    if args.ask.json {
         json(&report)?;
     } else {
         report.configurations.iter().for_each(print);
@@ -128,6 +150,15 @@ fn draw(facts: &ConfigurationFacts, out: &Path) -> anyhow::Result<Vec<PathBuf>> 
         ("length", Vec::from_iter(length_chart(facts))),
         ("calibration", Vec::from_iter(calibration_chart(facts))),
     ];
+    write_charts(out, name, charts)
+}
+
+/// Writes one file for each kind that has charts, and returns the paths.
+fn write_charts(
+    out: &Path,
+    name: &str,
+    charts: impl IntoIterator<Item = (&'static str, Vec<ReportChart>)>,
+) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for (kind, charts) in charts {
         if !charts.is_empty() {

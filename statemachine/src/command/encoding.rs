@@ -9,6 +9,7 @@ use riftmesh_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{Body, Loss};
+use crate::data::DataVerb;
 use crate::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
 use crate::lock::LockVerb;
 use crate::note::{ModelReason, Note};
@@ -147,6 +148,10 @@ pub(super) enum EncodedBody {
         job: JobId,
         token: FencingToken,
     },
+    Data {
+        configuration: ConfigurationName,
+        verb: DataVerb,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -190,7 +195,8 @@ macro_rules! convert {
             SetTenant { tenant, share },
             UpgradeTo { level, advertised },
             Trust(inner),
-            TimedOut { job, token }
+            TimedOut { job, token },
+            Data { configuration, verb }
         )
     };
     ($from:ident, $value:ident, { $($arms:tt)* }, $($variant:ident $fields:tt),*) => {

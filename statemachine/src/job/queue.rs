@@ -101,8 +101,9 @@ impl Class {
         };
         device
             && kinds.contains(&self.kind)
+            && !session.abilities.refused_kinds.contains(&self.kind)
             && self.slots <= offer.slots
-            && self.labels.iter().all(|label| offer.labels.contains(label))
+            && self.labels.iter().all(|label| session.has_label(label))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Nodes the cluster has admitted.
 
+pub mod abilities;
 pub(crate) mod drains;
 pub(crate) mod table;
 

@@ -11,6 +11,7 @@ use crate::command::Loss;
 use crate::effect::Effect;
 use crate::job::{DeviceNeed, Needs};
 use crate::reply::Reply;
+use crate::roster::abilities::Abilities;
 use crate::roster::{NodeEntry, NodeRecord, SessionRecord};
 use crate::state::{ApplyContext, State};
 use crate::tenants::check_labels;
@@ -33,12 +34,14 @@ pub(crate) struct Session {
     pub held: BTreeSet<JobId>,
     #[serde(skip)]
     pub slots_used: u16,
-    /// True if a job has the device, or a part of it.
     #[serde(skip)]
-    pub cuda_used: bool,
+    pub abilities: Abilities,
+    /// The number of jobs that have a device, or a part of one.
+    #[serde(skip)]
+    pub cuda_jobs: u32,
     /// Memory of the device that is reserved, in MiB.
     #[serde(skip)]
-    pub gpu_memory_used: u32,
+    pub gpu_memory_used: u64,
     /// The number of jobs that share the device.
     #[serde(skip)]
     pub sharers: u32,
@@ -50,7 +53,8 @@ impl Session {
             record,
             held: BTreeSet::new(),
             slots_used: 0,
-            cuda_used: false,
+            abilities: Abilities::default(),
+            cuda_jobs: 0,
             gpu_memory_used: 0,
             sharers: 0,
         }
@@ -66,8 +70,10 @@ impl Session {
         self.held.insert(job);
         self.slots_used = self.slots_used.saturating_add(needs.slots);
         if needs.device == DeviceNeed::Cuda {
-            self.cuda_used = true;
-            self.gpu_memory_used = self.gpu_memory_used.saturating_add(terms.gpu_memory_mib);
+            self.cuda_jobs += 1;
+            self.gpu_memory_used = self
+                .gpu_memory_used
+                .saturating_add(terms.gpu_memory_mib.into());
             self.sharers += u32::from(terms.gpu_memory_mib > 0);
         }
     }
@@ -76,28 +82,46 @@ impl Session {
         self.held.remove(&job);
         self.slots_used -= needs.slots;
         if needs.device == DeviceNeed::Cuda {
-            self.gpu_memory_used -= terms.gpu_memory_mib;
+            self.gpu_memory_used -= u64::from(terms.gpu_memory_mib);
             self.sharers -= u32::from(terms.gpu_memory_mib > 0);
-            self.cuda_used = self.sharers > 0;
+            self.cuda_jobs -= 1;
         }
     }
 
-    /// Returns true if the CUDA device has this much memory free. Zero asks for the whole device.
+    /// Returns true if a CUDA device has this much memory free. Zero asks for a whole device.
+    ///
+    /// The worker gives a job an idle device if it has one. Otherwise the state cannot know which device is shared, so
+    /// all jobs together must fit one.
     pub fn device_free(&self, gpu_memory_mib: u32) -> bool {
-        if gpu_memory_mib == 0 {
-            return !self.cuda_used;
+        if self.cuda_jobs <= self.abilities.further_gpus {
+            return gpu_memory_mib <= self.record.gpu_memory_mib;
         }
-        // A device that is used and has no sharers is in exclusive use.
-        let alone = self.cuda_used && self.sharers == 0;
-        let free = self
+        let all_share = gpu_memory_mib > 0 && self.sharers == self.cuda_jobs;
+        all_share
+            && self.gpu_memory_used + u64::from(gpu_memory_mib)
+                <= u64::from(self.record.gpu_memory_mib)
+    }
+
+    pub fn has_label(&self, label: &str) -> bool {
+        let mut labels = self
             .record
-            .gpu_memory_mib
-            .saturating_sub(self.gpu_memory_used);
-        !alone && gpu_memory_mib <= free
+            .labels
+            .iter()
+            .chain(&self.abilities.implied_labels);
+        labels.any(|known| known == label)
     }
 }
 
 impl State {
+    /// Reads the sessions' abilities from their labels, after a restore or an upgrade.
+    pub(crate) fn derive_abilities(&mut self) {
+        if self.has_level_8() {
+            for session in self.nodes.sessions.values_mut() {
+                session.abilities = Abilities::of(&session.record);
+            }
+        }
+    }
+
     pub(crate) fn found(
         &mut self,
         context: &mut ApplyContext,
@@ -229,7 +253,11 @@ impl State {
             gpu_memory_mib: offer.gpu_memory_mib,
             labels: offer.labels.clone(),
         };
-        self.nodes.sessions.insert(id, Session::new(record));
+        let mut session = Session::new(record);
+        if self.has_level_8() {
+            session.abilities = Abilities::of(&session.record);
+        }
+        self.nodes.sessions.insert(id, session);
         context.emit(Effect::SessionOpened { session: id, node });
         Ok(Reply::Session {
             session: id,

@@ -1,0 +1,128 @@
+//! `data push`: uploads recorded games to a cluster.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::data::{PUSH_BYTES_MAX, PushAnswer};
+use riftmesh_learning::segment::{SegmentIndex, SegmentWriter, split};
+use serde::Serialize;
+
+use crate::cli::Exit;
+use crate::cli::common::files::segments;
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::remote::progress_bar;
+use crate::output::{count, eprint_line, json, print_line};
+
+/// The mean size of the pieces of a large file. It leaves room for pieces with longer games.
+const PIECE_BYTES: usize = PUSH_BYTES_MAX / 4;
+
+/// Options of `data push`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The node replays every game and refuses a segment with a game that breaks the
+rules. Accepted games count as the newest of their configuration.
+
+Example:
+  riftmesh selfplay hex8_2p --out runs/games
+  riftmesh data push runs/games
+Exit codes: 0 all accepted, 1 some refused, 3 no node answered,
+4 outcome unknown (push again)")]
+pub struct PushArgs {
+    /// Segments (files of recorded games) or folders of them
+    #[arg(required = true, value_name = "SEGMENTS")]
+    segments: Vec<PathBuf>,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// The output of `data push --json`.
+#[derive(Default, Serialize)]
+struct Pushed {
+    /// The games that the cluster has gained.
+    games: usize,
+    rows: u64,
+    /// The games that it already had.
+    games_known: usize,
+    refused: Vec<RefusedFile>,
+}
+
+#[derive(Serialize)]
+struct RefusedFile {
+    file: PathBuf,
+    reason: String,
+}
+
+/// Runs `data push`.
+pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
+    let (files, asker) = (segments(&args.segments)?, Asker::new(&args.ask.addr));
+    let bar = progress_bar(files.len() as u64, "files")?;
+    let mut pushed = Pushed::default();
+    for file in files {
+        if let Err(error) = for_each_piece(&file, |piece| pushed.upload(&asker, piece)) {
+            if !matches!(error.downcast_ref(), None | Some(AskError::Refused(_))) {
+                return Err(error);
+            }
+            let reason = format!("{error:#}");
+            bar.suspend(|| eprint_line(&format!("{}: {reason}", file.display())));
+            pushed.refused.push(RefusedFile { file, reason });
+        }
+        bar.inc(1);
+    }
+    drop(bar);
+    if args.ask.json {
+        json(&pushed)?;
+    } else {
+        let (games, refused) = (
+            count(pushed.games, "game"),
+            count(pushed.refused.len(), "file"),
+        );
+        let (rows, known) = (pushed.rows, pushed.games_known);
+        print_line(&format!(
+            "{games} added with {rows} rows, {known} already there, {refused} refused"
+        ));
+    }
+    Ok(Exit::of(pushed.refused.is_empty()))
+}
+
+impl Pushed {
+    fn upload(&mut self, asker: &Asker, segment: &[u8]) -> anyhow::Result<()> {
+        let answer: PushAnswer = asker.upload("/v1/data", segment)?.answer;
+        if answer.is_new {
+            self.games += answer.games as usize;
+            self.rows += u64::from(answer.rows);
+        } else {
+            self.games_known += answer.games as usize;
+        }
+        Ok(())
+    }
+}
+
+/// Passes a file's games to `send` as segments that fit one request. The same file always gives the same pieces.
+fn for_each_piece(
+    file: &Path,
+    mut send: impl FnMut(&[u8]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let bytes = usize::try_from(fs::metadata(file)?.len())?;
+    if bytes <= PUSH_BYTES_MAX {
+        return split(&fs::read(file)?)?.into_iter().try_for_each(send);
+    }
+    let scratch = tempfile::tempdir()?;
+    let piece = scratch.path().join("piece");
+    for segment in SegmentIndex::of_file(file)? {
+        segment.verify()?;
+        let per_piece = segment.games().div_ceil(bytes / PIECE_BYTES);
+        let mut games = segment.read_games(|_| true)?.peekable();
+        while games.peek().is_some() {
+            let mut writer = SegmentWriter::create(&piece, &segment.header)?;
+            games
+                .by_ref()
+                .take(per_piece)
+                .try_for_each(|game| writer.push(&game?))?;
+            writer.finish()?;
+            send(&fs::read(&piece)?)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,268 @@
+//! Plays the matches of `match --cluster` and `tournament --cluster` as jobs on all workers.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use indicatif::ProgressBar;
+use riftmesh_api::answers::{JobAnswer, ModelAnswer};
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::orders::Order;
+use riftmesh_api::payload::Payload;
+use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, NetShape, Seed};
+use riftmesh_learning::arena::seatings;
+use riftmesh_learning::stats::MatchScore;
+use riftmesh_node::job::judge::seating;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::Reply;
+use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Output, Player};
+use riftmesh_statemachine::query::QueueView;
+use riftmesh_statemachine::terms::{JobRequest, Terms};
+
+use crate::cli::common::model_files::ModelFiles;
+use crate::cli::common::player::PlayerArg;
+use crate::cli::common::query::percent_encode;
+use crate::cli::common::remote::progress_bar;
+use crate::output::eprint_line;
+
+/// Someone is waiting, so these jobs go before the learning loop's.
+const PRIORITY: u8 = 200;
+/// With several jobs per slot, faster machines play more of the games.
+const JOBS_PER_SLOT: u64 = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// The time for which requests are retried, which covers an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+/// The settings that all matches of a command share.
+pub struct ClusterMatchSettings {
+    pub configuration: ConfigurationName,
+    pub games: u32,
+    pub seed: Seed,
+    pub shape: NetShape,
+}
+
+/// Matches in a cluster's queue. Dropping them cancels the jobs whose results were not collected.
+pub struct ClusterMatches {
+    asker: Asker,
+    settings: ClusterMatchSettings,
+    /// For each match, the win rate by chance and the open jobs, last submitted first.
+    matches: Vec<(f64, Vec<JobId>)>,
+    bar: ProgressBar,
+}
+
+impl ClusterMatches {
+    /// Submits all matches at once, so that no worker turns to other jobs between two of them.
+    pub fn submit(
+        asker: Asker,
+        settings: ClusterMatchSettings,
+        pairs: &[(&PlayerArg, &PlayerArg)],
+    ) -> anyhow::Result<Self> {
+        let slots = asker.get::<QueueView>("/v1/queue")?.answer.slots;
+        ensure!(
+            slots > 0,
+            "the cluster has no worker: start one, or leave out --cluster"
+        );
+        let jobs = (JOBS_PER_SLOT * slots)
+            .div_ceil(pairs.len() as u64)
+            .min(SUBMIT_JOBS_MAX as u64);
+        let mut all = Self {
+            asker,
+            settings,
+            matches: Vec::new(),
+            bar: progress_bar(0, "games")?,
+        };
+        for (candidate, opponent) in all.resolve(pairs)? {
+            all.submit_match(&candidate, &opponent, jobs as u32)?;
+        }
+        Ok(all)
+    }
+
+    /// Looks each player up once, because the champion may change meanwhile.
+    fn resolve(&self, pairs: &[(&PlayerArg, &PlayerArg)]) -> anyhow::Result<Vec<(Player, Player)>> {
+        let mut known: Vec<(PlayerArg, Player)> = Vec::new();
+        let mut find = |name: &PlayerArg| -> anyhow::Result<Player> {
+            if let Some((_, player)) = known.iter().find(|(known, _)| known == name) {
+                return Ok(player.clone());
+            }
+            let player = name.resolve_name(|model| self.registered(model))?;
+            known.push((name.clone(), player.clone()));
+            Ok(player)
+        };
+        let resolved = pairs.iter().map(|(first, second)| {
+            let pair = (find(first)?, find(second)?);
+            ensure!(
+                pair.0 != pair.1,
+                "{first} and {second} are the same player, and a cluster rates every match"
+            );
+            Ok(pair)
+        });
+        resolved.collect()
+    }
+
+    /// Finds a model in the registry by its name there, or by the hash of a local folder's weights.
+    fn registered(&self, model: &Path) -> anyhow::Result<BlobHash> {
+        let (configuration, text) = (&self.settings.configuration, model.display().to_string());
+        let name = match model.exists() {
+            true => format!(
+                "{}:{configuration}",
+                ModelFiles::find(model, None)?.read()?.manifest.weights
+            ),
+            false if text.contains(':') => text.clone(),
+            false => format!("{text}:{configuration}"),
+        };
+        let found = match self
+            .asker
+            .get::<ModelAnswer>(&format!("/v1/models/{}", percent_encode(&name)))
+        {
+            Err(AskError::Refused(_)) if model.exists() => {
+                bail!(
+                    "the cluster has no such model of {configuration}: run `riftmesh model import {text}` first"
+                )
+            }
+            found => found?.answer,
+        };
+        ensure!(
+            found.configuration == *configuration,
+            "{text} does not play {configuration}"
+        );
+        Ok(found.entry.record.hash)
+    }
+
+    fn submit_match(
+        &mut self,
+        candidate: &Player,
+        opponent: &Player,
+        jobs: u32,
+    ) -> anyhow::Result<()> {
+        let settings = &self.settings;
+        let (players, seating) = (
+            Configuration::try_from(&settings.configuration)?.players(),
+            seating(candidate, opponent),
+        );
+        let sizes = job_sizes(
+            settings.games,
+            seatings(players, seating).len() as u32,
+            jobs,
+        );
+        let jobs = sizes.iter().map(|&games| {
+            let (candidate, opponent) = (candidate.clone(), opponent.clone());
+            let payload = Payload::Evaluate {
+                seed: settings.seed,
+                shape: settings.shape,
+                candidate,
+                opponent,
+                games,
+            };
+            let plain = JobSpec::plain(
+                JobKind::Evaluate,
+                settings.configuration.clone(),
+                payload.to_json(),
+            );
+            JobRequest {
+                spec: JobSpec {
+                    priority: PRIORITY,
+                    ..plain
+                },
+                terms: Terms::default(),
+            }
+        });
+        let order = Order::SubmitJobs {
+            jobs: jobs.collect(),
+            give_way: false,
+        };
+        let id = self.asker.new_id(&order);
+        let Reply::Submitted { mut jobs } = retry(|| self.asker.order(id, &order))?.answer.reply
+        else {
+            bail!("the cluster did not answer with the match's jobs");
+        };
+        jobs.reverse();
+        self.matches.push((seating.chance(players), jobs));
+        self.bar
+            .inc_length(sizes.iter().copied().map(u64::from).sum());
+        Ok(())
+    }
+
+    /// Waits for match `number`, or until `is_stopped`. Returns the win rate by chance and the score so far.
+    pub fn wait(
+        &mut self,
+        number: usize,
+        is_stopped: impl Fn() -> bool,
+    ) -> anyhow::Result<(f64, MatchScore)> {
+        let (chance, open) = self
+            .matches
+            .get_mut(number)
+            .context("the match was not submitted")?;
+        let mut score = MatchScore { wins: 0, losses: 0 };
+        while let Some(job) = open.last().filter(|_| !is_stopped()) {
+            let record = retry(|| self.asker.get::<JobAnswer>(&format!("/v1/jobs/{job}")))?
+                .answer
+                .record;
+            match (record.state.phase(), &record.outputs[..]) {
+                (JobPhase::Done, [Output::Match(result)]) => {
+                    score.wins += result.wins;
+                    score.losses += result.losses;
+                    self.bar.inc((result.wins + result.losses).into());
+                    open.pop();
+                }
+                (phase, _) if phase.is_final() => {
+                    bail!("job {job} of the match is {phase}: {}", record.note)
+                }
+                _ => std::thread::park_timeout(POLL_INTERVAL),
+            }
+        }
+        Ok((*chance, score))
+    }
+}
+
+impl Drop for ClusterMatches {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+        for job in self.matches.iter().rev().flat_map(|(_, open)| open) {
+            let order = Order::CancelJob(*job);
+            // A job that has finished refuses the order.
+            if !matches!(
+                self.asker.order(self.asker.new_id(&order), &order),
+                Ok(_) | Err(AskError::Refused(_))
+            ) {
+                return eprint_line(
+                    "some of the jobs could not be cancelled: see `riftmesh job list`",
+                );
+            }
+        }
+    }
+}
+
+/// Repeats an idempotent request while the cluster is unavailable.
+fn retry<T>(request: impl Fn() -> Result<T, AskError>) -> Result<T, AskError> {
+    let begin = Instant::now();
+    loop {
+        match request() {
+            Err(AskError::Unavailable(_) | AskError::Unknown(_))
+                if begin.elapsed() < OUTAGE_MAX =>
+            {
+                std::thread::park_timeout(POLL_INTERVAL);
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Spreads `games` evenly over at most `jobs` jobs, in whole groups of one opening played from all seats.
+fn job_sizes(games: u32, group: u32, jobs: u32) -> Vec<u32> {
+    let groups = games.div_ceil(group);
+    let jobs = jobs.min(groups);
+    (0..jobs).map(|job| (groups + job) / jobs * group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_play_as_many_games_as_one_machine_would() {
+        assert_eq!(job_sizes(100, 2, 3), [32, 34, 34]);
+        assert_eq!(job_sizes(10, 6, 50), [6, 6]);
+        assert_eq!(job_sizes(1, 4, 1), [4]);
+    }
+}

@@ -1,0 +1,215 @@
+//! `report --cluster`: draws the learning curves that a cluster has recorded.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use riftmesh_api::client::Asker;
+use riftmesh_api::data::{CurveAnswer, CurvePointAnswer};
+use riftmesh_rules::VictoryRule;
+use serde::Serialize;
+
+use super::charts::{ReportChart, Series};
+use super::{ReportArgs, axes, write_charts};
+use crate::cli::Exit;
+use crate::cli::ratings::win_rate;
+use crate::output::{count, json, print_line, table};
+
+/// The output of `report --cluster --json`.
+#[derive(Serialize)]
+struct ClusterReport {
+    configurations: Vec<CurveAnswer>,
+    drawings: Vec<PathBuf>,
+}
+
+/// Runs `report --cluster`.
+pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
+    let filter = args
+        .configuration
+        .as_ref()
+        .map(|name| format!("?configuration={name}"));
+    let path = format!("/v1/curves{}", filter.unwrap_or_default());
+    let mut configurations: Vec<CurveAnswer> = Asker::new(&args.ask.addr).get(&path)?.answer;
+    configurations.retain(|curve| !curve.points.is_empty());
+    anyhow::ensure!(
+        !configurations.is_empty(),
+        "there are no curves yet: they begin with the first games, or in an older cluster after `riftmesh cluster upgrade`"
+    );
+    let out = args.out.as_deref().unwrap_or(Path::new("report"));
+    fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+    let numbers = out.join("curves.json");
+    fs::write(&numbers, serde_json::to_vec(&configurations)?)
+        .with_context(|| numbers.display().to_string())?;
+    let mut drawings = Vec::new();
+    for curve in &configurations {
+        drawings.extend(write_charts(
+            out,
+            curve.configuration.as_str(),
+            CurveCharts(curve).all(),
+        )?);
+    }
+    if args.ask.json {
+        json(&ClusterReport {
+            configurations,
+            drawings,
+        })?;
+    } else {
+        let header = [
+            "CONFIGURATION",
+            "GAMES",
+            "GAMES/S",
+            "MODELS",
+            "CHAMPION",
+            "ELO",
+            "BEATS HEURISTIC",
+        ];
+        table(&header, configurations.iter().filter_map(latest));
+        print_line(&format!(
+            "{} and curves.json in {}",
+            count(drawings.len(), "chart"),
+            out.display()
+        ));
+    }
+    Ok(Exit::Ok)
+}
+
+fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {
+    let point = curve.points.last()?;
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    Some(vec![
+        curve.configuration.to_string(),
+        point.games.to_string(),
+        or_dash(point.games_per_second.map(|rate| format!("{rate:.2}"))),
+        point.model.unwrap_or(0).to_string(),
+        or_dash(point.champion.map(|number| format!("#{number}"))),
+        or_dash(point.elo.map(|elo| format!("{elo:.0}"))),
+        win_rate(point.against_heuristic),
+    ])
+}
+
+struct CurveCharts<'a>(&'a CurveAnswer);
+
+impl CurveCharts<'_> {
+    /// Returns the charts that have data, by the name of their file.
+    fn all(&self) -> [(&'static str, Vec<ReportChart>); 5] {
+        let speed = [
+            self.chart(
+                "games accepted",
+                "per second",
+                [self.series("games", |point| point.games_per_second)],
+            ),
+            self.chart(
+                "rows accepted",
+                "per second",
+                [self.series("rows", |point| point.rows_per_second)],
+            ),
+        ];
+        let length = self.chart(
+            "length of recent games",
+            "moves",
+            [self.series("mean", |point| point.moves_per_game)],
+        );
+        let files = [
+            ("strength", self.strength()),
+            ("loss", [self.loss("policy"), self.loss("value")]),
+            ("speed", speed),
+            ("length", [length, None]),
+            ("outcome", self.outcome()),
+        ];
+        files.map(|(kind, charts)| (kind, charts.into_iter().flatten().collect()))
+    }
+
+    fn strength(&self) -> [Option<ReportChart>; 2] {
+        let wins = [
+            self.series("against random", |point| point.against_random.percent()),
+            self.series("against the heuristic", |point| {
+                point.against_heuristic.percent()
+            }),
+        ];
+        [
+            self.chart(
+                "the champion's rating",
+                "Elo over random play",
+                [self.series("champion", |point| point.elo)],
+            ),
+            self.chart("the champion's wins", "% of games", wins),
+        ]
+    }
+
+    fn loss(&self, head: &str) -> Option<ReportChart> {
+        let series = ["training", "validation"].map(|set| {
+            self.series(set, |point| {
+                point.losses.get(&format!("{set}_{head}")).copied()
+            })
+        });
+        self.chart(
+            &format!("{head} loss of the latest model"),
+            "cross-entropy (nats)",
+            series,
+        )
+    }
+
+    fn outcome(&self) -> [Option<ReportChart>; 2] {
+        let points = &self.0.points;
+        let percent = |point: &CurvePointAnswer, games: Option<&u32>| {
+            let games = f64::from(games.copied().unwrap_or(0));
+            (point.sampled_games > 0).then(|| 100.0 * games / f64::from(point.sampled_games))
+        };
+        let seats = (0..points.first().map_or(0, |point| point.wins_by_seat.len())).map(|seat| {
+            self.series(&format!("player {}", seat + 1), |point| {
+                percent(point, point.wins_by_seat.get(seat))
+            })
+        });
+        let rules = VictoryRule::ALL.map(VictoryRule::name).into_iter();
+        let rules = rules
+            .filter(|rule| points.iter().any(|point| point.endings.contains_key(*rule)))
+            .map(|rule| self.series(rule, |point| percent(point, point.endings.get(rule))));
+        [
+            self.chart("winners of recent games", "% of games", seats),
+            self.chart("endings of recent games", "% of games", rules),
+        ]
+    }
+
+    /// Returns the unit of the time axis and its length in milliseconds.
+    fn time_unit(&self) -> (&'static str, f64) {
+        const HOUR_MS: u64 = 3_600_000;
+        match self.0.points.last() {
+            Some(last) if last.at_ms > 3 * HOUR_MS => ("hours of cluster time", HOUR_MS as f64),
+            Some(_) | None => ("minutes of cluster time", 60_000.0),
+        }
+    }
+
+    fn series(
+        &self,
+        name: &str,
+        value: impl Fn(&CurvePointAnswer) -> Option<f64>,
+    ) -> Option<Series> {
+        let (points, (_, unit)) = (self.0.points.iter(), self.time_unit());
+        let line: Vec<_> = points
+            .filter_map(|point| Some((point.at_ms as f64 / unit, value(point)?)))
+            .collect();
+        (!line.is_empty()).then(|| Series {
+            name: name.to_owned(),
+            lines: vec![line],
+        })
+    }
+
+    fn chart(
+        &self,
+        title: &str,
+        y: &'static str,
+        series: impl IntoIterator<Item = Option<Series>>,
+    ) -> Option<ReportChart> {
+        let series: Vec<_> = series.into_iter().flatten().collect();
+        let axes = axes(
+            format!("{}: {title}", self.0.configuration),
+            self.time_unit().0,
+            y,
+        );
+        (!series.is_empty()).then_some(ReportChart::Lines {
+            axes,
+            series,
+            diagonal: false,
+        })
+    }
+}

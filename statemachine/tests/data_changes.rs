@@ -1,0 +1,297 @@
+//! Imported and merged segments, curves, and the abilities of workers.
+
+#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
+
+use riftmesh_base::{
+    BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId, encode,
+};
+use riftmesh_statemachine::curves::{CURVE_POINTS_MAX, CurveSample, GameTally};
+use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, SegmentRecord};
+use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::roster::abilities::{CPU_LABEL, ability_labels, node_label};
+use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
+use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+
+const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+fn name() -> ConfigurationName {
+    "hex8_2p".parse().unwrap()
+}
+
+/// Applies a command a second later, and checks the invariants.
+fn apply(state: &mut State, body: Body) -> Reply {
+    let index = state.applied().0 + 1;
+    let batch = Batch::new(
+        Millis::from_secs(index),
+        vec![Command { origin: None, body }],
+    );
+    let reply = state.apply(LogIndex(index), &batch).0.remove(0);
+    state.validate().unwrap();
+    reply
+}
+
+fn assert_survives_a_snapshot(state: &State) {
+    assert_eq!(State::restore(&state.snapshot()).unwrap(), *state);
+}
+
+fn upgrade(state: &mut State, level: u32) {
+    assert_eq!(
+        apply(
+            state,
+            Body::UpgradeTo {
+                level,
+                advertised: NODES.to_vec()
+            }
+        ),
+        Reply::Done
+    );
+}
+
+fn cluster(level: u32) -> State {
+    let mut state = State::new();
+    for id in NODES {
+        let record = NodeRecord {
+            id,
+            name: id.to_string(),
+            role: Role::Voter,
+            address: String::new(),
+        };
+        apply(&mut state, Body::AdmitNode(record));
+    }
+    (2..=level).for_each(|level| upgrade(&mut state, level));
+    state
+}
+
+fn change(verb: DataVerb) -> Body {
+    Body::Data {
+        configuration: name(),
+        verb,
+    }
+}
+
+fn import(file: u8, holder: NodeId) -> Body {
+    let hash = BlobHash([file; 32]);
+    change(DataVerb::Import(SegmentRecord {
+        hash,
+        bytes: 100,
+        games: 2,
+        rows: 30,
+        model: None,
+        holder,
+    }))
+}
+
+fn merge(parts: &[u8]) -> Body {
+    let parts = parts.iter().map(|file| BlobHash([*file; 32])).collect();
+    change(DataVerb::Merge(SegmentMerge {
+        parts,
+        hash: BlobHash([9; 32]),
+        bytes: 120,
+        holder: NODES[0],
+    }))
+}
+
+fn files(state: &State) -> Vec<(u8, u32)> {
+    state
+        .segments(&name())
+        .map(|entry| (entry.record.hash.0[0], entry.record.rows))
+        .collect()
+}
+
+#[test]
+fn an_import_needs_level_8_and_a_known_holder_and_counts_once() {
+    let mut state = cluster(7);
+    assert!(matches!(
+        apply(&mut state, import(1, NODES[0])),
+        Reply::Refused(_)
+    ));
+    upgrade(&mut state, 8);
+    assert!(matches!(
+        apply(&mut state, import(1, NodeId(7))),
+        Reply::Refused(_)
+    ));
+    for holder in NODES {
+        assert_eq!(apply(&mut state, import(1, holder)), Reply::Done);
+    }
+    assert_eq!(state.ledger(&name()).rows, 30);
+    assert_eq!(state.holders(BlobHash([1; 32])), NODES);
+}
+
+#[test]
+fn a_node_merges_only_its_own_files_and_no_row_is_lost() {
+    let mut state = cluster(8);
+    for (file, holder) in [(1, 0), (2, 1), (3, 0)] {
+        apply(&mut state, import(file, NODES[holder]));
+    }
+    for wrong in [&[][..], &[1, 2], &[1, 1], &[3, 1], &[1, 4]] {
+        assert!(
+            matches!(apply(&mut state, merge(wrong)), Reply::Refused(_)),
+            "{wrong:?}"
+        );
+        assert_eq!(files(&state), [(3, 30), (2, 30), (1, 30)]);
+    }
+    for _ in 0..2 {
+        assert_eq!(apply(&mut state, merge(&[1, 3])), Reply::Done);
+        assert_eq!(files(&state), [(2, 30), (9, 60)]);
+    }
+    assert_eq!(state.ledger(&name()).rows, 90);
+    assert_survives_a_snapshot(&state);
+}
+
+#[test]
+fn a_thinned_curve_spans_the_run_and_keeps_every_champion() {
+    let mut state = cluster(8);
+    apply(&mut state, import(1, NODES[0]));
+    for model in 0..3_000 {
+        let sample = CurveSample {
+            model: Some(model),
+            champion: Some(model.min(100)),
+            ..CurveSample::default()
+        };
+        apply(&mut state, change(DataVerb::Record(Box::new(sample))));
+    }
+    let models: Vec<_> = state
+        .curve(&name())
+        .iter()
+        .filter_map(|point| point.sample.model)
+        .collect();
+    assert_eq!(
+        (models.len(), models.last()),
+        (CURVE_POINTS_MAX, Some(&2_999))
+    );
+    assert_eq!(models[..100], Vec::from_iter(0..100));
+    assert!(
+        models.windows(2).all(|pair| pair[1] - pair[0] <= 16),
+        "{models:?}"
+    );
+    assert_survives_a_snapshot(&state);
+}
+
+#[test]
+fn golden_bytes() {
+    let sample = CurveSample {
+        model: Some(7),
+        steps: 8,
+        losses: [Some(9), None, None, Some(10)],
+        champion: Some(5),
+        rating: Some((-2, 4)),
+        against_random: (11, 12),
+        against_heuristic: (13, 14),
+        recent: GameTally {
+            games: 3,
+            moves: 90,
+            wins: [2, 1, 0, 0],
+            endings: [1, 2, 0, 0, 0, 0, 0, 0],
+        },
+    };
+    let sample_bytes = [
+        1, 7, 8, 1, 9, 0, 0, 1, 10, 1, 5, 1, 3, 4, 11, 12, 13, 14, 3, 90, 2, 1, 0, 0, 1, 2, 0, 0,
+        0, 0, 0, 0,
+    ];
+    let record = change(DataVerb::Record(Box::new(sample)));
+    let head: &[u8] = b"\x23\x07hex8_2p";
+    assert_eq!(
+        encode(&import(1, NODES[0])),
+        [head, &[0], &[1; 32], &[100, 2, 30, 0, 1]].concat()
+    );
+    assert_eq!(
+        encode(&merge(&[1])),
+        [head, &[1, 1], &[1; 32], &[9; 32], &[120, 1]].concat()
+    );
+    assert_eq!(encode(&record), [head, &[2], &sample_bytes].concat());
+    let mut state = cluster(8);
+    apply(&mut state, import(1, NODES[0]));
+    apply(&mut state, record);
+    assert!(
+        state
+            .snapshot()
+            .ends_with(&[&b"\x01\x07hex8_2p\x01\xf8\x55\x02\x1e"[..], &sample_bytes].concat())
+    );
+}
+
+fn open(state: &mut State, kinds: &[JobKind], gpus: usize) {
+    let mut labels = ability_labels(kinds, gpus);
+    labels.sort();
+    let offer = Offer {
+        slots: 8,
+        cuda: gpus > 0,
+        gpu_memory_mib: 100,
+        labels,
+    };
+    apply(
+        state,
+        Body::OpenSession {
+            node: NODES[0],
+            generation: 1,
+            offer,
+        },
+    );
+}
+
+/// Submits self-play jobs and returns the number that the first session is then granted.
+fn granted(state: &mut State, jobs: usize, device: DeviceNeed, terms: Terms) -> usize {
+    let mut spec = JobSpec::plain(JobKind::Selfplay, name(), "{}");
+    spec.needs.device = device;
+    apply(
+        state,
+        Body::submit_with(vec![JobRequest { spec, terms }; jobs], false),
+    );
+    let claim = Body::Claim {
+        session: SessionId(1),
+        kinds: JobKind::ALL.to_vec(),
+        jobs_max: 8,
+    };
+    let grants = apply(state, claim).granted().unwrap().len();
+    assert_survives_a_snapshot(state);
+    grants
+}
+
+#[test]
+fn each_gpu_gets_a_job_from_level_8_on() {
+    for (gpu_memory_mib, before, after) in [(0, 1, 2), (60, 1, 2), (25, 4, 0)] {
+        let terms = Terms {
+            gpu_memory_mib,
+            ..Terms::default()
+        };
+        let mut state = cluster(7);
+        open(&mut state, &JobKind::ALL, 3);
+        assert_eq!(
+            granted(&mut state, 6, DeviceNeed::Cuda, terms.clone()),
+            before
+        );
+        upgrade(&mut state, 8);
+        assert_eq!(granted(&mut state, 1, DeviceNeed::Cuda, terms), after);
+    }
+}
+
+#[test]
+fn a_kind_that_no_worker_takes_is_reported() {
+    let mut state = cluster(8);
+    open(&mut state, &[JobKind::Train, JobKind::Evaluate], 0);
+    assert_eq!(granted(&mut state, 1, DeviceNeed::Any, Terms::default()), 0);
+    assert!(state.stranded().is_some());
+}
+
+#[test]
+fn sessions_imply_labels_for_their_node_and_device() {
+    let (own, other) = (node_label(NODES[0]), node_label(NODES[1]));
+    for (label, gpus, grants) in [
+        (CPU_LABEL, 0, 1),
+        (CPU_LABEL, 1, 0),
+        (&own, 1, 1),
+        (&other, 0, 0),
+    ] {
+        let mut state = cluster(8);
+        open(&mut state, &JobKind::ALL, gpus);
+        let terms = Terms {
+            labels: vec![label.to_owned()],
+            ..Terms::default()
+        };
+        assert_eq!(
+            granted(&mut state, 1, DeviceNeed::Any, terms),
+            grants,
+            "{label}"
+        );
+    }
+}
