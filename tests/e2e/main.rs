@@ -4,6 +4,7 @@
 
 mod cluster;
 mod exec;
+mod games;
 mod http;
 mod join;
 mod leave;
