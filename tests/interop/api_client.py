@@ -117,8 +117,7 @@ def submission(*options: str, games: int = 2, configuration: str = "hex8_2p") ->
 
 def submit(server: Server, *options: str, **match: Any) -> str:
     """Submits a match and returns its job's id."""
-    answer = json.loads(server.run(*submission("--json", *options, **match)))["answer"]
-    return str(answer["reply"]["submitted"]["jobs"][0])
+    return server.run(*submission(*options, **match)).strip()
 
 
 def wait_for_dates(server: Server) -> None:
