@@ -312,10 +312,14 @@ impl GlobalRow<'_> {
         let tracker = view.position.tracker();
         let flags = view.position.flags();
         self.push_one_of(PLAYERS_MAX, tracker.exclusive.map(|seat| view.slot(seat)));
-        self.push_share(
-            usize::from(tracker.rounds),
-            usize::from(LAST_STANDING_ROUNDS),
-        );
+        // Networks learn with the standard rule. Under another, they see the count that leaves as many rounds to go.
+        let rounds = match tracker.rounds {
+            0 => 0,
+            rounds => rounds
+                .saturating_add(LAST_STANDING_ROUNDS)
+                .saturating_sub(view.position.last_standing_rounds()),
+        };
+        self.push_share(usize::from(rounds), usize::from(LAST_STANDING_ROUNDS));
         self.push_one_of(PLAYERS_MAX, tracker.first.map(|seat| view.slot(seat)));
         self.push_one_of(PLAYERS_MAX, Some(view.decider.index()));
         self.push_flag(flags.acted);

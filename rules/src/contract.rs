@@ -186,7 +186,8 @@ const PHASES: [(&str, Phase); 8] = [
     ("game_over", Phase::Over),
 ];
 
-fn phase_named(name: &str) -> Option<Phase> {
+/// Returns the phase that the reference project calls `name`, such as `ring_placement`.
+pub fn phase_named(name: &str) -> Option<Phase> {
     PHASES
         .iter()
         .find(|(known, _)| *known == name)

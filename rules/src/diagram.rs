@@ -233,7 +233,7 @@ impl Diagram {
             format!(
                 "   alone able to act for {} of {} rounds",
                 tracker.rounds,
-                crate::LAST_STANDING_ROUNDS
+                self.position.last_standing_rounds()
             )
         } else {
             String::new()

@@ -1,6 +1,7 @@
 //! [`Position`], the main entry point of this crate.
 
 use std::fmt;
+use std::num::NonZeroU8;
 
 use crate::apply::IllegalAction;
 use crate::cells::CellSet;
@@ -107,6 +108,19 @@ impl Position {
                 Inner::Large(Box::new(State::from_fields(&fields, options)?))
             }
         }))
+    }
+
+    /// Changes the rounds after which the last player standing wins, which are [`crate::LAST_STANDING_ROUNDS`] by
+    /// default. The canonical text does not record this rule.
+    #[must_use]
+    pub fn with_last_standing_rounds(mut self, rounds: NonZeroU8) -> Self {
+        on_state!(&mut self.0, state => state.last_standing_rounds = rounds.get());
+        self
+    }
+
+    /// The rounds after which the only player with real actions wins.
+    pub fn last_standing_rounds(&self) -> u16 {
+        on_state!(&self.0, state => u16::from(state.last_standing_rounds))
     }
 
     /// The canonical text of the position.

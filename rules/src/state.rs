@@ -5,7 +5,7 @@ use crate::configuration::{Configuration, PLAYERS_MAX, RuleOptions, Seat};
 use crate::hash::mix;
 use crate::pieces::Pieces;
 use crate::turn::{Flags, Phase, Score, Tracker};
-use crate::victory::Outcome;
+use crate::victory::{LAST_STANDING_ROUNDS, Outcome};
 use crate::{Cell, Geometry};
 
 /// The value of `anchor` when there is no anchor stack.
@@ -24,6 +24,8 @@ pub(crate) struct State<const WORDS: usize, const CELLS: usize, const RINGS: usi
     pub(crate) anchor: Cell,
     pub(crate) flags: Flags,
     pub(crate) tracker: Tracker,
+    /// The rounds after which the only player with real actions wins.
+    pub(crate) last_standing_rounds: u8,
     /// The pie rule is on, has not been used, and player 2 has not moved yet.
     pub(crate) swap_open: bool,
     pub(crate) swapped: bool,
@@ -49,6 +51,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             anchor: NO_CELL,
             flags: Flags::default(),
             tracker: Tracker::default(),
+            last_standing_rounds: LAST_STANDING_ROUNDS as u8,
             swap_open: options.swap && configuration.players() == 2,
             swapped: false,
             outcome: None,
@@ -126,6 +129,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             | seat(self.tracker.exclusive) << 3
             | actions << 8
             | u64::from(self.tracker.rounds) << 16
+            | u64::from(self.last_standing_rounds) << 32
     }
 
     /// Returns the state with the content of each cell moved to `map[cell]`.

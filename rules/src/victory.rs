@@ -236,7 +236,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         tracker.had_action[mover.index()] = Some(acts);
         self.tracker = tracker;
         let rival = |seat| seat != mover && self.has_rings(seat) && self.has_real_action(seat);
-        let wins = tracker.rounds >= LAST_STANDING_ROUNDS
+        let wins = tracker.rounds >= u16::from(self.last_standing_rounds)
             && tracker.exclusive == Some(mover)
             && acts
             && !self.configuration.seats().any(rival);

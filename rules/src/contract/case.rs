@@ -1,13 +1,12 @@
 //! The file format of contract cases, and its conversion to positions and actions.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use serde::Deserialize;
 
 use super::phase_named;
 use crate::configuration::{Board, Configuration, RuleOptions};
-use crate::{Action, Cell, Geometry, Line, Phase, Position, ranges};
+use crate::{Action, Cell, Geometry, Line, Phase, PieceSetup, Position};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -382,51 +381,33 @@ impl Input {
             phase.code(),
             self.flags(phase)
         );
-        self.write_board(&mut text, configuration)?;
+        text.push_str(&self.pieces(players)?.text()?);
         Position::parse_partial(&text, RuleOptions::default())
             .map_err(|error| format!("{error}: {text}"))
     }
 
-    fn write_board(&self, text: &mut String, configuration: Configuration) -> Result<(), String> {
-        let board = &self.state.board;
-        let mut stacks = BTreeMap::new();
+    fn pieces(&self, players: usize) -> Result<PieceSetup, String> {
+        let (board, mut pieces) = (&self.state.board, PieceSetup::default());
+        for player in &self.state.players {
+            pieces
+                .rings
+                .push((player.rings_in_hand, player.eliminated_rings));
+        }
+        pieces.rings.resize(players, (0, 0));
         for stack in board.stacks.values() {
-            let rings: String = stack.rings.iter().map(u8::to_string).collect();
-            stacks.insert(self.cell(stack.position)?, rings);
+            pieces
+                .stacks
+                .insert(self.cell(stack.position)?, stack.rings.clone());
         }
-        let mut markers = vec![Vec::new(); configuration.players() + 1];
         for marker in board.markers.values() {
-            let cell = self.cell(marker.position)?;
-            markers
-                .get_mut(usize::from(marker.player))
-                .ok_or("a marker has an unknown owner")?
-                .push(cell);
+            pieces
+                .markers
+                .insert(self.cell(marker.position)?, marker.player);
         }
-        let mut collapsed = markers.iter().map(|_| Vec::new()).collect::<Vec<_>>();
         for (key, &owner) in &board.collapsed_spaces {
-            let cell = self.cell(point_of(key)?)?;
-            collapsed
-                .get_mut(usize::from(owner))
-                .ok_or("a collapsed cell has an unknown owner")?
-                .push(cell);
+            pieces.collapsed.insert(self.cell(point_of(key)?)?, owner);
         }
-        let counts = configuration.seats().map(|seat| {
-            let territory = collapsed[usize::from(seat.number())].len();
-            match self.state.players.get(seat.index()) {
-                Some(player) => format!(
-                    "{},{},{territory}",
-                    player.rings_in_hand, player.eliminated_rings
-                ),
-                None => format!("0,0,{territory}"),
-            }
-        });
-        let counts = counts.collect::<Vec<_>>().join("/");
-        let stacks: Vec<_> = stacks
-            .iter()
-            .map(|(cell, rings)| format!("{cell}:{rings}"))
-            .collect();
-        let lists = [per_player(markers), per_player(collapsed)];
-        write!(text, "{counts};{};{}", stacks.join(","), lists.join(";")).map_err(|e| e.to_string())
+        Ok(pieces)
     }
 }
 
@@ -445,24 +426,6 @@ fn window_of(position: &Position, action: Action) -> impl Iterator<Item = Cell> 
         _ => (0, 0, 0),
     };
     position.cells_along(axis, low, length)
-}
-
-/// Sorted cell lists of the players, whose numbers start at 1.
-fn per_player(lists: Vec<Vec<Cell>>) -> String {
-    let text = |mut cells: Vec<Cell>| {
-        let mut out = String::new();
-        cells.sort_unstable();
-        // Writing to a string does not fail.
-        let written = ranges::write(&mut out, cells.into_iter());
-        debug_assert!(written.is_ok(), "writing to a String cannot fail");
-        out
-    };
-    lists
-        .into_iter()
-        .skip(1)
-        .map(text)
-        .collect::<Vec<_>>()
-        .join("/")
 }
 
 /// Reads a key such as `3,4` or `1,-1,0`.
