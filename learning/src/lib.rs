@@ -1,6 +1,7 @@
 //! Learns RingRift by self-play: encoders, networks, batched evaluation, self-play, replay, training, matches and
 //! ratings. All calls block, and long-running calls take a stop flag. Scheduling is left to the caller.
 
+pub mod analysis;
 pub mod arena;
 #[cfg(feature = "burn")]
 pub mod burn;

@@ -247,6 +247,25 @@ impl<G: Game> Search<G> {
         self.leaves.iter().map(|leaf| self.tree.path(*leaf))
     }
 
+    /// Returns the expected line of play: the root's move with index `first`, then the most visited moves.
+    pub fn principal_variation(&self, first: usize) -> Vec<G::Action> {
+        let mut line = vec![self.tree.node(ROOT).actions[first]];
+        let mut next = self.tree.child(ROOT, first);
+        while let Some(at) = next {
+            let node = self.tree.node(at);
+            let (visits, _) = self.tree.edge_statistics(at);
+            // Finished games and positions that await their evaluation have no logits.
+            let best = (0..node.logits.len()).max_by(|a, b| {
+                visits[*a]
+                    .cmp(&visits[*b])
+                    .then(node.logits[*a].total_cmp(&node.logits[*b]))
+            });
+            line.extend(best.map(|edge| node.actions[edge]));
+            next = best.and_then(|edge| self.tree.child(at, edge));
+        }
+        line
+    }
+
     fn check_evaluation(&self, index: NodeIndex, evaluation: &Evaluation) {
         let node = self.tree.node(index);
         let moves = node.actions.len();

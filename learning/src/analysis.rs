@@ -1,0 +1,290 @@
+//! Finds the move for one position within a limit of simulations or time.
+//!
+//! Like [`Search`], an [`Analysis`] asks for evaluations instead of computing them, so that many can share a batch.
+
+use std::time::Duration;
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_rules::{Action, Position, notation};
+use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues, Step};
+
+use crate::decision::{Choice, Decision};
+
+/// The first budget of a deepening search.
+const FIRST_BUDGET: u32 = 16;
+/// The logit of an excluded move. No difference in value outweighs it.
+const EXCLUDED: f64 = -1e9;
+
+/// The limits and the handicap of an analysis. The default plays the network's most probable move.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Effort {
+    /// The most simulations of a search.
+    pub simulations: u32,
+    /// The time after which the best move so far is played.
+    pub time: Option<Duration>,
+    /// Searches with doubling budgets. Sequential halving must know its budget, which a time limit does not tell.
+    pub deepens: bool,
+    /// Adds Gumbel noise, so that the seed chooses among moves of similar value.
+    pub varies: bool,
+    /// The probability, from 0 to 1, of playing a random move.
+    pub randomness: f64,
+}
+
+/// The input of an analysis.
+#[derive(Debug, Clone)]
+pub struct AnalysisTask {
+    /// The position, which must not be a finished game.
+    pub position: Position,
+    /// The limits and the handicap.
+    pub effort: Effort,
+    /// The seed of noise and random moves. It is mixed with the position, so one seed can serve a whole game.
+    pub seed: u64,
+    /// The legal moves to choose from; empty for all.
+    pub candidates: Vec<Action>,
+    /// True if the player to move may never decline a capture, now or later.
+    pub must_capture: bool,
+}
+
+impl AnalysisTask {
+    /// Creates a task that chooses from all legal moves.
+    pub fn new(position: Position, effort: Effort, seed: u64) -> Self {
+        Self {
+            position,
+            effort,
+            seed,
+            candidates: Vec::new(),
+            must_capture: false,
+        }
+    }
+}
+
+/// The result of an analysis.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AnalysisResult {
+    /// The expected moves, forced ones included. Never empty: the first is the move to play.
+    pub line: Vec<Action>,
+    /// All legal moves in the order of the rules, with probabilities that sum to 1.
+    pub probabilities: Vec<(Action, f32)>,
+    /// Each seat's probability of winning with best play.
+    pub values: Vec<f32>,
+    /// The simulations of the search that gave this result.
+    pub simulations: u32,
+}
+
+impl AnalysisResult {
+    /// Returns the notation of the line, which starts at `position`.
+    pub fn line_text(&self, position: &Position) -> Vec<String> {
+        let mut position = position.clone();
+        let play = |action: &Action| {
+            let text = notation::format(&position, *action);
+            position.apply(*action);
+            text
+        };
+        self.line.iter().map(play).collect()
+    }
+}
+
+/// An analysis in progress.
+#[derive(Debug)]
+pub struct Analysis {
+    task: AnalysisTask,
+    /// The forced moves between the task's position and `root`.
+    forced: Vec<Action>,
+    root: Decision,
+    /// `None` if the forced moves end the game.
+    search: Option<Search<Decision>>,
+    budget: u32,
+    is_root_evaluated: bool,
+    /// The result of the last search that used its whole budget, while deepening.
+    completed: Option<AnalysisResult>,
+    /// The index of the choice that the handicap plays in place of the best.
+    random_choice: Option<usize>,
+    rng: Xoshiro256PlusPlus,
+}
+
+impl Analysis {
+    /// Starts an analysis. A forced move is not searched; its values are those of the next decision.
+    pub fn new(mut task: AnalysisTask) -> Self {
+        let mut forced = Vec::new();
+        let root = Decision::after(task.position.clone(), &mut |action| forced.push(action));
+        if !forced.is_empty() {
+            task.effort = Effort::default();
+            task.candidates.clear();
+        }
+        let effort = task.effort;
+        let mut analysis = Self {
+            rng: Xoshiro256PlusPlus::seed_from_u64(task.seed ^ task.position.key()),
+            task,
+            forced,
+            root,
+            search: None,
+            budget: 0,
+            is_root_evaluated: false,
+            completed: None,
+            random_choice: None,
+        };
+        if analysis.root.decider().is_some() {
+            analysis.random_choice = analysis.draw_random_choice();
+            analysis.start_search(if effort.deepens {
+                FIRST_BUDGET
+            } else {
+                effort.simulations
+            });
+        }
+        analysis
+    }
+
+    fn draw_random_choice(&mut self) -> Option<usize> {
+        if self.rng.random::<f64>() >= self.task.effort.randomness {
+            return None;
+        }
+        let choices = self.root.choices();
+        let allowed: Vec<_> = (0..choices.len())
+            .filter(|index| self.allows(&self.root, choices[*index]))
+            .collect();
+        (!allowed.is_empty()).then(|| allowed[self.rng.random_range(0..allowed.len())])
+    }
+
+    fn start_search(&mut self, budget: u32) {
+        self.budget = budget.min(self.task.effort.simulations);
+        self.is_root_evaluated = false;
+        let (root, settings) = (self.root.clone(), SearchSettings::gumbel(self.budget));
+        self.search = Some(match self.task.effort.varies {
+            true => Search::new(root, settings, &mut self.rng),
+            false => Search::with_noise(root, settings, Vec::new()),
+        });
+    }
+
+    /// True if the task permits `choice` at `decision`, which is the root until that has been evaluated.
+    fn allows(&self, decision: &Decision, choice: Choice) -> bool {
+        let AnalysisTask {
+            candidates,
+            must_capture,
+            position,
+            ..
+        } = &self.task;
+        if *must_capture && choice == Choice::Act(Action::SkipCapture) {
+            return decision.decider() != position.to_move();
+        }
+        self.is_root_evaluated
+            || candidates.is_empty()
+            || candidates
+                .iter()
+                .any(|action| decision.choice_toward(*action) == choice)
+    }
+
+    /// Makes the analysis end as soon as it has a move.
+    pub fn stop(&mut self) {
+        self.task.effort.time = Some(Duration::ZERO);
+    }
+
+    /// Runs until evaluations are needed or a limit is reached. `elapsed` is the time since the move was asked for.
+    pub fn step(&mut self, elapsed: Duration) -> Step {
+        if self.is_root_evaluated && self.task.effort.time.is_some_and(|time| elapsed >= time) {
+            return Step::Done;
+        }
+        let Some(search) = &mut self.search else {
+            return Step::Done;
+        };
+        if search.step() == Step::Evaluate {
+            return Step::Evaluate;
+        }
+        self.completed = None;
+        if self.budget == self.task.effort.simulations {
+            return Step::Done;
+        }
+        self.completed = Some(self.result());
+        self.start_search(self.budget.saturating_mul(2));
+        Step::Evaluate
+    }
+
+    /// The positions whose evaluations are awaited.
+    pub fn leaves(&self) -> impl Iterator<Item = Leaf<'_, Decision>> {
+        self.search.iter().flat_map(Search::leaves)
+    }
+
+    /// Supplies the evaluations of [`leaves`](Self::leaves), in order.
+    ///
+    /// # Panics
+    /// See [`Search::resume`].
+    pub fn resume(&mut self, mut evaluations: Vec<Evaluation>) {
+        // Logits are masked here, because an evaluator's cache expects the same moves whenever it meets a position.
+        for (leaf, evaluation) in self.leaves().zip(&mut evaluations) {
+            for (choice, logit) in leaf.actions.iter().zip(&mut evaluation.logits) {
+                if !self.allows(leaf.game, *choice) {
+                    *logit = EXCLUDED;
+                }
+            }
+        }
+        if let Some(search) = &mut self.search {
+            search.resume(evaluations);
+        }
+        self.is_root_evaluated = true;
+    }
+
+    /// Returns the best result so far.
+    ///
+    /// # Panics
+    /// Panics if called before both the first [`resume`](Self::resume) and [`Step::Done`].
+    pub fn result(&self) -> AnalysisResult {
+        if let Some(completed) = &self.completed {
+            return completed.clone();
+        }
+        let by_seat = |values: SeatValues| {
+            values
+                .seats(self.root.players())
+                .iter()
+                .map(|value| *value as f32)
+                .collect()
+        };
+        let Some(search) = &self.search else {
+            return AnalysisResult {
+                line: self.forced.clone(),
+                probabilities: self.probabilities(&[]),
+                values: by_seat(self.root.terminal_values()),
+                simulations: 0,
+            };
+        };
+        let outcome = search.outcome();
+        AnalysisResult {
+            line: self
+                .line(&search.principal_variation(self.random_choice.unwrap_or(outcome.chosen))),
+            probabilities: self.probabilities(&outcome.policy),
+            // The root's own mean includes the bad moves that the search tried.
+            values: by_seat(outcome.move_values[outcome.chosen].unwrap_or(outcome.raw_values)),
+            simulations: outcome.visits.iter().sum(),
+        }
+    }
+
+    fn line(&self, choices: &[Choice]) -> Vec<Action> {
+        let (mut line, mut decision) = (self.forced.clone(), self.root.clone());
+        for choice in choices {
+            decision.choose(*choice, &mut |action| line.push(action));
+        }
+        if line.is_empty() {
+            // A recovery slide that no simulation entered lacks its second step, the stack that pays.
+            let choice = decision.heuristic_choice(&mut self.rng.clone());
+            decision.choose(choice, &mut |action| line.push(action));
+        }
+        line
+    }
+
+    /// Converts a policy over choices to one over moves. The moves that complete a slide share its probability.
+    fn probabilities(&self, policy: &[f64]) -> Vec<(Action, f32)> {
+        if let Some(only) = self.forced.first() {
+            return vec![(*only, 1.0)];
+        }
+        let mut legal = Vec::new();
+        self.task.position.legal(&mut legal);
+        let groups =
+            legal.chunk_by(|a, b| self.root.choice_toward(*a) == self.root.choice_toward(*b));
+        groups
+            .zip(policy)
+            .flat_map(|(group, probability)| {
+                let share = *probability as f32 / group.len() as f32;
+                group.iter().map(move |action| (*action, share))
+            })
+            .collect()
+    }
+}
