@@ -13,3 +13,4 @@ pub mod model_bundle;
 pub mod orders;
 pub mod payload;
 pub mod trace;
+pub mod play;

@@ -15,7 +15,7 @@ riftmesh: a self-play training cluster for the board game RingRift.
   riftmesh help            all commands";
 
 /// All commands, grouped by purpose.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Getting started", &["up", "status", "play", "help"]),
     (
         "A running cluster",
@@ -45,6 +45,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "rules",
         ],
     ),
+    ("Using a model", &["serve", "engine"]),
     ("For your shell", &["completions"]),
 ];
 

@@ -9,6 +9,7 @@ mod common;
 mod completions;
 mod config;
 mod data;
+mod engine;
 mod events;
 mod exit;
 mod help;
@@ -29,6 +30,7 @@ mod ratings;
 mod recover;
 mod report;
 mod rules;
+mod serve;
 mod snapshot;
 mod status;
 mod token;
@@ -123,6 +125,10 @@ enum Command {
     Rules(rules::RulesCommand),
     /// Play a game against the computer
     Play(play::PlayArgs),
+    /// Answer requests for moves over HTTP
+    Serve(serve::ServeArgs),
+    /// Play by a text protocol on standard input and output
+    Engine(engine::EngineArgs),
     /// Record games of a model playing against itself
     Selfplay(local::selfplay::SelfplayArgs),
     /// Train a network on recorded games
@@ -223,6 +229,8 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Cert(command) => cert::run(command),
         Command::Rules(command) => rules::run(&command),
         Command::Play(args) => play::run(&args),
+        Command::Serve(args) => serve::run(&args),
+        Command::Engine(args) => engine::run(&args),
         Command::Selfplay(args) => local::selfplay::run(&args),
         Command::Train(args) => local::train::run(&args),
         Command::Match(args) => local::matches::run(&args),

@@ -14,6 +14,7 @@ mod metadata;
 mod operating;
 mod output;
 mod queue;
+mod serve;
 mod start;
 mod terminal;
 mod voters;

@@ -192,6 +192,7 @@ pub async fn start(
     } = started;
     let mut routes = http::routes::routes(&http_handlers);
     routes.extend(crate::data::routes::routes(&http_handlers));
+    routes.extend(http::play::routes(listener.local_addr()?));
     routes.extend(http::metrics::routes(&http_handlers.metrics));
     routes.extend(parts.probes(&http_handlers).await?);
     // Last, so that it describes all routes.

@@ -14,6 +14,7 @@ pub(crate) mod models;
 pub mod openapi;
 pub mod probes;
 mod request_log;
+pub mod play;
 pub mod route;
 pub mod routes;
 

@@ -47,13 +47,22 @@ pub fn run() -> bool {
     }
 }
 
-fn start() -> anyhow::Result<bool> {
-    // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+/// Makes a node's child process yield the processor to the node, and die first when memory runs out.
+///
+/// # Errors
+/// Fails if the priority cannot be set.
+pub fn lower_priority() -> std::io::Result<()> {
     rustix::process::nice(NICE)?;
     if let Err(error) = raise_oom_score() {
         run::print_warning(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
     }
+    Ok(())
+}
+
+fn start() -> anyhow::Result<bool> {
+    // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    lower_priority()?;
     let mut line = String::new();
     std::io::stdin()
         .lock()

@@ -8,6 +8,7 @@ pub mod json_text;
 pub mod members;
 pub mod model_files;
 pub mod moment;
+pub mod model_set;
 pub mod nodes;
 pub mod normalize;
 pub mod order;

@@ -1,4 +1,4 @@
-//! Players on the command line: `random`, `heuristic`, `untrained@32`, `runs/a@64`.
+//! Players on the command line: `random`, `heuristic`, `untrained@32`, `runs/a@64`, `engine:./other`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -31,6 +31,13 @@ pub enum PlayerIdentity {
     Untrained,
     /// The network at this folder or manifest path.
     Model(PathBuf),
+    /// A program that speaks the engine protocol.
+    External {
+        /// The program and its arguments.
+        command: String,
+        /// The budget to ask for, if the program should not set its own limits.
+        simulations: Option<u32>,
+    },
 }
 
 impl FromStr for PlayerArg {
@@ -39,6 +46,9 @@ impl FromStr for PlayerArg {
     /// The text after the last `@` is the search setting, unless that reading fails and the whole text is an existing
     /// path.
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(command) = text.strip_prefix("engine:") {
+            return Self::external(command);
+        }
         let (name, search) = match text.rsplit_once('@') {
             Some((name, search)) => match parse_search(search) {
                 Ok(search) if Path::new(name).exists() || !Path::new(text).exists() => {
@@ -89,6 +99,11 @@ impl fmt::Display for PlayerArg {
             PlayerIdentity::Heuristic => return f.pad("heuristic"),
             PlayerIdentity::Untrained => "untrained".to_owned(),
             PlayerIdentity::Model(path) => path.display().to_string(),
+            PlayerIdentity::External {
+                command,
+                simulations: None,
+            } => return f.pad(&format!("engine:{command}")),
+            PlayerIdentity::External { command, .. } => format!("engine:{command}"),
         };
         let simulations = self.simulations;
         if self.engines == EngineMix::default() {
@@ -99,6 +114,30 @@ impl fmt::Display for PlayerArg {
 }
 
 impl PlayerArg {
+    /// Parses the text after `engine:`, a command with an optional budget.
+    fn external(text: &str) -> Result<Self, String> {
+        let budget = text
+            .rsplit_once('@')
+            .and_then(|(command, budget)| Some((command, Some(parse_budget(budget).ok()?))));
+        let (command, simulations) = budget.unwrap_or((text, None));
+        if command.trim().is_empty() {
+            return Err("expected a program, as in `engine:./other`".to_owned());
+        }
+        Ok(Self {
+            identity: PlayerIdentity::External {
+                command: command.to_owned(),
+                simulations,
+            },
+            simulations: simulations.unwrap_or(SIMULATIONS_DEFAULT),
+            engines: EngineMix::default(),
+        })
+    }
+
+    /// True for another program.
+    pub fn is_external(&self) -> bool {
+        matches!(self.identity, PlayerIdentity::External { .. })
+    }
+
     /// Returns the player's identity.
     ///
     /// # Errors
@@ -155,6 +194,7 @@ impl PlayerArg {
             PlayerIdentity::Heuristic => return Ok(Player::Heuristic),
             PlayerIdentity::Untrained => None,
             PlayerIdentity::Model(path) => Some(add_model(path)?),
+            PlayerIdentity::External { .. } => anyhow::bail!("a job cannot run `{self}`"),
         };
         Ok(Player::new(model, self.engines, self.simulations))
     }

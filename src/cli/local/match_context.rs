@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use super::LocalArgs;
 use super::cluster_matches::{ClusterMatchSettings, ClusterMatches};
+use super::engine_match::EngineMatch;
 use super::runner::LocalRunner;
 use crate::cli::common::address::{AddressParser, LOCAL_NODES};
 use crate::cli::common::journal::{Entry, Journal};
@@ -140,7 +141,7 @@ impl<'a> MatchContext<'a> {
             ),
             None => {
                 let (job, chance, score) = self.play_here(player, opponent, number)?;
-                (Some(job), self.runner.device().to_string(), (chance, score))
+                (job, self.runner.device().to_string(), (chance, score))
             }
         };
         let (elo, elo_error) = score.elo();
@@ -172,19 +173,32 @@ impl<'a> MatchContext<'a> {
         Ok(played)
     }
 
-    /// Plays on this machine. Returns the job, the win rate by chance and the score.
+
+    /// Returns the match's job, the win rate of equal players and the score. Games of other programs are not a job.
     fn play_here(
         &mut self,
         player: &PlayerArg,
         opponent: &PlayerArg,
         number: u64,
-    ) -> anyhow::Result<(JobId, f64, MatchScore)> {
+    ) -> anyhow::Result<(Option<JobId>, f64, MatchScore)> {
+        let players = Configuration::try_from(self.runner.configuration())?.players();
+        if player.is_external() || opponent.is_external() {
+            let games = EngineMatch {
+                runner: &self.runner,
+                players: [player, opponent],
+                games: self.args.games,
+                shape: self.args.shape,
+                device: self.args.local.device,
+                seed: self.runner.seed().derive("match", number),
+            };
+            let (seating, score) = games.play()?;
+            return Ok((None, seating.chance(players), score));
+        }
         let candidate = player.resolve(|path| self.runner.add_model(path))?;
         let against = opponent.resolve(|path| self.runner.add_model(path))?;
-        let players = Configuration::try_from(self.runner.configuration())?.players();
         let chance = seating(&candidate, &against).chance(players);
         let (job, score) = self.score(candidate, against, number)?;
-        Ok((job, chance, score))
+        Ok((Some(job), chance, score))
     }
 
     fn score(

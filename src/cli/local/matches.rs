@@ -17,6 +17,7 @@ A player is `random`, `heuristic`, `untrained` or a model's folder or manifest. 
 its simulations per decision: a number, throughput, standard, quality or ultimate; 0 means no search.
 `untrained` uses a new network every ten games. The search is Gumbel AlphaZero unless an engine
 follows the number: mcts, nnue-guided, nn-descent, mixed, or a weighted list.
+`engine:PROGRAM ARGUMENTS` is any program that speaks the protocol of `riftmesh engine`.
 
 Examples:
   riftmesh match hex8_2p runs/net-2 heuristic

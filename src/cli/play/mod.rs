@@ -2,7 +2,7 @@
 //! players; [`session`] interprets the input and produces the replies.
 
 mod input;
-mod players;
+pub mod players;
 mod session;
 #[cfg(test)]
 mod session_tests;
@@ -16,6 +16,7 @@ use clap::Args;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::Seed;
+use riftmesh_learning::NetShape;
 use riftmesh_learning::checkpoint::write_atomically;
 use riftmesh_learning::device::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
@@ -98,9 +99,13 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
         opponent: match &args.against {
             // A placeholder: the computer has no seat.
             Against::Nobody => Opponent::Heuristic,
-            Against::Player(player) => {
-                Opponent::new(player, args.configuration, args.device, Seed(seed))?
-            }
+            Against::Player(player) => Opponent::new(
+                player,
+                args.configuration,
+                NetShape::Tiny,
+                args.device,
+                Seed(seed),
+            )?,
         },
         session: PlaySession::new(
             Position::start(args.configuration, RuleOptions { swap: args.swap }),
@@ -136,7 +141,7 @@ impl InteractiveGame {
     /// Runs the game until the user quits or the input ends.
     fn play(&mut self) -> anyhow::Result<Exit> {
         let mut lines = std::io::stdin().lock().lines();
-        self.computer_moves();
+        self.computer_moves()?;
         print_line(&self.session.board());
         loop {
             write(&self.session.prompt());
@@ -154,18 +159,19 @@ impl InteractiveGame {
                 PlayEffect::Nothing => {}
                 PlayEffect::Quit => return Ok(Exit::Ok),
                 PlayEffect::Continue => {
-                    self.computer_moves();
+                    self.computer_moves()?;
                     print_line(&self.session.board());
                 }
                 PlayEffect::Hint => {
-                    let action = Opponent::Heuristic.action(self.session.position(), &mut self.rng);
+                    let action =
+                        Opponent::Heuristic.action(self.session.position(), &mut self.rng)?;
                     print_line(&self.session.hint(action));
                 }
                 PlayEffect::Save { path, replace } => print_line(&self.save(&path, replace)),
                 PlayEffect::Load { path } => match self.load(&path) {
                     Ok(text) => {
                         print_line(&text);
-                        self.computer_moves();
+                        self.computer_moves()?;
                         print_line(&self.session.board());
                     }
                     Err(error) => print_line(&format!("not loaded: {error:#}")),
@@ -175,11 +181,14 @@ impl InteractiveGame {
     }
 
     /// Plays for the computer until a person has a choice or the game is over.
-    fn computer_moves(&mut self) {
+    fn computer_moves(&mut self) -> anyhow::Result<()> {
         while self.session.computer_to_move() {
-            let action = self.opponent.action(self.session.position(), &mut self.rng);
+            let action = self
+                .opponent
+                .action(self.session.position(), &mut self.rng)?;
             print_line(&self.session.computer_plays(action));
         }
+        Ok(())
     }
 
     fn save(&mut self, path: &Path, replace: bool) -> String {

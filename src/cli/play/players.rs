@@ -15,6 +15,7 @@ use riftmesh_search::{Search, heuristic_action, random_action, run};
 
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
+use crate::engine::external::ExternalEngine;
 
 /// A computer player.
 pub enum Opponent {
@@ -22,6 +23,8 @@ pub enum Opponent {
     Random,
     /// The one-ply heuristic.
     Heuristic,
+    /// Another program.
+    External(ExternalEngine),
     /// A network, searched without noise.
     Network {
         evaluator: Box<NetEvaluator>,
@@ -31,20 +34,29 @@ pub enum Opponent {
 }
 
 impl Opponent {
-    /// Creates the player and loads its network. An untrained network is initialized from `seed`.
+    /// Creates the player and loads its network. An untrained network has `shape` and is initialized from `seed`.
     ///
     /// # Errors
     /// Fails if the model is missing, damaged or for another configuration, or if the device is unavailable.
     pub fn new(
         player: &PlayerArg,
         configuration: Configuration,
+        shape: NetShape,
         device: DeviceChoice,
         seed: Seed,
     ) -> anyhow::Result<Self> {
         let checkpoint = match player.identity()? {
             PlayerIdentity::Random => return Ok(Self::Random),
             PlayerIdentity::Heuristic => return Ok(Self::Heuristic),
-            PlayerIdentity::Untrained => untrained(configuration, NetShape::Tiny, seed, REVISION),
+            PlayerIdentity::External {
+                command,
+                simulations,
+            } => {
+                let mut engine = ExternalEngine::start(command, *simulations)?;
+                engine.new_game(configuration, seed)?;
+                return Ok(Self::External(engine));
+            }
+            PlayerIdentity::Untrained => untrained(configuration, shape, seed, REVISION),
             PlayerIdentity::Model(path) => ModelFiles::find(path, None)?.read()?,
         };
         let backend = Backend::resolve(device)?;
@@ -57,15 +69,19 @@ impl Opponent {
     }
 
     /// Chooses an action in `position`, which must not be a finished game.
-    pub fn action(&mut self, position: &Position, rng: &mut impl Rng) -> Action {
+    ///
+    /// # Errors
+    /// Fails if another program gives no legal move.
+    pub fn action(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Action> {
         let mut legal = Vec::new();
         position.legal(&mut legal);
         match self {
-            Self::Random => random_action(&legal, rng),
-            Self::Heuristic => heuristic_action(position, &legal, rng),
-            Self::Network { evaluator, play } => decided(position, evaluator, play, rng)
-                // The search always decides in an unfinished game, so this fallback only avoids a panic.
-                .unwrap_or(legal[0]),
+            Self::Random => Ok(random_action(&legal, rng)),
+            Self::Heuristic => Ok(heuristic_action(position, &legal, rng)),
+            Self::External(engine) => engine.action(position),
+            Self::Network { evaluator, play } => {
+                decided(position, evaluator, play, rng).context("the game is over")
+            }
         }
     }
 }

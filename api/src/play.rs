@@ -1,0 +1,117 @@
+//! Requests for moves and predictions, and their answers. Moves and positions are text, as in `docs/ringrift.md`.
+//!
+//! These answers have no [`Envelope`](crate::answers::Envelope), because `riftmesh serve` is not a node.
+
+use std::num::NonZeroU8;
+
+use riftmesh_base::BlobHash;
+use riftmesh_rules::Configuration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The most positions in a [`PredictRequest`].
+pub const POSITIONS_MAX: usize = 1_024;
+
+/// Asks for a move. At most one of `simulations`, `milliseconds` and `level` may be set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct MoveRequest {
+    /// The board and players, such as `hex8_2p`. Needed without `position`.
+    #[schemars(with = "Option<String>")]
+    pub configuration: Option<Configuration>,
+    /// The canonical text of the position before `moves`. The default is the start of a game.
+    pub position: Option<String>,
+    /// The moves so far. Forced moves between them may be left out.
+    pub moves: Vec<String>,
+    /// True if the second player may still use the pie rule before `moves`.
+    pub swap: bool,
+    /// The rounds after which the last player standing wins. The default is 3.
+    pub last_standing_rounds: Option<NonZeroU8>,
+    /// The search's budget; 0 plays the network's most probable move. The default is 64.
+    pub simulations: Option<u32>,
+    /// The time to search, counted from the request's arrival.
+    pub milliseconds: Option<u32>,
+    /// The playing strength, from 1 to 10.
+    pub level: Option<u8>,
+    /// Makes a level's random choices repeatable.
+    pub seed: Option<u64>,
+}
+
+/// The answer to a [`MoveRequest`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct MoveAnswer {
+    /// The move to play. A turn consists of several moves.
+    #[serde(rename = "move")]
+    pub action: String,
+    /// The seat that plays it, from 1.
+    pub seat: u8,
+    /// All legal moves, most probable first.
+    pub probabilities: Vec<MoveProbability>,
+    /// Each seat's probability of winning.
+    pub values: Vec<f32>,
+    /// The expected moves, starting with `move`, forced ones included.
+    pub line: Vec<String>,
+    /// The simulations behind this answer.
+    pub simulations: u32,
+    /// The time spent waiting and searching.
+    pub milliseconds: u64,
+    /// The model that answered.
+    pub model: ServedModel,
+}
+
+/// A legal move and its probability after the search.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct MoveProbability {
+    /// The move's notation.
+    #[serde(rename = "move")]
+    pub action: String,
+    /// A number from 0 to 1.
+    pub probability: f32,
+}
+
+/// Asks for the network's outputs, without a search.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PredictRequest {
+    /// The canonical texts of 1 to 1,024 positions, of any served configurations.
+    pub positions: Vec<String>,
+}
+
+/// The answer to a [`PredictRequest`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PredictAnswer {
+    /// One prediction per position, in order.
+    pub predictions: Vec<PositionPrediction>,
+}
+
+/// The network's outputs for one position.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PositionPrediction {
+    /// The legal moves, in the order of the rules.
+    pub moves: Vec<String>,
+    /// The probability of each move.
+    pub probabilities: Vec<f32>,
+    /// Each seat's probability of winning.
+    pub values: Vec<f32>,
+    /// The model that answered.
+    pub model: ServedModel,
+}
+
+/// The model that plays a configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ServedModel {
+    /// The board and players, such as `hex8_2p`.
+    #[schemars(with = "String")]
+    pub configuration: Configuration,
+    /// A champion's number such as `champion #7`, the name of a model's folder, or `heuristic`.
+    pub name: String,
+    /// The hash of the weights. `None` for the heuristic.
+    pub hash: Option<BlobHash>,
+}
+
+/// The answer of `/v1/players`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlayersAnswer {
+    /// One model per configuration that can be played.
+    pub players: Vec<ServedModel>,
+}

@@ -1,0 +1,62 @@
+//! `engine`: speaks the text protocol on standard input and output.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use riftmesh_learning::{Backend, DeviceChoice};
+
+use crate::cli::Exit;
+use crate::cli::common::model_set::load_models;
+use crate::engine::session::EngineSession;
+use crate::output::print_line;
+
+/// Options of `engine`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Commands, one per line:
+  hello                                   list the models and options
+  isready                                 answered by `readyok`
+  setoption name NAME value VALUE
+  newgame CONFIGURATION
+  position startpos|TEXT [moves MOVE...]
+  legal                                   list the legal moves
+  go [simulations N] [movetime MS] [level 1-10], or go infinite
+  stop, quit
+
+Examples:
+  printf 'newgame hex8_2p\\ngo movetime 500\\n' | riftmesh engine runs/net
+  riftmesh match hex8_2p 'engine:riftmesh engine runs/net -o level=3' random")]
+pub struct EngineArgs {
+    /// Models' folders, one per configuration, or `heuristic` for all others
+    #[arg(value_name = "MODEL", default_value = "heuristic")]
+    models: Vec<PathBuf>,
+    /// Set an option, such as `level=5`
+    #[arg(short, long = "option", value_name = "NAME=VALUE", value_parser = parse_option)]
+    options: Vec<(String, String)>,
+    /// Device for networks: auto, cpu or cuda:<number>
+    #[arg(long, default_value = "cpu")]
+    device: DeviceChoice,
+}
+
+fn parse_option(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected NAME=VALUE, such as level=5")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Runs `engine`.
+pub fn run(args: &EngineArgs) -> anyhow::Result<Exit> {
+    let mut session = EngineSession::new(
+        load_models(&args.models)?,
+        Backend::resolve(args.device)?,
+        &print_line,
+    );
+    for (name, value) in &args.options {
+        session
+            .set_option(name, value)
+            .map_err(anyhow::Error::msg)?;
+    }
+    session.run(std::io::stdin())?;
+    Ok(Exit::Ok)
+}

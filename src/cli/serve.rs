@@ -1,0 +1,192 @@
+//! `serve`: answers requests for moves over HTTP.
+
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use clap::{Args, value_parser};
+use riftmesh_api::client::Asker;
+use riftmesh_learning::{Backend, DeviceChoice};
+use riftmesh_node::job::exec::lower_priority;
+use riftmesh_node::logging::LogSettings;
+use riftmesh_search::parse_budget;
+use rustix::process::{Signal, getpid, kill_process};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use crate::cli::Exit;
+use crate::cli::common::model_set::load_models;
+use crate::cli::common::query::AskArgs;
+use crate::interrupt::interrupts;
+use crate::output::print_line;
+use crate::serve::champions::ChampionFollower;
+use crate::serve::http;
+use crate::serve::pool::{ANSWER_DEADLINE, SearchPool};
+use crate::serve::state::ServeState;
+
+/// The time for the last answers to be written before the process ends.
+const FLUSH_TIME: Duration = Duration::from_millis(250);
+
+/// Options of `serve`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh serve champion --addr 127.0.0.1:7700
+  riftmesh serve runs/hex runs/square heuristic
+  curl 127.0.0.1:8001/v1/move --json '{\"configuration\":\"hex8_2p\",\"level\":5}'
+RingRift's game server uses it with AI_SERVICE_URL=http://127.0.0.1:8001")]
+pub struct ServeArgs {
+    /// Models' folders, one per configuration; for all other configurations `champion`, which follows a cluster, or
+    /// `heuristic`
+    #[arg(value_name = "MODEL", default_value = "champion")]
+    models: Vec<PathBuf>,
+    /// Address for HTTP without keys; port 0 picks a free port
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8001")]
+    listen: SocketAddr,
+    /// Let anyone who can reach --listen play without a key, under any host name
+    #[arg(long)]
+    open: bool,
+    /// Threads that search [default: one per core]
+    #[arg(long, value_parser = value_parser!(u16).range(1..=1_024))]
+    threads: Option<u16>,
+    /// Most requests waiting or running; further ones get status 503
+    #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=100_000))]
+    queue: u32,
+    /// Most simulations per request; a key may allow fewer
+    #[arg(long, value_name = "N", default_value = "4096", value_parser = parse_budget)]
+    simulations_max: u32,
+    /// Device for networks: auto, cpu or cuda:<number>
+    #[arg(long, default_value = "cpu")]
+    device: DeviceChoice,
+    /// Run at low priority until stdin closes
+    #[arg(long, hide = true)]
+    node_child: bool,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Runs `serve` until it is interrupted.
+pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
+    LogSettings::from_environment()?.start();
+    if args.node_child {
+        follow_parent()?;
+    }
+    let interrupts = interrupts()?;
+    let threads = match args.threads {
+        Some(threads) => threads.into(),
+        None => std::thread::available_parallelism().map_or(1, NonZeroUsize::get),
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads.div_ceil(2))
+        .enable_all()
+        .build()?;
+    let state = start(args, threads)?;
+    let url = runtime.block_on(listen(args, &state))?;
+    announce(args, &state, &url);
+    interrupts.recv()?;
+    let is_drained = drain(&state, &interrupts);
+    runtime.shutdown_background();
+    Ok(Exit::of(is_drained))
+}
+
+/// Must run before any thread starts, because threads inherit their priority.
+fn follow_parent() -> anyhow::Result<()> {
+    lower_priority()?;
+    std::thread::Builder::new()
+        .name("parent".to_owned())
+        .spawn(|| {
+            // An error, like the end of the input, means that the node is gone.
+            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).ok();
+            kill_process(getpid(), Signal::TERM)
+        })?;
+    Ok(())
+}
+
+fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
+    let paths: Vec<_> = args
+        .models
+        .iter()
+        .filter(|path| path.as_os_str() != "champion")
+        .cloned()
+        .collect();
+    let models = load_models(&paths)?;
+    let state = Arc::new(ServeState {
+        models: watch::Sender::new(None),
+        pool: SearchPool::start(threads, args.queue, Backend::resolve(args.device)?)?,
+        simulations_max: args.simulations_max,
+        is_stopping: false.into(),
+        is_stale: false.into(),
+        calls: 0.into(),
+    });
+    if paths.len() < args.models.len() {
+        ChampionFollower::new(Asker::new(&args.ask.addr), models, Arc::clone(&state)).start()?;
+    } else {
+        state.models.send_replace(Some(Arc::new(models)));
+    }
+    Ok(state)
+}
+
+async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<String> {
+    ensure!(
+        args.open || args.listen.ip().is_loopback(),
+        "--listen {} asks for no key: add --open to allow that",
+        args.listen
+    );
+    let listener = bind(args.listen, "--listen").await?;
+    let url = format!("http://{}", listener.local_addr()?);
+    tokio::spawn(riftmesh_node::http::serve(
+        listener,
+        http::routes(state),
+        args.open,
+    ));
+    Ok(url)
+}
+
+async fn bind(address: SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(address).await.with_context(|| {
+        format!("cannot listen at {address}; stop what uses it or give another {option}")
+    })
+}
+
+fn announce(args: &ServeArgs, state: &ServeState, url: &str) {
+    let models = state.ready_models().unwrap_or_default();
+    if args.ask.json {
+        let players: Vec<_> = models.labels().collect();
+        return print_line(&serde_json::json!({ "url": url, "players": players }).to_string());
+    }
+    print_line(&format!("serving at {url}; play at {url}/play"));
+    for model in models.labels() {
+        if let Some(hash) = model.hash {
+            print_line(&format!(
+                "  {:<14}{} ({})",
+                model.configuration,
+                model.name,
+                hash.short()
+            ));
+        }
+    }
+    if models.labels().any(|model| model.hash.is_none()) {
+        print_line("  the heuristic plays where there is no network");
+    }
+}
+
+/// Refuses new requests and waits for the accepted ones. Returns false if a second interrupt cuts that short.
+fn drain(state: &ServeState, interrupts: &Receiver<()>) -> bool {
+    state.is_stopping.store(true, Ordering::Relaxed);
+    let start = Instant::now();
+    while start.elapsed() < ANSWER_DEADLINE {
+        let is_idle = state.calls.load(Ordering::Relaxed) == 0;
+        if interrupts.recv_timeout(FLUSH_TIME).is_ok() {
+            return is_idle;
+        }
+        if is_idle {
+            return true;
+        }
+    }
+    false
+}

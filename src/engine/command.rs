@@ -1,0 +1,183 @@
+//! Parses the commands and options of the text protocol.
+
+use std::num::NonZeroU8;
+use std::time::Duration;
+
+use riftmesh_learning::analysis::Effort;
+use riftmesh_rules::Configuration;
+use riftmesh_search::SIMULATIONS_MAX;
+
+use super::levels::{SIMULATIONS_DEFAULT, effort_of};
+
+/// The options, as `hello` announces them.
+pub const OPTIONS: [&str; 7] = [
+    "level type spin min 1 max 10",
+    "simulations type spin min 0 max 100000",
+    "movetime type spin min 1 max 86400000",
+    "randomness type spin min 0 max 100",
+    "seed type spin min 0 max 18446744073709551615",
+    "swap type check",
+    "last_standing_rounds type spin min 1 max 255",
+];
+
+/// A line sent to an engine.
+#[derive(Debug, PartialEq)]
+pub enum EngineCommand {
+    Hello,
+    IsReady,
+    SetOption {
+        name: String,
+        value: String,
+    },
+    NewGame(Configuration),
+    /// The moves from a canonical text or, without one, from the start.
+    Position {
+        text: Option<String>,
+        moves: Vec<String>,
+    },
+    Legal,
+    Go(GoLimits),
+    Stop,
+    Quit,
+}
+
+impl EngineCommand {
+    /// Parses a line. The error says what was expected.
+    pub fn parse(line: &str) -> Result<Self, String> {
+        let words: Vec<_> = line.split_whitespace().collect();
+        let position = |start: &str, moves: &[&str]| Self::Position {
+            text: (start != "startpos").then(|| start.to_owned()),
+            moves: moves.iter().map(ToString::to_string).collect(),
+        };
+        Ok(match words[..] {
+            ["hello"] => Self::Hello,
+            ["isready"] => Self::IsReady,
+            ["setoption", "name", name, "value", value] => Self::SetOption {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            },
+            ["setoption", ..] => {
+                return Err("expected `setoption name NAME value VALUE`".to_owned());
+            }
+            ["newgame", name] => Self::NewGame(name.parse().map_err(|error| format!("{error}"))?),
+            ["newgame", ..] => {
+                return Err("expected a configuration, as in `newgame hex8_2p`".to_owned());
+            }
+            ["position", start] => position(start, &[]),
+            ["position", start, "moves", ref moves @ ..] => position(start, moves),
+            ["position", ..] => {
+                return Err("expected `position startpos|TEXT [moves MOVE...]`".to_owned());
+            }
+            ["legal"] => Self::Legal,
+            ["go", ref limits @ ..] => Self::Go(GoLimits::parse(limits)?),
+            ["stop"] => Self::Stop,
+            ["quit"] => Self::Quit,
+            _ => {
+                return Err(format!(
+                    "expected hello, isready, setoption, newgame, position, legal, go, stop or quit, found `{line}`"
+                ));
+            }
+        })
+    }
+}
+
+/// The limits of a search. The first one that is reached ends it.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct GoLimits {
+    level: Option<Effort>,
+    simulations: Option<u32>,
+    movetime: Option<Duration>,
+    randomness: Option<f64>,
+    /// True if the move is held back until `stop`.
+    pub infinite: bool,
+}
+
+impl GoLimits {
+    fn parse(words: &[&str]) -> Result<Self, String> {
+        let mut limits = Self::default();
+        if words == ["infinite"] {
+            limits.infinite = true;
+            return Ok(limits);
+        }
+        for pair in words.chunks(2) {
+            limits.set(pair[0], pair.get(1).unwrap_or(&""))?;
+        }
+        Ok(limits)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        match name {
+            "level" => self.level = Some(effort_of(number(name, value, 1, 10)? as u8)?),
+            "simulations" => {
+                self.simulations = Some(number(name, value, 0, SIMULATIONS_MAX.into())? as u32)
+            }
+            "movetime" => {
+                self.movetime = Some(Duration::from_millis(number(name, value, 1, 86_400_000)?))
+            }
+            "randomness" => self.randomness = Some(number(name, value, 0, 100)? as f64 / 100.0),
+            _ => {
+                return Err(format!(
+                    "`{name}` is not a limit or an option here; `hello` lists them"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the effort. A search that only time or `stop` ends grows to `open_budget` simulations at most.
+    pub fn effort(&self, open_budget: u32) -> Effort {
+        let budget = self
+            .simulations
+            .or(self.level.map(|level| level.simulations));
+        let deepens = budget.is_none() && (self.infinite || self.movetime.is_some());
+        let level = self.level.unwrap_or_default();
+        Effort {
+            simulations: budget.unwrap_or(if deepens {
+                open_budget
+            } else {
+                SIMULATIONS_DEFAULT
+            }),
+            time: self.movetime,
+            deepens,
+            varies: level.varies,
+            randomness: self.randomness.unwrap_or(level.randomness),
+        }
+    }
+}
+
+/// The values of the options.
+#[derive(Debug, Default)]
+pub struct EngineOptions {
+    /// The limits of a `go` that names none.
+    pub limits: GoLimits,
+    pub seed: u64,
+    pub swap: bool,
+    pub last_standing_rounds: Option<NonZeroU8>,
+}
+
+impl EngineOptions {
+    /// Sets an option. An invalid name or value changes nothing.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        match name {
+            "seed" => self.seed = number(name, value, 0, u64::MAX)?,
+            "swap" => {
+                self.swap = value
+                    .parse()
+                    .map_err(|_| format!("swap: expected true or false, found `{value}`"))?
+            }
+            "last_standing_rounds" => {
+                self.last_standing_rounds = NonZeroU8::new(number(name, value, 1, 255)? as u8)
+            }
+            _ => self.limits.set(name, value)?,
+        }
+        Ok(())
+    }
+}
+
+fn number(name: &str, text: &str, min: u64, max: u64) -> Result<u64, String> {
+    let number = text
+        .parse()
+        .ok()
+        .filter(|number| (min..=max).contains(number));
+    number.ok_or_else(|| format!("{name}: expected a number from {min} to {max}, found `{text}`"))
+}

@@ -1,0 +1,155 @@
+//! Runs another program that speaks the text protocol, and asks it for moves.
+
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use riftmesh_base::Seed;
+use riftmesh_rules::{Action, Configuration, Position};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use super::PROTOCOL;
+use super::game::{legal_moves, parse_legal, shorten};
+use super::lines::{InputLine, read_lines};
+
+const READY_DEADLINE: Duration = Duration::from_secs(20);
+const MOVE_DEADLINE: Duration = Duration::from_secs(120);
+const QUIT_DEADLINE: Duration = Duration::from_secs(1);
+
+/// A running engine. Dropping it ends the program and its children.
+pub struct ExternalEngine {
+    command: String,
+    process: Child,
+    lines: Receiver<InputLine>,
+    simulations: Option<u32>,
+    takes_seed: bool,
+    /// The value of the engine's option `swap`.
+    swap: bool,
+}
+
+impl ExternalEngine {
+    /// Starts `command`, a program with arguments separated by spaces. Without `simulations` it sets its own limits.
+    ///
+    /// # Errors
+    /// Fails if the program does not start or does not answer `hello`.
+    pub fn start(command: &str, simulations: Option<u32>) -> anyhow::Result<Self> {
+        let words = match Path::new(command).is_file() {
+            true => vec![command],
+            false => command.split_whitespace().collect(),
+        };
+        let (program, arguments) = words
+            .split_first()
+            .context("expected a program after `engine:`")?;
+        // In a group of its own, it survives the Ctrl-C that stops a match after the current move.
+        let mut process = Command::new(program)
+            .args(arguments)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .with_context(|| format!("cannot start the engine `{program}`"))?;
+        let lines = read_lines(process.stdout.take().context("the engine has no output")?)?;
+        let mut engine = Self {
+            command: command.to_owned(),
+            process,
+            lines,
+            simulations,
+            takes_seed: false,
+            swap: false,
+        };
+        let version = engine.ask("hello", "hellook", READY_DEADLINE)?;
+        ensure!(
+            version == PROTOCOL.to_string(),
+            "the engine `{command}` speaks protocol `{version}` instead of {PROTOCOL}"
+        );
+        Ok(engine)
+    }
+
+    /// Announces a game.
+    ///
+    /// # Errors
+    /// Fails if the engine cannot play `configuration`.
+    pub fn new_game(&mut self, configuration: Configuration, seed: Seed) -> anyhow::Result<()> {
+        let mut request = format!("newgame {configuration}\nisready");
+        if self.takes_seed {
+            request = format!("setoption name seed value {}\n{request}", seed.0);
+        }
+        self.ask(&request, "readyok", READY_DEADLINE).map(drop)
+    }
+
+    /// Returns the engine's move.
+    ///
+    /// # Errors
+    /// Fails if the engine exits, reports an error, misses the deadline or plays an illegal move.
+    pub fn action(&mut self, position: &Position) -> anyhow::Result<Action> {
+        let limit = self
+            .simulations
+            .map(|count| format!(" simulations {count}"))
+            .unwrap_or_default();
+        let mut request = format!("position {position}\ngo{limit}");
+        if self.swap != position.swap_open() {
+            self.swap = position.swap_open();
+            request = format!("setoption name swap value {}\n{request}", self.swap);
+        }
+        let text = self.ask(&request, "bestmove", MOVE_DEADLINE)?;
+        parse_legal(position, &legal_moves(position), &text).map_err(|error| {
+            anyhow!(
+                "the engine `{}` gave a bad move: {error}\nposition: {position}",
+                self.command
+            )
+        })
+    }
+
+    /// Sends `request`, and returns the word after `keyword` in the next line that starts with it.
+    fn ask(&mut self, request: &str, keyword: &str, deadline: Duration) -> anyhow::Result<String> {
+        let answer = self
+            .send(request)
+            .and_then(|()| self.receive(keyword, deadline));
+        answer.with_context(|| format!("the engine `{}` sent no `{keyword}`", self.command))
+    }
+
+    fn send(&mut self, request: &str) -> anyhow::Result<()> {
+        let stdin = self.process.stdin.as_mut().context("its input is closed")?;
+        stdin
+            .write_all(format!("{request}\n").as_bytes())
+            .context("it exited")
+    }
+
+    fn receive(&mut self, keyword: &str, deadline: Duration) -> anyhow::Result<String> {
+        let start = Instant::now();
+        while let Some(left) = deadline.checked_sub(start.elapsed()) {
+            let line = match self.lines.recv_timeout(left) {
+                Ok(line) => line.map_err(anyhow::Error::msg)?,
+                Err(RecvTimeoutError::Timeout) => break,
+                Err(RecvTimeoutError::Disconnected) => bail!("it exited"),
+            };
+            match line.split_whitespace().collect::<Vec<_>>()[..] {
+                ["error", ..] => bail!("it said `{}`", shorten(&line)),
+                ["option", "name", "seed", ..] => self.takes_seed = true,
+                [first, ref rest @ ..] if first == keyword => {
+                    return Ok(rest.first().unwrap_or(&"").to_string());
+                }
+                _ => {}
+            }
+        }
+        bail!(
+            "its {} s are over; does it flush its output after each line?",
+            deadline.as_secs()
+        )
+    }
+}
+
+impl Drop for ExternalEngine {
+    fn drop(&mut self) {
+        // Each step fails if the engine has already exited, which is the goal.
+        self.send("quit").ok();
+        drop(self.process.stdin.take());
+        self.lines.recv_timeout(QUIT_DEADLINE).ok();
+        kill_process_group(Pid::from_child(&self.process), Signal::KILL).ok();
+        self.process.wait().ok();
+    }
+}

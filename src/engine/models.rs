@@ -1,0 +1,100 @@
+//! The models that play, one per configuration.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use riftmesh_api::play::ServedModel;
+use riftmesh_learning::evaluator::{CountingEvaluator, check_compatible};
+use riftmesh_learning::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, Weights};
+use riftmesh_rules::Configuration;
+
+/// A network in memory, or the heuristic.
+pub struct LoadedModel {
+    /// The model's description in answers.
+    pub label: ServedModel,
+    weights: Option<Weights>,
+}
+
+impl LoadedModel {
+    /// Wraps a network.
+    ///
+    /// # Errors
+    /// Fails if this build cannot run it.
+    pub fn network(name: String, checkpoint: Checkpoint) -> anyhow::Result<Self> {
+        let configuration = Configuration::try_from(&checkpoint.manifest.configuration)?;
+        check_compatible(&checkpoint, configuration)?;
+        let hash = Some(checkpoint.manifest.weights);
+        Ok(Self {
+            label: ServedModel {
+                configuration,
+                name,
+                hash,
+            },
+            weights: Some(checkpoint.weights),
+        })
+    }
+
+    /// Returns the model that evaluates positions with the heuristic.
+    pub fn heuristic(configuration: Configuration) -> Self {
+        Self {
+            label: ServedModel {
+                configuration,
+                name: "heuristic".to_owned(),
+                hash: None,
+            },
+            weights: None,
+        }
+    }
+
+    /// Creates an evaluator for the calling thread.
+    pub fn evaluator(&self, backend: Backend) -> Box<dyn CountingEvaluator> {
+        match &self.weights {
+            Some(weights) => Box::new(NetEvaluator::new(
+                weights,
+                self.label.configuration,
+                backend,
+            )),
+            None => Box::new(HeuristicEvaluator::default()),
+        }
+    }
+}
+
+/// The model of each configuration that can be played.
+#[derive(Clone, Default)]
+pub struct ModelSet(BTreeMap<Configuration, Arc<LoadedModel>>);
+
+impl ModelSet {
+    /// Adds a model, and returns the one that it replaces.
+    pub fn insert(&mut self, model: LoadedModel) -> Option<Arc<LoadedModel>> {
+        self.0.insert(model.label.configuration, Arc::new(model))
+    }
+
+    /// Lets the heuristic play the configurations that have no model.
+    pub fn fill_with_heuristic(&mut self) {
+        for configuration in Configuration::ALL {
+            self.0
+                .entry(configuration)
+                .or_insert_with(|| Arc::new(LoadedModel::heuristic(configuration)));
+        }
+    }
+
+    /// Returns the model of `configuration`.
+    ///
+    /// # Errors
+    /// If there is none, the message lists the configurations that have one.
+    pub fn get(&self, configuration: Configuration) -> Result<&Arc<LoadedModel>, String> {
+        self.0.get(&configuration).ok_or_else(|| {
+            let known: Vec<_> = self.0.keys().map(ToString::to_string).collect();
+            format!(
+                "no model plays {configuration} here, only {}",
+                known.join(", ")
+            )
+        })
+    }
+
+    /// Describes the models.
+    pub fn labels(&self) -> impl Iterator<Item = &ServedModel> {
+        self.0.values().map(|model| &model.label)
+    }
+}

@@ -1,0 +1,249 @@
+//! The engine's end of the text protocol.
+
+use std::io::Read;
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::time::{Duration, Instant};
+
+use riftmesh_api::play::MoveRequest;
+use riftmesh_learning::Backend;
+use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask};
+use riftmesh_learning::evaluator::CountingEvaluator;
+use riftmesh_rules::{Configuration, Position, notation};
+use riftmesh_search::Step;
+
+use super::PROTOCOL;
+use super::TREE_CELLS_MAX;
+use super::command::{EngineCommand, EngineOptions, GoLimits, OPTIONS};
+use super::game::{legal_moves, position_of, shorten};
+use super::lines::{InputLine, read_lines};
+use super::models::ModelSet;
+
+/// The least time between two `info` lines.
+const INFO_INTERVAL: Duration = Duration::from_millis(100);
+const NO_POSITION: &str = "there is no position; send `newgame` or `position`";
+
+/// An engine that answers commands.
+pub struct EngineSession<'a> {
+    models: ModelSet,
+    backend: Backend,
+    options: EngineOptions,
+    /// The current game's configuration and evaluator.
+    game: Option<(Configuration, Box<dyn CountingEvaluator>)>,
+    position: Option<Position>,
+    say: &'a dyn Fn(&str),
+}
+
+/// The commands not yet executed.
+struct Inbox {
+    lines: Receiver<InputLine>,
+    /// A line that arrived during a search and waits for its end.
+    held: Option<InputLine>,
+}
+
+impl<'a> EngineSession<'a> {
+    /// Creates an engine that passes each line of its output to `say`.
+    pub fn new(models: ModelSet, backend: Backend, say: &'a dyn Fn(&str)) -> Self {
+        Self {
+            models,
+            backend,
+            options: EngineOptions::default(),
+            game: None,
+            position: None,
+            say,
+        }
+    }
+
+    /// Sets an option, as `setoption` does.
+    ///
+    /// # Errors
+    /// Fails if the name or the value is invalid.
+    pub fn set_option(&mut self, name: &str, value: &str) -> Result<(), String> {
+        self.options.set(name, value)
+    }
+
+    /// Executes commands until `quit` or the end of `input`.
+    ///
+    /// # Errors
+    /// Fails if the reading thread cannot start.
+    pub fn run(mut self, input: impl Read + Send + 'static) -> std::io::Result<()> {
+        let mut inbox = Inbox {
+            lines: read_lines(input)?,
+            held: None,
+        };
+        while let Some(line) = inbox.held.take().or_else(|| inbox.lines.recv().ok()) {
+            let command = line.and_then(|line| EngineCommand::parse(&line));
+            if command == Ok(EngineCommand::Quit) {
+                break;
+            }
+            if let Err(error) = command.and_then(|command| self.execute(command, &mut inbox)) {
+                (self.say)(&format!("error {}", shorten(&error)));
+            }
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, command: EngineCommand, inbox: &mut Inbox) -> Result<(), String> {
+        match command {
+            EngineCommand::Hello => self.greet(),
+            EngineCommand::IsReady => (self.say)("readyok"),
+            EngineCommand::SetOption { name, value } => self.set_option(&name, &value)?,
+            EngineCommand::NewGame(configuration) => {
+                self.select(configuration)?;
+                self.set_position(None, Vec::new())?;
+            }
+            EngineCommand::Position { text, moves } => self.set_position(text, moves)?,
+            EngineCommand::Legal => {
+                let position = self.position.as_ref().ok_or(NO_POSITION)?;
+                let moves: Vec<_> = legal_moves(position)
+                    .into_iter()
+                    .map(|action| notation::format(position, action))
+                    .collect();
+                (self.say)(&format!("legal {}", moves.join(" ")));
+            }
+            EngineCommand::Go(limits) if limits == GoLimits::default() => {
+                self.go(self.options.limits, inbox)?
+            }
+            EngineCommand::Go(limits) => self.go(limits, inbox)?,
+            // A `stop` may cross the move on its way.
+            EngineCommand::Stop | EngineCommand::Quit => {}
+        }
+        Ok(())
+    }
+
+    fn greet(&self) {
+        (self.say)(concat!("id name riftmesh ", env!("CARGO_PKG_VERSION")));
+        for model in self.models.labels() {
+            let hash = model.hash.map_or("-".to_owned(), |hash| hash.to_string());
+            (self.say)(&format!(
+                "id model {} {hash} {}",
+                model.configuration, model.name
+            ));
+        }
+        for option in OPTIONS {
+            (self.say)(&format!("option name {option}"));
+        }
+        (self.say)(&format!("hellook {PROTOCOL}"));
+    }
+
+    fn select(&mut self, configuration: Configuration) -> Result<(), String> {
+        self.game.take_if(|(current, _)| *current != configuration);
+        if self.game.is_none() {
+            self.game = Some((
+                configuration,
+                self.models.get(configuration)?.evaluator(self.backend),
+            ));
+        }
+        Ok(())
+    }
+
+    fn set_position(&mut self, text: Option<String>, moves: Vec<String>) -> Result<(), String> {
+        // After an error, `go` must not answer for the previous position.
+        self.position = None;
+        let configuration = match text {
+            Some(_) => None,
+            None => Some(
+                self.game
+                    .as_ref()
+                    .ok_or("there is no game; send `newgame` first")?
+                    .0,
+            ),
+        };
+        let position = position_of(&MoveRequest {
+            configuration,
+            position: text,
+            moves,
+            swap: self.options.swap,
+            last_standing_rounds: self.options.last_standing_rounds,
+            ..MoveRequest::default()
+        })?;
+        self.select(position.configuration())?;
+        self.position = Some(position);
+        Ok(())
+    }
+
+    fn go(&mut self, limits: GoLimits, inbox: &mut Inbox) -> Result<(), String> {
+        let (position, (_, evaluator)) = self
+            .position
+            .as_ref()
+            .zip(self.game.as_mut())
+            .ok_or(NO_POSITION)?;
+        let effort = limits.effort((TREE_CELLS_MAX / position.geometry().cells()) as u32);
+        let mut analysis = Analysis::new(AnalysisTask::new(
+            position.clone(),
+            effort,
+            self.options.seed,
+        ));
+        let (start, mut next_info, mut reported, mut is_stopped) =
+            (Instant::now(), INFO_INTERVAL, 0, false);
+        while analysis.step(start.elapsed()) == Step::Evaluate {
+            let evaluations = evaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());
+            analysis.resume(evaluations);
+            if start.elapsed() >= next_info {
+                next_info = start.elapsed() + INFO_INTERVAL;
+                let result = analysis.result();
+                if result.simulations > reported {
+                    reported = result.simulations;
+                    (self.say)(&info(position, &result, start.elapsed()));
+                }
+            }
+            if inbox.held.is_none() && inbox.stops(inbox.lines.try_recv(), limits, self.say) {
+                is_stopped = true;
+                analysis.stop();
+            }
+        }
+        let result = analysis.result();
+        (self.say)(&info(position, &result, start.elapsed()));
+        while limits.infinite && !is_stopped {
+            is_stopped = inbox.stops(
+                inbox.lines.recv().map_err(TryRecvError::from),
+                limits,
+                self.say,
+            );
+        }
+        (self.say)(&format!(
+            "bestmove {}",
+            notation::format(position, result.line[0])
+        ));
+        Ok(())
+    }
+}
+
+impl Inbox {
+    /// Handles input during a search, and returns true if it ends the search. Commands that wait for the end of an
+    /// infinite search would wait forever, so they end it.
+    fn stops(
+        &mut self,
+        received: Result<InputLine, TryRecvError>,
+        limits: GoLimits,
+        say: &dyn Fn(&str),
+    ) -> bool {
+        match received {
+            Err(TryRecvError::Empty) => false,
+            Err(TryRecvError::Disconnected) => limits.infinite,
+            Ok(Ok(line)) if line == "isready" => {
+                say("readyok");
+                false
+            }
+            Ok(line) => {
+                let stops = limits.infinite || matches!(line.as_deref(), Ok("stop" | "quit"));
+                self.held = Some(line);
+                stops
+            }
+        }
+    }
+}
+
+fn info(position: &Position, result: &AnalysisResult, elapsed: Duration) -> String {
+    let values: Vec<_> = result
+        .values
+        .iter()
+        .map(|value| format!("{value:.3}"))
+        .collect();
+    format!(
+        "info simulations {} time {} values {} pv {}",
+        result.simulations,
+        elapsed.as_millis(),
+        values.join(" "),
+        result.line_text(position).join(" ")
+    )
+}

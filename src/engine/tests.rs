@@ -1,0 +1,243 @@
+//! Tests of the text protocol and of the analysis behind it.
+
+use std::cell::RefCell;
+use std::io::Cursor;
+use std::num::NonZeroU8;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use riftmesh_api::play::MoveRequest;
+use riftmesh_learning::Backend;
+use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask, Effort};
+use riftmesh_rules::{Action, Position, RuleOptions, VictoryRule, notation};
+use riftmesh_search::{Evaluator, Step, UniformEvaluator};
+
+use super::game::{legal_moves, position_of};
+use super::levels::effort_of;
+use super::models::ModelSet;
+use super::session::EngineSession;
+
+/// Returns each position of a random game with the move played in it.
+pub fn random_game(configuration: &str, seed: u64) -> Vec<(Position, Action)> {
+    let mut position = Position::start(configuration.parse().unwrap(), RuleOptions::default());
+    let (mut rng, mut game) = (StdRng::seed_from_u64(seed), Vec::new());
+    while let Some(&action) = legal_moves(&position).choose(&mut rng) {
+        game.push((position.clone(), action));
+        position.apply(action);
+    }
+    game
+}
+
+/// Runs an analysis in which each evaluation takes a millisecond.
+fn analyse(task: AnalysisTask) -> AnalysisResult {
+    let (mut analysis, mut elapsed) = (Analysis::new(task), Duration::ZERO);
+    while analysis.step(elapsed) == Step::Evaluate {
+        let evaluations = UniformEvaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());
+        elapsed += Duration::from_millis(evaluations.len() as u64);
+        analysis.resume(evaluations);
+    }
+    analysis.result()
+}
+
+fn talk(input: impl Into<Vec<u8>>) -> Vec<String> {
+    let mut models = ModelSet::default();
+    models.fill_with_heuristic();
+    let lines = RefCell::new(Vec::new());
+    let say = |line: &str| lines.borrow_mut().push(line.to_owned());
+    EngineSession::new(models, Backend::Cpu, &say)
+        .run(Cursor::new(input.into()))
+        .unwrap();
+    lines.take()
+}
+
+#[test]
+fn every_position_gets_a_legal_line_and_whole_distributions() {
+    let mut recoveries = 0;
+    for seed in 0..8 {
+        for (mut position, _) in random_game("square8_4p", seed) {
+            let effort = effort_of(1 + seed as u8 % 4).unwrap();
+            let result = analyse(AnalysisTask::new(position.clone(), effort, seed));
+            let (moves, shares): (Vec<_>, Vec<f32>) = result.probabilities.into_iter().unzip();
+            assert_eq!(moves, legal_moves(&position));
+            for shares in [shares, result.values] {
+                assert!(
+                    (shares.iter().sum::<f32>() - 1.0).abs() < 1e-3,
+                    "{position}"
+                );
+            }
+            recoveries += u32::from(notation::format(&position, result.line[0]).starts_with('R'));
+            for action in result.line {
+                position.try_apply(action).unwrap();
+            }
+        }
+    }
+    assert!(recoveries > 0);
+}
+
+#[test]
+fn excluded_moves_are_never_played() {
+    let mut captures = 0;
+    for (position, played) in (0..3).flat_map(|seed| random_game("hex8_2p", seed)) {
+        for level in [1, 6] {
+            let task = AnalysisTask::new(position.clone(), effort_of(level).unwrap(), 1);
+            if legal_moves(&position).contains(&Action::SkipCapture) {
+                captures += 1;
+                assert_ne!(
+                    analyse(AnalysisTask {
+                        must_capture: true,
+                        ..task.clone()
+                    })
+                    .line[0],
+                    Action::SkipCapture
+                );
+            }
+            if matches!(played, Action::Move { .. }) {
+                assert_eq!(
+                    analyse(AnalysisTask {
+                        candidates: vec![played],
+                        ..task
+                    })
+                    .line[0],
+                    played
+                );
+            }
+        }
+    }
+    assert!(captures > 10);
+}
+
+#[test]
+fn a_time_limit_keeps_the_last_complete_search() {
+    let (start, _) = random_game("hex8_2p", 1).remove(0);
+    for (ms, expected) in [(0, 0), (80, 32), (150, 64), (9_000, 200)] {
+        let effort = Effort {
+            simulations: 200,
+            time: Some(Duration::from_millis(ms)),
+            deepens: true,
+            ..Effort::default()
+        };
+        assert_eq!(
+            analyse(AnalysisTask::new(start.clone(), effort, 1)).simulations,
+            expected
+        );
+    }
+}
+
+#[test]
+fn two_rounds_end_a_game_that_three_would_continue() {
+    let two = NonZeroU8::new(2).unwrap();
+    let mut moves = (0..200).flat_map(|seed| random_game("hex8_2p", seed));
+    let ends_early = moves.any(|(mut long, action)| {
+        let mut short = long.clone().with_last_standing_rounds(two);
+        assert_ne!(short.key(), long.key());
+        short.apply(action);
+        long.apply(action);
+        long.tracker().rounds == 2
+            && short
+                .outcome()
+                .is_some_and(|end| end.rule == VictoryRule::LastRounds)
+    });
+    assert!(ends_early);
+}
+
+#[test]
+fn forced_moves_may_be_written_or_left_out() {
+    let game = random_game("hex8_3p", 1);
+    let is_choice = |(position, _): &(Position, Action)| legal_moves(position).len() > 1;
+    let end = game[..80].iter().rposition(is_choice).unwrap() + 1;
+    for writes_forced in [true, false] {
+        let written = game[..end]
+            .iter()
+            .filter(|step| writes_forced || is_choice(step));
+        let request = MoveRequest {
+            configuration: "hex8_3p".parse().ok(),
+            moves: written
+                .map(|(position, action)| notation::format(position, *action))
+                .collect(),
+            ..MoveRequest::default()
+        };
+        assert_eq!(position_of(&request).unwrap(), game[end].0);
+    }
+}
+
+#[test]
+fn commands_wait_for_the_search_before_them() {
+    let lines = talk(
+        "\u{feff}newgame hex8_2p\r\n\nsetoption name simulations value 5\nposition startpos moves P30x2\ngo\nlegal",
+    );
+    let [.., info, best, legal] = &lines[..] else {
+        panic!("{lines:?}")
+    };
+    let best = best.strip_prefix("bestmove ").unwrap();
+    assert!(
+        info.starts_with("info simulations 5 ") && info.contains(&format!(" pv {best}")),
+        "{info}"
+    );
+    assert!(legal.split(' ').any(|text| text == best), "{legal}");
+}
+
+#[test]
+fn long_searches_end_on_request() {
+    for (limit, end) in [
+        ("infinite", "stop"),
+        ("infinite", ""),
+        ("movetime 9999999", "stop"),
+        ("simulations 100000", "quit"),
+    ] {
+        let lines = talk(format!("newgame hex8_2p\ngo {limit}\nisready\n{end}\n"));
+        assert!(lines.contains(&"readyok".to_owned()), "{lines:?}");
+        assert!(lines.last().unwrap().starts_with("bestmove P"), "{lines:?}");
+    }
+}
+
+#[test]
+fn errors_name_the_mistake_and_leave_no_stale_position() {
+    let long = "x".repeat(1 << 20);
+    let lines = talk(format!(
+        "newgame hex8_2p\nposition startpos moves P30x2 P3x1\ngo\ngo level 11\n{long}\nisready"
+    ));
+    let expected = [
+        "error moves[1]: `P3x1` is not legal",
+        "error there is no position",
+        "error level: expected",
+        "error a line is longer",
+        "readyok",
+    ];
+    assert_eq!(lines.len(), expected.len());
+    for (line, start) in lines.iter().zip(expected) {
+        assert!(line.starts_with(start), "{line}");
+    }
+}
+
+#[test]
+fn random_input_never_stops_the_engine() {
+    let starts = [
+        "go level",
+        "go simulations 1",
+        "position",
+        "position startpos moves",
+        "newgame",
+        "setoption name swap value",
+        "legal",
+        "",
+    ];
+    let words = [
+        "1", "-1", "hex8_2p", "P30x2", "sw", "true", "T1-9", "O1,2=", "RR1;;", "é", "moves",
+    ];
+    let (mut rng, mut input) = (StdRng::seed_from_u64(1), Vec::new());
+    for _ in 0..3_000 {
+        input.extend(starts.choose(&mut rng).unwrap().bytes());
+        for _ in 0..rng.random_range(0..3) {
+            input.extend(format!(" {}", words.choose(&mut rng).unwrap()).bytes());
+        }
+        input.push(if rng.random_bool(0.1) {
+            rng.random()
+        } else {
+            b'\n'
+        });
+    }
+    input.extend(b"\nhello");
+    assert_eq!(talk(input).last().unwrap(), "hellook 1");
+}

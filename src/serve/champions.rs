@@ -1,0 +1,157 @@
+//! Follows the champions of a cluster's registry.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use riftmesh_api::client::Asker;
+use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
+use riftmesh_base::BlobHash;
+use riftmesh_learning::Checkpoint;
+use riftmesh_rules::Configuration;
+use serde::Deserialize;
+
+use super::state::ServeState;
+use crate::engine::models::{LoadedModel, ModelSet};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The fields of `/v1/models` that are needed here. The others may differ in a cluster of another version.
+#[derive(Deserialize)]
+struct Listed {
+    configuration: Configuration,
+    champion: bool,
+    entry: Entry,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    number: u64,
+    record: Record,
+}
+
+#[derive(Deserialize)]
+struct Record {
+    hash: BlobHash,
+}
+
+/// Keeps a server's models up to date. While the cluster is away, the models stay as they are.
+pub struct ChampionFollower {
+    cluster: Asker,
+    /// The configurations that have a network from the command line.
+    pinned: Vec<Configuration>,
+    models: ModelSet,
+    state: Arc<ServeState>,
+}
+
+impl ChampionFollower {
+    /// Creates a follower for the configurations that have no network in `models`. The heuristic plays them until they
+    /// have a champion.
+    pub fn new(cluster: Asker, mut models: ModelSet, state: Arc<ServeState>) -> Self {
+        let pinned = models
+            .labels()
+            .filter(|model| model.hash.is_some())
+            .map(|model| model.configuration)
+            .collect();
+        models.fill_with_heuristic();
+        Self {
+            cluster,
+            pinned,
+            models,
+            state,
+        }
+    }
+
+    /// Fetches the champions once, and then goes on in a thread until the process ends.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot start.
+    pub fn start(mut self) -> std::io::Result<()> {
+        self.poll();
+        let follow = move || loop {
+            std::thread::park_timeout(POLL_INTERVAL);
+            self.poll();
+        };
+        std::thread::Builder::new()
+            .name("champions".to_owned())
+            .spawn(follow)
+            .map(drop)
+    }
+
+    fn poll(&mut self) {
+        let outcome = self.refresh();
+        let was_stale = self
+            .state
+            .is_stale
+            .swap(outcome.is_err(), Ordering::Relaxed);
+        match outcome {
+            Err(error) if !was_stale => {
+                tracing::warn!("cannot fetch the champions, still trying: {error:#}")
+            }
+            Ok(()) if was_stale => tracing::info!("the champions are up to date again"),
+            _ => {}
+        }
+    }
+
+    fn refresh(&mut self) -> anyhow::Result<()> {
+        let is_ready = self.state.models.borrow().is_some();
+        let listed = match self.cluster.get::<Vec<Listed>>("/v1/models") {
+            // A stale read lets the server start without a leader. Later it could bring back an old champion.
+            Err(_) if !is_ready => self.cluster.get("/v1/models?read=stale"),
+            listed => listed,
+        }?;
+        let mut outcome = Ok(());
+        for champion in listed.answer.iter().filter(|model| model.champion) {
+            let updated = self
+                .update(champion)
+                .with_context(|| champion.configuration);
+            outcome = outcome.and(updated);
+        }
+        // The heuristic must not stand in for a champion whose first download failed.
+        if is_ready || outcome.is_ok() {
+            self.state
+                .models
+                .send_replace(Some(Arc::new(self.models.clone())));
+        }
+        outcome
+    }
+
+    fn update(
+        &mut self,
+        Listed {
+            configuration,
+            entry,
+            ..
+        }: &Listed,
+    ) -> anyhow::Result<()> {
+        let hash = entry.record.hash;
+        let is_current = self
+            .models
+            .get(*configuration)
+            .is_ok_and(|model| model.label.hash == Some(hash));
+        if is_current || self.pinned.contains(configuration) {
+            return Ok(());
+        }
+        let bundle = self.cluster.download(
+            &format!("/v1/models/{hash}/parcel"),
+            BUNDLE_BYTES_MAX as u64,
+        )?;
+        let (manifest, weights) = unpack(&bundle).map_err(anyhow::Error::msg)?;
+        let model = LoadedModel::network(
+            format!("champion #{}", entry.number),
+            Checkpoint::from_bytes(manifest, weights)?,
+        )?;
+        ensure!(
+            model.label.hash == Some(hash) && model.label.configuration == *configuration,
+            "received another network than {hash}"
+        );
+        tracing::info!(
+            "{} ({}) plays {configuration}",
+            model.label.name,
+            hash.short()
+        );
+        self.models.insert(model);
+        Ok(())
+    }
+}

@@ -1,0 +1,319 @@
+//! Converts the game server's `game_state` to a position.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU8;
+
+use riftmesh_rules::contract::phase_named;
+use riftmesh_rules::{
+    Board, Cell, Configuration, Geometry, Phase, PieceSetup, Position, RuleOptions, Seat,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::moves::Coordinates;
+
+/// The game server's default for the last-player-standing rule: two rounds.
+const ROUNDS_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(1);
+
+/// The fields of a game that decide its moves. Others are ignored.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServerGame {
+    pub id: String,
+    #[schemars(with = "String")]
+    pub board_type: Board,
+    board: ServerBoard,
+    pub players: Vec<ServerPlayer>,
+    current_phase: String,
+    pub current_player: u8,
+    game_status: String,
+    pub winner: Option<u8>,
+    pub rng_seed: Option<u64>,
+    chain_capture_position: Option<Coordinates>,
+    must_move_from_stack_key: Option<String>,
+    pending_line_reward_elimination: Option<bool>,
+    #[serde(default)]
+    pub move_history: Vec<ServerPastMove>,
+    rules_options: Option<ServerRules>,
+    lps_rounds_required: Option<NonZeroU8>,
+    lps_tracking: Option<ServerTracker>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ServerBoard {
+    #[serde(default)]
+    stacks: BTreeMap<String, ServerStack>,
+    #[serde(default)]
+    markers: BTreeMap<String, ServerMarker>,
+    #[serde(default)]
+    collapsed_spaces: BTreeMap<String, u8>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+struct ServerStack {
+    /// The owners, top first.
+    rings: Vec<u8>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+struct ServerMarker {
+    player: u8,
+}
+
+/// A player's counts.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServerPlayer {
+    pub player_number: u8,
+    rings_in_hand: u16,
+    pub eliminated_rings: u16,
+    pub territory_spaces: u16,
+}
+
+/// A move that has been played.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct ServerPastMove {
+    #[serde(rename = "type")]
+    kind: String,
+    player: u8,
+    to: Option<Coordinates>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ServerRules {
+    swap_rule_enabled: Option<bool>,
+    rings_per_player: Option<usize>,
+    lps_rounds_required: Option<NonZeroU8>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+struct ServerTracker {
+    consecutive_exclusive_rounds: u16,
+    consecutive_exclusive_player: Option<u8>,
+}
+
+impl ServerGame {
+    /// True if nobody is to move any more.
+    pub fn is_over(&self) -> bool {
+        self.current_phase == "game_over"
+            || matches!(self.game_status.as_str(), "completed" | "abandoned")
+    }
+
+    /// Returns the board and the number of players.
+    pub fn configuration(&self) -> Result<Configuration, String> {
+        let players = self.players.len();
+        Configuration::new(self.board_type, players)
+            .ok_or_else(|| format!("game_state.players: expected 2 to 4, found {players}"))
+    }
+
+    /// Returns the position under the game's own rules. It need not be reachable, because the game server's local
+    /// moves can break the rules.
+    ///
+    /// # Errors
+    /// The message starts with the field at fault.
+    pub fn position(&self) -> Result<Position, String> {
+        let (board, players, mover) = (
+            self.board_type,
+            self.configuration()?.players(),
+            self.current_player,
+        );
+        let rules = self.rules_options.unwrap_or_default();
+        let supply = board.rings_per_player();
+        if rules.rings_per_player.is_some_and(|rings| rings != supply) {
+            return Err(format!(
+                "game_state.rulesOptions.ringsPerPlayer: {board} is played with {supply} only"
+            ));
+        }
+        let phase = phase_named(&self.current_phase).ok_or_else(|| {
+            format!(
+                "game_state.currentPhase: `{}` is not a phase",
+                self.current_phase
+            )
+        })?;
+        let anchor = self
+            .anchor(phase)?
+            .map_or("-".to_owned(), |cell| cell.to_string());
+        let turn = format!("{mover};{};{anchor};{}", phase.code(), self.flags(phase));
+        let pieces = self
+            .pieces()?
+            .text()
+            .map_err(|error| format!("game_state.board: {error}"))?;
+        let swapped = u8::from(
+            self.move_history
+                .iter()
+                .any(|past| past.kind == "swap_sides"),
+        );
+        let is_opening = self.move_history.iter().all(|past| past.player == 1);
+        let options = RuleOptions {
+            swap: is_opening && rules.swap_rule_enabled == Some(true),
+        };
+        let parse = |tracker: &str| {
+            let text = format!("RR1;{board};{players};A;{turn};{tracker};{swapped};{pieces}");
+            Position::parse_partial(&text, options).map_err(|error| format!("game_state: {error}"))
+        };
+        let position = parse(&self.tracker(&parse("0::0:0")?))?;
+        let rounds = rules.lps_rounds_required.or(self.lps_rounds_required);
+        Ok(position.with_last_standing_rounds(rounds.unwrap_or(ROUNDS_DEFAULT)))
+    }
+
+    fn pieces(&self) -> Result<PieceSetup, String> {
+        let mut pieces = PieceSetup::default();
+        for (key, stack) in &self.board.stacks {
+            pieces
+                .stacks
+                .insert(self.keyed_cell("board.stacks", key)?, stack.rings.clone());
+        }
+        for (key, marker) in &self.board.markers {
+            pieces
+                .markers
+                .insert(self.keyed_cell("board.markers", key)?, marker.player);
+        }
+        for (key, owner) in &self.board.collapsed_spaces {
+            pieces
+                .collapsed
+                .insert(self.keyed_cell("board.collapsedSpaces", key)?, *owner);
+        }
+        let supply = self.board_type.rings_per_player();
+        for seat in self.configuration()?.seats().map(Seat::number) {
+            let player = self
+                .players
+                .iter()
+                .find(|player| player.player_number == seat)
+                .ok_or_else(|| format!("game_state.players: player {seat} is missing"))?;
+            let rings = usize::from(player.rings_in_hand)
+                + pieces
+                    .stacks
+                    .values()
+                    .flatten()
+                    .filter(|owner| **owner == seat)
+                    .count();
+            if rings > supply {
+                return Err(format!(
+                    "game_state.players: player {seat} has {rings} of {supply} rings in hand and on the board"
+                ));
+            }
+            pieces
+                .rings
+                .push((player.rings_in_hand, player.eliminated_rings));
+        }
+        Ok(pieces)
+    }
+
+    fn keyed_cell(&self, field: &str, key: &str) -> Result<Cell, String> {
+        let cell = Coordinates::from_key(key).and_then(|at| at.cell(Geometry::of(self.board_type)));
+        cell.ok_or_else(|| {
+            format!(
+                "game_state.{field}: `{key}` is not a cell of {}",
+                self.board_type
+            )
+        })
+    }
+
+    /// Returns the moves of the current turn. A player can have several turns in a row.
+    fn turn(&self) -> &[ServerPastMove] {
+        let own = self
+            .move_history
+            .rsplit(|past| past.player != self.current_player)
+            .next()
+            .unwrap_or_default();
+        let begins = |past: &ServerPastMove| {
+            matches!(
+                past.kind.as_str(),
+                "place_ring" | "skip_placement" | "no_placement_action"
+            )
+        };
+        &own[own.iter().rposition(begins).unwrap_or(0)..]
+    }
+
+    /// Returns the stack that must move or capture. The game server usually leaves it to be read from the history.
+    fn anchor(&self, phase: Phase) -> Result<Option<Cell>, String> {
+        let last = self.turn().last();
+        let (field, at) = match (
+            phase,
+            &self.must_move_from_stack_key,
+            self.chain_capture_position,
+        ) {
+            (Phase::ChainCapture, _, Some(at)) => ("chainCapturePosition", Some(at)),
+            (Phase::Capture | Phase::ChainCapture, ..) if last.is_some() => {
+                ("moveHistory", last.and_then(|past| past.to))
+            }
+            (Phase::Movement | Phase::Capture, Some(key), _) => {
+                return self.keyed_cell("mustMoveFromStackKey", key).map(Some);
+            }
+            (Phase::Movement, ..) => (
+                "moveHistory",
+                last.filter(|past| past.kind == "place_ring")
+                    .and_then(|past| past.to),
+            ),
+            _ => return Ok(None),
+        };
+        at.map(|at| self.keyed_cell(field, &at.key())).transpose()
+    }
+
+    /// Returns the flags field of the canonical text.
+    fn flags(&self, phase: Phase) -> String {
+        let turn = if phase == Phase::Placement {
+            &[]
+        } else {
+            self.turn()
+        };
+        let kinds = || turn.iter().map(|past| past.kind.as_str());
+        let line_due = phase == Phase::Lines && self.pending_line_reward_elimination == Some(true);
+        let territory_due = phase == Phase::Territory
+            && matches!(
+                kinds().next_back(),
+                Some("choose_territory_option" | "process_territory_region")
+            );
+        let recovered = kinds().any(|kind| kind == "recovery_slide");
+        if !line_due && kinds().all(|kind| kind.starts_with("skip_") || kind.starts_with("no_")) {
+            return "-".to_owned();
+        }
+        let flags = [
+            (true, 'a'),
+            (line_due, 'l'),
+            (recovered, 'r'),
+            (territory_due, 't'),
+        ];
+        flags
+            .into_iter()
+            .filter_map(|(is_set, letter)| is_set.then_some(letter))
+            .collect()
+    }
+
+    /// Returns the tracker field of the canonical text. The game server sends only the completed rounds, so the
+    /// current round is estimated from who can act now. Rounds open with player 2, as they do in `rules`.
+    fn tracker(&self, position: &Position) -> String {
+        let tracked = self.lps_tracking.unwrap_or_default();
+        let rounds = format!(
+            "{}:{}",
+            tracked.consecutive_exclusive_player.unwrap_or(0),
+            tracked.consecutive_exclusive_rounds
+        );
+        if self.current_player == 1 && self.move_history.iter().all(|past| past.player == 1) {
+            return format!("0::{rounds}");
+        }
+        let is_mover = |seat: Seat| position.to_move() == Some(seat);
+        let mut seats: Vec<_> = position.configuration().seats().collect();
+        seats.rotate_left(1);
+        seats.retain(|seat| {
+            is_mover(*seat) || position.score(*seat).hand + position.rings_on_board(*seat) > 0
+        });
+        seats.truncate(seats.iter().take_while(|seat| !is_mover(**seat)).count() + 1);
+        let first = seats[0];
+        seats.sort_unstable();
+        let mark = |seat| {
+            if position.has_real_action(seat) {
+                format!("{seat}+")
+            } else {
+                format!("{seat}-")
+            }
+        };
+        format!(
+            "{first}:{}:{rounds}",
+            seats.into_iter().map(mark).collect::<String>()
+        )
+    }
+}

@@ -1,0 +1,177 @@
+//! A search thread. Its analyses take turns, and those of one model share a batch. It never waits for a batch to fill.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Weak};
+
+use riftmesh_learning::Backend;
+use riftmesh_learning::analysis::{Analysis, AnalysisTask};
+use riftmesh_learning::device::panic_text;
+use riftmesh_learning::evaluator::CountingEvaluator;
+use riftmesh_search::Step;
+
+use super::pool::{PoolCounters, TaskContext};
+use crate::engine::TREE_CELLS_MAX;
+use crate::engine::models::LoadedModel;
+
+/// The most analyses in progress on a thread.
+const RUNNING_MAX: usize = 256;
+/// The size of a full batch on a CPU, in positions times cells. Larger ones are no faster and delay time limits.
+const CPU_BATCH_CELLS: usize = 32 * 64;
+const GPU_BATCH_CELLS: usize = 1_024 * 64;
+
+struct Running {
+    analysis: Box<Analysis>,
+    context: TaskContext,
+}
+
+struct SearchThread<'a> {
+    backend: Backend,
+    counters: &'a PoolCounters,
+    /// The analysis that has waited longest comes first.
+    running: VecDeque<Running>,
+    evaluators: Vec<(Weak<LoadedModel>, Box<dyn CountingEvaluator>)>,
+}
+
+/// Answers tasks until the channel closes.
+pub(super) fn run(
+    tasks: &Receiver<(AnalysisTask, TaskContext)>,
+    backend: Backend,
+    counters: &PoolCounters,
+) {
+    let mut thread = SearchThread {
+        backend,
+        counters,
+        running: VecDeque::new(),
+        evaluators: Vec::new(),
+    };
+    // A network whose outputs are not finite makes the search panic. That fails its batch, and the others go on.
+    while let Err(panic) = catch_unwind(AssertUnwindSafe(|| thread.serve(tasks))) {
+        tracing::error!("a search failed: {}", panic_text(panic.as_ref()));
+        thread.evaluators.clear();
+    }
+}
+
+impl SearchThread<'_> {
+    fn serve(&mut self, tasks: &Receiver<(AnalysisTask, TaskContext)>) {
+        loop {
+            if self.running.is_empty() {
+                let Ok(task) = tasks.recv() else { return };
+                self.start(task);
+            }
+            while self.has_room()
+                && let Ok(task) = tasks.try_recv()
+            {
+                self.start(task);
+            }
+            let mut batch = self.next_batch();
+            self.evaluate(&mut batch);
+            self.running.extend(batch);
+            self.advance();
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        let cells: usize = self
+            .running
+            .iter()
+            .map(|one| one.context.reservation.cells)
+            .sum();
+        self.running.len() < RUNNING_MAX && cells < TREE_CELLS_MAX
+    }
+
+    fn start(&mut self, (task, context): (AnalysisTask, TaskContext)) {
+        let analysis = Box::new(Analysis::new(task));
+        self.running.push_back(Running { analysis, context });
+    }
+
+    /// Takes the analysis whose turn it is, and others of the same model until the batch is full.
+    fn next_batch(&mut self) -> Vec<Running> {
+        let mut room = match self.backend {
+            Backend::Cpu => CPU_BATCH_CELLS,
+            Backend::Cuda(_) => GPU_BATCH_CELLS,
+        };
+        let mut batch: Vec<Running> = Vec::new();
+        while room > 0 {
+            let fits = |one: &Running| {
+                batch
+                    .first()
+                    .is_none_or(|first| Arc::ptr_eq(&first.context.model, &one.context.model))
+            };
+            let index = self.running.iter().position(fits);
+            let Some(next) = index.and_then(|index| self.running.remove(index)) else {
+                break;
+            };
+            let cells = next.context.model.label.configuration.board().cells();
+            room = room.saturating_sub(cells * next.analysis.leaves().count());
+            batch.push(next);
+        }
+        batch
+    }
+
+    fn evaluate(&mut self, batch: &mut [Running]) {
+        let Some(first) = batch.first() else { return };
+        let evaluator = self.evaluator(&first.context.model);
+        let leaves: Vec<_> = batch.iter().flat_map(|one| one.analysis.leaves()).collect();
+        let before = evaluator.counts();
+        let mut evaluations = evaluator.evaluate(&leaves).into_iter();
+        let after = evaluator.counts();
+        for (counter, added) in [
+            (
+                &self.counters.evaluations,
+                after.evaluations - before.evaluations,
+            ),
+            (&self.counters.batches, after.batches - before.batches),
+            (
+                &self.counters.cache_hits,
+                after.cache_hits - before.cache_hits,
+            ),
+        ] {
+            counter.fetch_add(added, Ordering::Relaxed);
+        }
+        for Running { analysis, .. } in batch {
+            let count = analysis.leaves().count();
+            analysis.resume(evaluations.by_ref().take(count).collect());
+        }
+    }
+
+    /// Returns the evaluator of `model`, and frees those of models that have been replaced.
+    fn evaluator(&mut self, model: &Arc<LoadedModel>) -> &mut dyn CountingEvaluator {
+        self.evaluators
+            .retain(|(model, _)| model.strong_count() > 0);
+        let known = self
+            .evaluators
+            .iter()
+            .position(|(known, _)| known.as_ptr() == Arc::as_ptr(model));
+        let index = known.unwrap_or_else(|| {
+            self.evaluators
+                .push((Arc::downgrade(model), model.evaluator(self.backend)));
+            self.evaluators.len() - 1
+        });
+        self.evaluators[index].1.as_mut()
+    }
+
+    /// Answers the analyses that are done, and drops those whose client has left.
+    fn advance(&mut self) {
+        self.running.retain(|one| !one.context.reply.is_closed());
+        for _ in 0..self.running.len() {
+            let Some(Running {
+                mut analysis,
+                context,
+            }) = self.running.pop_front()
+            else {
+                return;
+            };
+            match analysis.step(context.arrived.elapsed()) {
+                Step::Evaluate => self.running.push_back(Running { analysis, context }),
+                Step::Done => {
+                    // Free the place first, so that the client's next request finds it.
+                    drop(context.reservation);
+                    context.reply.send(analysis.result()).ok();
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of `serve`, of its routes on nodes, and of `engine:` players.
