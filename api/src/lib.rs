@@ -8,6 +8,8 @@ pub mod data;
 pub mod dates;
 pub mod events;
 pub mod filter;
+pub mod diagnosis;
+pub mod event_history;
 pub mod history;
 pub mod model_bundle;
 pub mod orders;

@@ -11,18 +11,24 @@ mod cgroup;
 mod client;
 mod compose;
 mod data;
+mod event_history;
 pub mod exit_evidence;
 mod gossip;
 pub mod hardware;
 pub mod hosts;
 pub mod http;
+mod inspector;
 pub mod job;
 pub mod leader;
 pub mod logging;
+pub mod metrics;
 mod open_files;
 mod protocol;
 mod queries;
 pub mod reach;
+mod recent_log;
+pub mod redact;
+mod rotated_file;
 mod router;
 mod service;
 mod sessions;
@@ -159,6 +165,7 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
     for runtime in [work, consensus, network] {
         runtime.shutdown_timeout(end_within);
     }
+    recent_log::save_at_exit(outcome.as_ref().err().map(|error| format!("{error:#}")));
     outcome
 }
 
@@ -178,6 +185,7 @@ fn abort_on_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);
         if !is_panic_caught() {
+            recent_log::save_at_exit(Some(panic.to_string()));
             std::process::abort();
         }
     }));

@@ -1,8 +1,11 @@
-//! Logging to stderr, configured by environment variables.
+//! Logging to stderr and for `node logs`, configured by environment variables.
 
 use anyhow::{Context, ensure};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+
+use crate::recent_log::RecentLog;
 
 /// The variable for the log filter.
 const LOG: &str = "RIFTMESH_LOG";
@@ -57,7 +60,7 @@ impl LogSettings {
     pub fn start(self) {
         let log = tracing_subscriber::fmt()
             .with_env_filter(self.filter)
-            .with_writer(std::io::stderr)
+            .with_writer(std::io::stderr.and(|| RecentLog))
             .with_ansi(false);
         let started = match self.as_json {
             true => log.json().try_init(),

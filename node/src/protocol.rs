@@ -83,6 +83,19 @@ pub enum Request {
     /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter, except that
     /// voters of the first release reject it as malformed.
     JobPage(JobListQuery),
+    /// Asks any node, also a worker, about itself. Only voters may ask. The response is a [`Response::Answer`].
+    Inspect(Inspection),
+}
+
+/// The subject of a [`Request::Inspect`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Inspection {
+    /// The node's metrics, in the Prometheus text format instead of JSON.
+    Metrics,
+    /// The last lines of its log.
+    Logs { lines: u16 },
+    /// Its state, options and last lines.
+    Diagnosis,
 }
 
 /// The trusted certificate authorities and the state of their rotation.

@@ -19,7 +19,9 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Getting started", &["up", "status", "play", "help"]),
     (
         "A running cluster",
-        &["leader", "quorum", "members", "node", "mesh", "events"],
+        &[
+            "leader", "quorum", "members", "node", "mesh", "events", "diagnose",
+        ],
     ),
     (
         "Jobs, models and settings",

@@ -10,6 +10,7 @@ mod completions;
 mod config;
 mod data;
 mod engine;
+mod diagnose;
 mod events;
 mod exit;
 mod help;
@@ -108,9 +109,11 @@ enum Command {
     Snapshot(snapshot::SnapshotCommand),
     /// Recover from a lost quorum using one surviving voter
     Recover(recover::RecoverArgs),
-    /// Stream changes of the cluster's state
+    /// Follow the cluster's events, or search past ones
     #[command(subcommand)]
     Events(events::EventsCommand),
+    /// Collect every node's state and log into one archive
+    Diagnose(diagnose::DiagnoseArgs),
     /// Examine the data directory of a stopped node
     #[command(subcommand)]
     Inspect(inspect::InspectCommand),
@@ -224,6 +227,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Snapshot(command) => snapshot::run(&command),
         Command::Recover(args) => recover::run(&args),
         Command::Events(command) => events::run(&command),
+        Command::Diagnose(args) => diagnose::run(&args),
         Command::Inspect(command) => inspect::run(&command),
         Command::Token(command) => token::run(command),
         Command::Cert(command) => cert::run(command),

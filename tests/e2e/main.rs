@@ -11,6 +11,7 @@ mod leave;
 mod local;
 mod machine;
 mod metadata;
+mod monitoring;
 mod operating;
 mod output;
 mod queue;

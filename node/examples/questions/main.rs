@@ -3,7 +3,7 @@
 //! The state has 500 networks in each of three configurations, and 100,000 unclaimed jobs. One client writes settings
 //! sequentially; for half of the time, 20 others query the status in a closed loop. The three voters are processes of
 //! the given binary, so that two builds can be compared. Their logs are fsynced below the current directory. The
-//! clients are threads of this process.
+//! clients are threads of this process. At the end, the leader's metrics are scraped while the writes go on.
 //!
 //! `cargo run -p riftmesh-node --example questions -- target/debug/riftmesh [ROUNDS]`. A round takes six seconds, and
 //! the default is five rounds.
@@ -61,7 +61,36 @@ fn main() -> anyhow::Result<()> {
         f64::from(answers) / (TURN * rounds).as_secs_f64(),
         last_term - term
     )?;
+    writeln!(
+        out,
+        "metrics: {}",
+        scrape_during_writes(&voters.leader()?.0)?
+    )?;
     Ok(())
+}
+
+/// Scrapes in a closed loop for longer than the leader's sampling interval, and describes the latencies.
+fn scrape_during_writes(address: &str) -> anyhow::Result<String> {
+    let asker = Asker::new(&[address.to_owned()]);
+    std::thread::scope(|scope| {
+        let mut writes = Writes::default();
+        let writer = scope.spawn(move || {
+            writes.write(address, 4 * TURN);
+            writes.figures()
+        });
+        let (mut took, mut bytes) = (Vec::new(), 0);
+        while took.is_empty() || !writer.is_finished() {
+            let sent = Instant::now();
+            bytes = asker.download("/metrics", STATUS_BYTES_MAX)?.len();
+            took.push(sent.elapsed());
+        }
+        took.sort_unstable();
+        let [median, high] = [50, 99].map(|percent| took[took.len() * percent / 100]);
+        let writes = writer.join().ok().context("the writer has panicked")?;
+        Ok(format!(
+            "{bytes} bytes, median {median:.2?}, 99 of 100 within {high:.2?}; beside {writes}"
+        ))
+    })
 }
 
 /// Write latencies and the number of failed writes.

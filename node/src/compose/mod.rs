@@ -1,5 +1,6 @@
 //! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
+mod monitoring;
 mod voter;
 
 use std::sync::Arc;
@@ -43,10 +44,13 @@ use crate::gossip::view::Gossip;
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
 use crate::http::mesh::MeshHandler;
-use crate::http::metrics::MetricsHandler;
 use crate::http::models::ModelHandler;
+use crate::inspector::{InspectedService, Inspector};
+use crate::metrics::HttpMetrics;
+use crate::metrics::node::NodeMetrics;
 use crate::queries::forward::QueryForwarder;
 use crate::reach::NodeAddresses;
+use crate::recent_log;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
@@ -92,6 +96,7 @@ pub(super) struct Parts {
     pub membership: Membership,
     pub mesh: SharedMesh,
     pub mesh_handler: Arc<MeshHandler>,
+    pub inspector: Arc<Inspector>,
     pub blobs: Arc<BlobAccess>,
     /// The devices that run this node's jobs.
     pub devices: Arc<WorkerDevices>,
@@ -115,6 +120,7 @@ pub async fn start(
     let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
     let identity = trust::obtain(&config, &mut data).await?;
+    work.spawn(recent_log::keep_in(data.path()));
     let (node, authority) = (data.node(), identity.authority.clone());
     let quic = QuicLink::bind(reach.listen, &identity.credential, QuicSettings::default())
         .context("--listen")?;
@@ -133,8 +139,9 @@ pub async fn start(
         .map(drop)
         .context("the mesh did not start")?;
     let mesh: SharedMesh = Arc::new(Gossip::new(membership.clone(), Arc::clone(&quic)));
+    let mesh_log = MeshLog::default();
     let mesh_handler = {
-        let (log, link) = (MeshLog::default(), Arc::clone(&link));
+        let (log, link) = (mesh_log.clone(), Arc::clone(&link));
         tokio::spawn(log.clone().follow(membership.clone()));
         let (name, mesh) = (config.name.clone(), Arc::clone(&mesh));
         let mesh_handler = MeshHandler::new(node, name, link, mesh, log, mesh_settings(&config));
@@ -160,7 +167,18 @@ pub async fn start(
     let cluster = data.cluster().context("the directory has no cluster")?;
     tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
     let devices = Arc::new(WorkerDevices::new(&config.cuda));
+    let metrics = NodeMetrics {
+        node,
+        dir: data.path().to_owned(),
+        keeper: Arc::clone(&keeper),
+        mesh: Arc::clone(&mesh),
+        mesh_log,
+        link: Arc::clone(&quic),
+        devices: Arc::clone(&devices),
+        http: HttpMetrics::default(),
+    };
     let parts = Parts {
+        inspector: Arc::new(Inspector::new(config.clone(), metrics)),
         config,
         reach,
         node,
@@ -193,7 +211,8 @@ pub async fn start(
     let mut routes = http::routes::routes(&http_handlers);
     routes.extend(crate::data::routes::routes(&http_handlers));
     routes.extend(http::play::routes(listener.local_addr()?));
-    routes.extend(http::metrics::routes(&http_handlers.metrics));
+    routes.extend(http::monitoring::routes(&parts.inspector));
+    let http_metrics = parts.inspector.metrics.http.clone();
     routes.extend(parts.probes(&http_handlers).await?);
     // Last, so that it describes all routes.
     let routes = http::openapi::described("riftmesh", routes);
@@ -249,7 +268,7 @@ pub async fn start(
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
     let (failed, is_open) = (parts.failed.clone(), parts.config.http_open);
     work.spawn(async move {
-        if let Err(error) = http::serve(listener, routes, is_open).await {
+        if let Err(error) = http::serve(listener, routes, http_metrics, is_open).await {
             failed.send_replace(Some(format!("HTTP: {error}")));
         }
     });
@@ -369,7 +388,10 @@ impl Parts {
     ) {
         let handler = NodeHandler {
             raft,
-            service,
+            service: Arc::new(InspectedService {
+                inspector: Arc::clone(&self.inspector),
+                inner: service,
+            }),
             membership: self.membership.clone(),
             blobs: Arc::clone(&self.blobs),
             issuer,
@@ -410,12 +432,6 @@ impl Parts {
             commands: Arc::new(commands),
             certificates: Arc::clone(&self.keeper) as Arc<dyn CertificateService>,
             mesh: Arc::clone(&self.mesh_handler),
-            metrics: Arc::new(MetricsHandler {
-                keeper: Arc::clone(&self.keeper),
-                mesh: Arc::clone(&self.mesh),
-                link: Arc::clone(&self.quic),
-                devices: Arc::clone(&self.devices),
-            }),
         }
     }
 

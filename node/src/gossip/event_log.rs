@@ -16,6 +16,25 @@ const LINES_MAX: usize = 1_024;
 /// The membership view at one moment.
 type Nodes = BTreeMap<NodeId, NodeView>;
 
+/// Counts of suspicions, as this node saw them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Suspicions {
+    /// The times that a member became suspect.
+    pub raised: u32,
+    /// The times that a suspect answered again.
+    pub refuted: u32,
+}
+
+impl Suspicions {
+    fn count(&mut self, what: &MeshHappening) {
+        match what {
+            MeshHappening::Suspected => self.raised = self.raised.wrapping_add(1),
+            MeshHappening::Recovered => self.refuted = self.refuted.wrapping_add(1),
+            _ => {}
+        }
+    }
+}
+
 /// A shared buffer of the most recent events.
 #[derive(Clone)]
 pub struct MeshLog(Arc<Shared>);
@@ -24,12 +43,14 @@ struct Shared {
     lines: Mutex<VecDeque<MeshLine>>,
     /// The total number of lines ever written.
     written: watch::Sender<u64>,
+    suspicions: Mutex<Suspicions>,
 }
 
 impl Default for MeshLog {
     fn default() -> Self {
         Self(Arc::new(Shared {
             lines: Mutex::default(),
+            suspicions: Mutex::default(),
             written: watch::Sender::new(0),
         }))
     }
@@ -50,6 +71,16 @@ impl MeshLog {
         }
     }
 
+    /// Counts the suspicions of all members since this node started.
+    pub fn total_suspicions(&self) -> Suspicions {
+        *self.totals()
+    }
+
+    fn totals(&self) -> MutexGuard<'_, Suspicions> {
+        let totals = self.0.suspicions.lock();
+        totals.unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lines(&self) -> MutexGuard<'_, VecDeque<MeshLine>> {
         self.0.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -57,6 +88,11 @@ impl MeshLog {
     fn write(&self, new: Vec<MeshLine>) {
         if new.is_empty() {
             return;
+        }
+        for line in &new {
+            if let MeshLine::Seen { what, .. } = line {
+                self.totals().count(what);
+            }
         }
         let mut lines = self.lines();
         let count = new.len() as u64;
@@ -251,5 +287,21 @@ mod tests {
         let late = log.read().unread();
         assert_eq!(late.len(), LINES_MAX + 1);
         assert_eq!((&late[0], &late[1..2]), (&MeshLine::Gap, &line(1)[..]));
+    }
+
+    #[test]
+    fn suspicions_and_refutations_are_counted() {
+        let log = MeshLog::default();
+        let alive = nodes([view(1, 1, 7700, NodeState::Alive)]);
+        let suspect = nodes([view(1, 1, 7700, NodeState::Suspect)]);
+        for at in [Millis(9), wall_clock()] {
+            log.write(diff_views(&alive, &suspect, at));
+            log.write(diff_views(&suspect, &alive, at));
+        }
+        log.write(diff_views(&alive, &suspect, wall_clock()));
+
+        let total = log.total_suspicions();
+
+        assert_eq!((total.raised, total.refuted), (3, 2));
     }
 }

@@ -9,12 +9,12 @@ mod event_stream;
 pub mod events;
 mod lists;
 pub(crate) mod mesh;
-pub mod metrics;
 pub(crate) mod models;
 pub mod openapi;
 pub mod probes;
 mod request_log;
 pub mod play;
+pub mod monitoring;
 pub mod route;
 pub mod routes;
 
@@ -34,9 +34,9 @@ use tokio::net::TcpListener;
 
 use self::events::Lines;
 use self::mesh::MeshHandler;
-use self::metrics::MetricsHandler;
 use self::models::ModelHandler;
 use self::route::Route;
+use super::metrics::HttpMetrics;
 use super::service::{AnswerError, CertificateService, QueryService, to_json};
 
 /// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.
@@ -72,8 +72,6 @@ pub struct HttpHandlers {
     pub certificates: Arc<dyn CertificateService>,
     /// Handles `/v1/mesh`.
     pub(crate) mesh: Arc<MeshHandler>,
-    /// Handles `/metrics`.
-    pub metrics: Arc<MetricsHandler>,
 }
 
 /// Binds the HTTP listener.
@@ -90,10 +88,11 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
 pub async fn serve(
     listener: TcpListener,
     routes: Vec<Route>,
+    metrics: HttpMetrics,
     is_open: bool,
 ) -> std::io::Result<()> {
     let is_private = !is_open && listener.local_addr()?.ip().is_loopback();
-    let router = route::router(routes, |_, handler| handler);
+    let router = route::router(routes, |spec, handler| metrics.measure(spec, handler));
     let router = match is_private {
         true => error::with_json_errors(router.layer(middleware::from_fn(reject_foreign_hosts))),
         false => router,

@@ -42,7 +42,7 @@ pub fn permit(
         | Request::Renew { .. }
         | Request::Revoked
         | Request::Authorities => true,
-        Request::Members { .. } | Request::AuthorityKey { .. } => false,
+        Request::Members { .. } | Request::AuthorityKey { .. } | Request::Inspect(_) => false,
     };
     if allowed {
         return Ok(());

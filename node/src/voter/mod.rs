@@ -398,6 +398,9 @@ impl LocalService for VoterService {
                 Request::Query(query) => to_response(self.answers.answer(query).await),
                 Request::JobPage(query) => to_response(self.answers.job_page(query).await),
                 Request::Members { order, expected } => self.change_members(order, expected).await,
+                Request::Inspect(_) => Response::Invalid {
+                    reason: "an inspection must be sent directly to its node".to_owned(),
+                },
                 Request::Introduce => Response::Introduction((self.introduction)()),
                 Request::Level => Response::Level {
                     node: self.raft.node(),

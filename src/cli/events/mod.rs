@@ -1,30 +1,37 @@
-//! `events`: streams changes of the replicated state.
+//! `events`: streams changes of the replicated state, and searches past events.
 
+mod history;
 mod tail;
 
 use clap::Subcommand;
 
+use self::history::EventFilterArgs;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
 /// The `events` family.
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
-    /// Print new events in log order until Ctrl-C or the node stops
+    /// Print events as they happen, or those of a past period
     #[command(after_help = "\
 Examples:
   riftmesh events tail
   riftmesh events tail --json --count 100 > events.ndjson
   riftmesh events tail --after 4711
+  riftmesh events tail --since 03:00 --until 04:00 --kind job --node gpu-7
+  riftmesh events tail --since 12h --until now --kind leader,problem
+Without a filter, each line is an entry of the log. With a filter, each line is an event from the voter's disk, which also has leader changes, the mesh and problems. Without --until, the command waits for more.
 A `gap` line marks missed events: the node installed a snapshot, or this program was too slow or disconnected for too long.
-Exit codes: 0 the count was reached, 1 the node ended the stream or keeps no state, 3 no node answered")]
+Exit codes: 0 --count or --until was reached, 1 the node ended the stream or keeps no state, 3 no node answered")]
     Tail {
         /// Start after this log index, to resume an earlier tail at any voter; voters keep the last 1,024 lines
-        #[arg(long)]
+        #[arg(long, conflicts_with = "EventFilterArgs")]
         after: Option<u64>,
         /// Exit after this many lines
         #[arg(long)]
         count: Option<u64>,
+        #[command(flatten)]
+        filter: EventFilterArgs,
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -32,6 +39,15 @@ Exit codes: 0 the count was reached, 1 the node ended the stream or keeps no sta
 
 /// Runs an `events` command.
 pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
-    let EventsCommand::Tail { after, count, ask } = command;
-    tail::run(*after, *count, ask)
+    let EventsCommand::Tail {
+        after,
+        count,
+        filter,
+        ask,
+    } = command;
+    let count = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+    match *filter == EventFilterArgs::default() {
+        true => tail::run(*after, count, ask),
+        false => history::run(filter, count, ask),
+    }
 }

@@ -4,15 +4,17 @@ use std::io::BufRead;
 
 use riftmesh_api::answers::EventLine;
 use riftmesh_api::client::Asker;
+use riftmesh_base::Millis;
 
 use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
 
-/// Runs `events tail`.
-pub fn run(after: Option<u64>, count: Option<u64>, ask: &AskArgs) -> anyhow::Result<Exit> {
+/// Prints at most `left` lines of the live stream.
+pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<Exit> {
     let path = match after {
         Some(after) => format!("/v1/events?after={after}"),
         None => "/v1/events".to_owned(),
@@ -22,13 +24,13 @@ pub fn run(after: Option<u64>, count: Option<u64>, ask: &AskArgs) -> anyhow::Res
         Err(error) => return Ok(report_failure(&error)),
     };
     exit_when_stdout_closes()?;
-    let mut left = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+
     for line in lines.lines() {
         let line = line?;
         if ask.json {
             print_line(&line);
         } else {
-            print(&serde_json::from_str(&line)?);
+            print(serde_json::from_str(&line)?)?;
         }
         left -= 1;
         if left == 0 || !is_open() {
@@ -39,12 +41,17 @@ pub fn run(after: Option<u64>, count: Option<u64>, ask: &AskArgs) -> anyhow::Res
     Ok(Exit::Failed)
 }
 
-fn print(line: &EventLine) {
-    match line {
+fn print(line: serde_json::Value) -> serde_json::Result<()> {
+    // Older nodes, and entries below level 8, have no date.
+    let date = line["applied"]["date"].as_str();
+    let date = date.map(|date| format_date(Some(date), Millis(0)) + "  ");
+    match serde_json::from_value(line)? {
         EventLine::Applied { index, effects } => {
             let effects: Vec<_> = effects.iter().map(ToString::to_string).collect();
-            print_line(&format!("{index} {}", effects.join("; ")));
+            let date = date.unwrap_or_default();
+            print_line(&format!("{index} {date}{}", effects.join("; ")));
         }
         EventLine::Gap => print_line("gap: some events were missed"),
     }
+    Ok(())
 }

@@ -4,6 +4,7 @@ pub mod config_file;
 mod drain;
 mod gpus;
 mod list;
+mod logs;
 mod retire;
 mod run;
 mod run_values;
@@ -34,6 +35,8 @@ Example:
   riftmesh node show gpu-1 --json
 Exit codes: 0 shown, 1 there is no such node, 3 no node answered")]
     Show(NamedNode),
+    /// Print the end of any node's log
+    Logs(logs::LogsArgs),
     /// Stop giving a node new jobs; its running jobs finish, or are requeued after --within
     Drain(DrainArgs),
     /// Let a drained node take jobs again
@@ -49,6 +52,7 @@ pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {
         NodeCommand::Run(args) => run::run(*args),
         NodeCommand::List(args) => list::run(&args),
         NodeCommand::Show(args) => show::run(&args),
+        NodeCommand::Logs(args) => logs::run(&args),
         NodeCommand::Drain(args) => drain::run(&args),
         NodeCommand::Undrain(args) => undrain::run(&args),
         NodeCommand::Retire(args) => retire::run(&args),

@@ -1,0 +1,149 @@
+//! The events that voters keep on disk: `GET /v1/events/history`.
+
+use std::str::FromStr;
+
+use riftmesh_base::{LogIndex, Millis, NodeId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of events per page.
+pub const PAGE_EVENTS_MAX: usize = 1_000;
+
+/// The subject of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum EventKind {
+    /// A job became ready, was granted or ended.
+    Job,
+    /// The roster, a session, a drain or a cooldown changed.
+    Node,
+    /// Gossip saw a member come, go or fall silent.
+    Mesh,
+    /// A leader was elected or lost.
+    Leader,
+    /// A model or its match results changed.
+    Model,
+    /// A segment or an archive batch was added or retired.
+    Data,
+    /// A setting or a tenant's share changed.
+    Setting,
+    /// A lock was taken or freed.
+    Lock,
+    /// A token, key or certificate changed.
+    Trust,
+    /// A problem began or ended.
+    Problem,
+    /// The cluster was founded or upgraded, its voters changed, or the recording voter started.
+    Cluster,
+    /// Events may be missing before this one.
+    Gap,
+}
+
+impl EventKind {
+    /// All kinds.
+    pub const ALL: [Self; 12] = [
+        Self::Job,
+        Self::Node,
+        Self::Mesh,
+        Self::Leader,
+        Self::Model,
+        Self::Data,
+        Self::Setting,
+        Self::Lock,
+        Self::Trust,
+        Self::Problem,
+        Self::Cluster,
+        Self::Gap,
+    ];
+
+    /// Returns the name used in JSON and filters.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Job => "job",
+            Self::Node => "node",
+            Self::Mesh => "mesh",
+            Self::Leader => "leader",
+            Self::Model => "model",
+            Self::Data => "data",
+            Self::Setting => "setting",
+            Self::Lock => "lock",
+            Self::Trust => "trust",
+            Self::Problem => "problem",
+            Self::Cluster => "cluster",
+            Self::Gap => "gap",
+        }
+    }
+}
+
+impl FromStr for EventKind {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut kinds = Self::ALL.into_iter();
+        kinds
+            .find(|kind| kind.name() == text.trim())
+            .ok_or_else(|| {
+                let names = Self::ALL.map(Self::name).join(", ");
+                format!("{text:?} is not a kind of event: {names}")
+            })
+    }
+}
+
+/// An event as one voter recorded it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredEvent {
+    /// Milliseconds since the Unix epoch: on the leader's clock if the event's entry has a date, else on the voter's.
+    pub unix_ms: Millis,
+    /// The same time as RFC 3339.
+    pub date: Option<String>,
+    /// The event's subject.
+    pub kind: EventKind,
+    /// A stable name for what happened, such as `job-done`.
+    #[serde(rename = "type")]
+    pub what: String,
+    /// The log entry that caused the event, if any.
+    pub index: Option<LogIndex>,
+    /// The node concerned. For a job, this is the node that ran it.
+    pub node: Option<NodeId>,
+    /// The node's name at that time.
+    pub name: Option<String>,
+    /// A description for people.
+    pub text: String,
+    /// The event's values, which depend on its type.
+    pub detail: serde_json::Value,
+}
+
+/// Selects stored events. Gaps pass the filters for kind and node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StoredEventQuery {
+    /// The earliest time, in milliseconds since the Unix epoch.
+    pub since: Option<u64>,
+    /// The first time that is excluded, in milliseconds since the Unix epoch.
+    pub until: Option<u64>,
+    /// Kinds of events, separated by commas.
+    pub kind: Option<String>,
+    /// The name or id of a node.
+    pub node: Option<String>,
+    /// The `cursor` or `end` of an earlier page from the same voter. The default is the oldest event.
+    pub cursor: Option<u64>,
+    /// The maximum number of events, at most 1,000.
+    pub limit: Option<usize>,
+}
+
+/// A page of stored events. The work per page is bounded, so a page may be empty although later ones are not.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredEventPage {
+    /// The matching events, in the order of recording.
+    pub events: Vec<StoredEvent>,
+    /// The position at which the next page starts.
+    pub cursor: u64,
+    /// True if stored events remain to be searched.
+    pub more: bool,
+    /// The position after the newest event.
+    pub end: u64,
+    /// The time of the oldest stored event, in milliseconds since the Unix epoch.
+    pub kept_since: Option<Millis>,
+    /// The bytes that this page skipped, because they were damaged or already deleted.
+    pub lost_bytes: u64,
+}

@@ -1,0 +1,138 @@
+//! Turns effects and observations into events.
+
+use riftmesh_api::answers::MeshLine;
+use riftmesh_api::dates::rfc3339;
+use riftmesh_api::event_history::{EventKind, StoredEvent};
+use riftmesh_base::{Millis, NodeId, Term};
+use riftmesh_statemachine::Effect;
+use serde_json::{Value, json};
+
+use super::job_context::JobContext;
+
+/// Returns an event that concerns no node.
+pub fn event(time: Millis, kind: EventKind, what: &str, text: String) -> StoredEvent {
+    StoredEvent {
+        unix_ms: time,
+        date: rfc3339(time),
+        kind,
+        what: what.to_owned(),
+        index: None,
+        node: None,
+        name: None,
+        text,
+        detail: Value::Null,
+    }
+}
+
+/// Marks a period in which events may be missing.
+pub fn gap(from: Millis, until: Millis, reason: &str) -> StoredEvent {
+    let text = format!("earlier events may be missing: {reason}; try another voter");
+    StoredEvent {
+        detail: json!({ "from_unix_ms": from }),
+        ..event(until, EventKind::Gap, "gap", text)
+    }
+}
+
+/// Describes the effect of a log entry.
+pub fn effect(time: Millis, effect: &Effect, job: Option<&JobContext>) -> StoredEvent {
+    let (what, detail) = match effect {
+        Effect::Trust(inner) => split_variant(json!(inner)),
+        _ => split_variant(json!(effect)),
+    };
+    let attempt = job.and_then(|job| job.attempt.as_ref());
+    let text = match (effect, attempt) {
+        (Effect::JobFailed { .. }, Some(attempt)) => format!("{effect}: {}", attempt.end),
+        _ => effect.to_string(),
+    };
+    let named = detail["node"].as_str().and_then(|id| id.parse().ok());
+    StoredEvent {
+        node: job.and_then(|job| job.node).or(named),
+        detail,
+        ..event(time, kind_of(effect, &what), &what, text)
+    }
+}
+
+/// Describes a change that gossip saw.
+pub fn mesh(line: MeshLine, now: Millis) -> StoredEvent {
+    let MeshLine::Seen {
+        at,
+        node,
+        name,
+        what,
+        ..
+    } = line
+    else {
+        return gap(now, now, "the mesh changed too fast");
+    };
+    let (variant, detail) = split_variant(json!(what));
+    let text = format!("{node} {what}");
+    StoredEvent {
+        node: Some(node),
+        name: Some(name).filter(|name| !name.is_empty()),
+        detail,
+        ..event(at, EventKind::Mesh, &format!("member-{variant}"), text)
+    }
+}
+
+/// Describes the start or end of the contact with a leader.
+pub fn leader(time: Millis, (node, term): (NodeId, Term), leads: bool) -> StoredEvent {
+    let (what, text) = match leads {
+        true => ("leader-found", format!("{node} leads in term {}", term.0)),
+        false => ("leader-lost", format!("{node} is no longer known to lead")),
+    };
+    StoredEvent {
+        node: Some(node),
+        detail: json!({ "term": term }),
+        ..event(time, EventKind::Leader, what, text)
+    }
+}
+
+/// Splits the JSON of an enum into the variant's name and its fields.
+fn split_variant(value: Value) -> (String, Value) {
+    match value {
+        Value::Object(variant) => variant.into_iter().next().unwrap_or_default(),
+        name => (name.as_str().unwrap_or_default().to_owned(), Value::Null),
+    }
+}
+
+/// Effects are named after their subject, and their JSON names are part of the released API.
+fn kind_of(effect: &Effect, name: &str) -> EventKind {
+    if let Effect::Trust(_) = effect {
+        return EventKind::Trust;
+    }
+    match name.split('-').next().unwrap_or_default() {
+        "job" | "jobs" | "checkpoint" => EventKind::Job,
+        "node" | "session" | "cooldown" => EventKind::Node,
+        "model" | "match" => EventKind::Model,
+        "segment" | "segments" | "archive" => EventKind::Data,
+        "setting" | "tenant" => EventKind::Setting,
+        "lock" => EventKind::Lock,
+        _ => EventKind::Cluster,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::JobId;
+    use riftmesh_statemachine::trust::TrustEvent;
+
+    use super::*;
+
+    #[test]
+    fn effects_get_a_kind_a_type_and_their_node() {
+        let described = |what| {
+            let event = effect(Millis(0), &what, None);
+            format!("{} {} {:?}", event.kind.name(), event.what, event.node)
+        };
+        let (job, node) = (JobId(1), NodeId(7));
+        assert_eq!(described(Effect::JobReady { job }), "job job-ready None");
+        assert_eq!(
+            described(Effect::CooldownEnded { node }),
+            "node cooldown-ended Some(NodeId(7))"
+        );
+        assert_eq!(
+            described(Effect::Trust(TrustEvent::NodeRevoked { node })),
+            "trust node-revoked Some(NodeId(7))"
+        );
+    }
+}

@@ -1,0 +1,232 @@
+//! Follows the log, the leader and the mesh, and writes their events in batches.
+//!
+//! The recorder is an ordinary watcher of the log: if its disk is slow or full, it records a gap and delays nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_api::event_history::{EventKind, StoredEvent};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, NodeId, Term};
+use riftmesh_raft::{Change, RaftNode, RaftStatus};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+
+use super::describe;
+use super::job_context::JobContext;
+use super::store::{EventStore, RecordedUpTo};
+use crate::gossip::SharedMesh;
+use crate::gossip::event_log::MeshReader;
+use crate::metrics::cluster::VoterMetrics;
+
+/// The time for which changes are collected before they are written.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+/// The maximum number of entries per batch.
+const BATCH_ENTRIES_MAX: usize = 256;
+
+/// The sources and destinations of a voter's events.
+pub struct EventRecorder {
+    pub raft: RaftNode,
+    pub mesh: SharedMesh,
+    pub mesh_events: MeshReader,
+    pub metrics: Arc<VoterMetrics>,
+    pub store: EventStore,
+}
+
+/// A running recorder, with what it has seen so far.
+struct Recording {
+    sources: EventRecorder,
+    up_to: RecordedUpTo,
+    /// The events of the current batch.
+    events: Vec<StoredEvent>,
+    leader: Option<(NodeId, Term)>,
+    /// The last term that had a leader.
+    led_term: Option<Term>,
+    voters: Vec<NodeId>,
+    /// The time from which events are lost, while writes fail.
+    lost_from: Option<Millis>,
+}
+
+impl EventRecorder {
+    /// Records until the node stops.
+    pub async fn run(self, stopping: watch::Receiver<bool>) -> anyhow::Result<()> {
+        let raft = self.raft.clone();
+        let mut recording = spawn_blocking(|| Recording::resume(self)).await?;
+        let mut watch = raft.subscribe(Some(recording.up_to.index));
+        while !*stopping.borrow() {
+            let (mut changes, end) = (Vec::new(), Instant::now() + BATCH_TIME);
+            while changes.len() < BATCH_ENTRIES_MAX {
+                match timeout_at(end, watch.next()).await {
+                    Ok(Some(change)) => changes.push(change),
+                    Ok(None) => return Ok(()),
+                    Err(_) => break,
+                }
+            }
+            recording.observe();
+            if !changes.is_empty() || !recording.events.is_empty() {
+                recording = spawn_blocking(move || recording.record(&changes)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Recording {
+    fn resume(sources: EventRecorder) -> Self {
+        let RaftStatus { epoch, node, .. } = sources.raft.status();
+        let stored = sources.store.recorded_up_to().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the stored events; some may be recorded twice");
+            None
+        });
+        let mut up_to = stored.unwrap_or_default();
+        if up_to.epoch != epoch {
+            // A forced recovery may reuse the indexes of entries that it dropped.
+            up_to.index = up_to.index.min(*sources.raft.applied().borrow());
+        }
+        let text = format!("{node} started");
+        let started = StoredEvent {
+            node: Some(node),
+            ..describe::event(wall_clock(), EventKind::Cluster, "voter-started", text)
+        };
+        Self {
+            sources,
+            up_to,
+            events: vec![started],
+            leader: None,
+            led_term: None,
+            voters: Vec::new(),
+            lost_from: None,
+        }
+    }
+
+    /// Adds the events that are not in the log.
+    fn observe(&mut self) {
+        let lines = self.sources.mesh_events.unread().into_iter();
+        self.events
+            .extend(lines.map(|line| describe::mesh(line, wall_clock())));
+        let status = self.sources.raft.status();
+        self.up_to.epoch = status.epoch;
+        self.observe_voters(&status);
+        self.observe_leader(&status);
+    }
+
+    fn observe_leader(&mut self, status: &RaftStatus) {
+        let leader = status.leader.filter(|_| status.has_quorum);
+        let leader = leader.map(|node| (node, status.term));
+        let before = std::mem::replace(&mut self.leader, leader);
+        if leader == before {
+            return;
+        }
+        let lost = before.map(|old| describe::leader(wall_clock(), old, false));
+        let found = leader.map(|new| describe::leader(wall_clock(), new, true));
+        self.events.extend(lost.into_iter().chain(found));
+        if leader.is_some() && self.led_term.replace(status.term) != Some(status.term) {
+            self.sources.metrics.count_leader();
+        }
+    }
+
+    fn observe_voters(&mut self, status: &RaftStatus) {
+        let voters = status.members.iter().filter(|member| member.voter);
+        let voters: Vec<_> = voters.map(|member| member.node).collect();
+        let before = std::mem::replace(&mut self.voters, voters);
+        if before.is_empty() {
+            return;
+        }
+        let changes = [
+            (&self.voters, &before, "voter-added", "now votes"),
+            (&before, &self.voters, "voter-removed", "no longer votes"),
+        ];
+        for (these, others, what, words) in changes {
+            for node in these.iter().filter(|node| !others.contains(node)) {
+                let text = format!("{node} {words}");
+                self.events.push(StoredEvent {
+                    node: Some(*node),
+                    ..describe::event(wall_clock(), EventKind::Cluster, what, text)
+                });
+            }
+        }
+    }
+
+    /// Writes the current batch with the effects of `changes`. Blocks on the disk.
+    fn record(mut self, changes: &[Change]) -> Self {
+        let before = self.up_to;
+        if let Some(from) = self.lost_from {
+            let gap = describe::gap(from, wall_clock(), "they could not be written");
+            self.events.insert(0, gap);
+        }
+        for change in changes {
+            self.add_change(change);
+        }
+        self.add_names();
+        let written = self.sources.store.append(before, &self.events);
+        if let (Err(error), None) = (&written, self.lost_from) {
+            tracing::warn!(%error, "cannot store events; dropping them until the disk works");
+        }
+        self.lost_from = written
+            .is_err()
+            .then(|| self.lost_from.unwrap_or(before.unix_ms));
+        self.events.clear();
+        self
+    }
+
+    fn add_change(&mut self, change: &Change) {
+        let Change::Applied {
+            index,
+            at,
+            date,
+            effects,
+            ..
+        } = change
+        else {
+            let gap = describe::gap(self.up_to.unix_ms, wall_clock(), "this voter was behind");
+            self.events.push(gap);
+            return;
+        };
+        let EventRecorder { raft, metrics, .. } = &self.sources;
+        let (time, leads) = (date.unwrap_or_else(wall_clock), raft.leads());
+        let jobs: Vec<_> = raft.read(|_, state| {
+            let context = |effect| JobContext::of(state, effect, *at);
+            effects.iter().map(context).collect()
+        });
+        for (effect, job) in effects.iter().zip(jobs) {
+            if let Some(job) = job.as_ref().filter(|_| leads) {
+                metrics.jobs().record(effect, job);
+            }
+            self.events.push(StoredEvent {
+                index: Some(*index),
+                ..describe::effect(time, effect, job.as_ref())
+            });
+        }
+        (self.up_to.index, self.up_to.unix_ms) = (*index, time);
+    }
+
+    /// Stores names with the events, because a node may be long forgotten when they are read.
+    fn add_names(&mut self) {
+        let mut names = BTreeMap::new();
+        for event in &mut self.events {
+            let Some(node) = event.node else { continue };
+            if event.name.is_none() {
+                let name = names
+                    .entry(node)
+                    .or_insert_with(|| name_of(&self.sources, node));
+                event.name.clone_from(name);
+            }
+            if let Some(name) = &event.name {
+                event.text = event.text.replace(&node.to_string(), name);
+            }
+        }
+    }
+}
+
+fn name_of(sources: &EventRecorder, node: NodeId) -> Option<String> {
+    let listed = sources
+        .raft
+        .read(|_, state| Some(state.node(node)?.record.name.clone()));
+    listed.or_else(|| {
+        let mut members = sources.mesh.members().into_iter();
+        let member = members.find(|member| member.node == node && !member.name.is_empty())?;
+        Some(member.name)
+    })
+}

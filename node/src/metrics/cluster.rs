@@ -1,0 +1,216 @@
+//! The metrics of the whole cluster. Only the leader exports them, so that sums over all targets are right.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use riftmesh_api::answers::{Envelope, ProgressAnswer, Query, ReadWish};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, Term};
+use riftmesh_raft::{RaftNode, RaftStatus};
+use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::query::QueueView;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::jobs::JobMetrics;
+use super::{Exposition, consensus};
+use crate::service::QueryService;
+
+/// The pause between two samples of the state.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval at which a follower checks whether it leads.
+const FOLLOWER_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The metrics that only voters have.
+pub struct VoterMetrics {
+    raft: RaftNode,
+    leader_changes: AtomicU64,
+    jobs: Mutex<JobMetrics>,
+    /// The latest sample in the text format, with the term in which it was taken.
+    sample: Mutex<Option<(Term, Arc<str>)>>,
+}
+
+impl VoterMetrics {
+    /// Creates the metrics of a voter. The caller must [run](Self::run) the sampling.
+    pub fn new(raft: RaftNode) -> Self {
+        Self {
+            raft,
+            leader_changes: AtomicU64::new(0),
+            jobs: Mutex::default(),
+            sample: Mutex::default(),
+        }
+    }
+
+    /// Counts a new leader.
+    pub fn count_leader(&self) {
+        self.leader_changes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Locks the job counters.
+    pub fn jobs(&self) -> MutexGuard<'_, JobMetrics> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Completes a scrape with this voter's metrics and, on the leader, the latest sample of the cluster.
+    pub fn finish(&self, mut out: Exposition) -> Result<String, prometheus::Error> {
+        let status = self.raft.status();
+        let leader_changes = self.leader_changes.load(Ordering::Relaxed);
+        consensus::write(&mut out, &self.raft, &status, leader_changes);
+        let sample = self.latest().clone();
+        let sample = sample.filter(|(term, _)| status.leads() && *term == status.term);
+        Ok(out.text()? + sample.as_ref().map_or("", |(_, text)| text))
+    }
+
+    /// Samples the state whenever this node leads. Never returns.
+    pub async fn run(self: Arc<Self>, queries: Arc<dyn QueryService>) {
+        loop {
+            if !self.raft.leads() {
+                sleep(FOLLOWER_INTERVAL).await;
+                continue;
+            }
+            let sample = Arc::clone(&self).take_sample(&*queries).await;
+            *self.latest() = sample
+                .inspect_err(|error| tracing::warn!(%error, "cannot sample the cluster's metrics"))
+                .ok();
+            sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<(Term, Arc<str>)>> {
+        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn take_sample(
+        self: Arc<Self>,
+        queries: &dyn QueryService,
+    ) -> anyhow::Result<(Term, Arc<str>)> {
+        let progress = queries.answer(Query::Progress, ReadWish::Stale).await?;
+        spawn_blocking(move || {
+            let progress: Envelope<Vec<ProgressAnswer>> = serde_json::from_str(&progress)?;
+            let (mut out, status) = (Exposition::default(), self.raft.status());
+            self.write_state(&mut out, &status);
+            write_learning(&mut out, &progress.answer);
+            write_champions(&mut out, &progress.answer);
+            self.jobs().write(&mut out);
+            Ok((status.term, out.text()?.into()))
+        })
+        .await?
+    }
+
+    fn write_state(&self, out: &mut Exposition, status: &RaftStatus) {
+        let (queue, ready, level) = self
+            .raft
+            .read(|_, state| (state.queue_view(), state.ready_counts(), state.level()));
+        out.gauge(
+            "riftmesh_cluster_sample_timestamp_seconds",
+            "When the leader sampled the cluster's metrics, as Unix time.",
+        )
+        .value(wall_clock().duration().as_secs_f64());
+        out.gauge("riftmesh_cluster_level", "The cluster's feature level.")
+            .value(f64::from(level));
+        write_queue(out, &queue, self.raft.time_since_entry().into());
+        write_tenants(out, &queue, &ready);
+
+        let mut family = out.gauge(
+            "riftmesh_raft_lag_entries",
+            "Entries by which a member trails the leader's log.",
+        );
+        for member in &status.members {
+            let Some(lag) = member.lag else { continue };
+            let name = self
+                .raft
+                .read(|_, state| Some(state.node(member.node)?.record.name.clone()));
+            let (id, name) = (member.node.to_string(), name.unwrap_or_default());
+            family.sample(&[("member", &name), ("member_id", &id)], lag as f64);
+        }
+    }
+}
+
+/// `idle` is the time since the last entry, in which cluster time has not advanced.
+fn write_queue(out: &mut Exposition, queue: &QueueView, idle: Millis) {
+    let mut family = out.gauge("riftmesh_queue_jobs", "Unfinished jobs.");
+    for kind in JobKind::ALL {
+        for phase in JobPhase::ALL.into_iter().filter(|phase| !phase.is_final()) {
+            let counts = queue.counts.iter();
+            let counts = counts.filter(|count| count.kind == kind && count.phase == phase);
+            let jobs: u64 = counts.map(|count| count.jobs).sum();
+            let kind = kind.to_string();
+            family.sample(&[("kind", &kind), ("state", phase.as_str())], jobs as f64);
+        }
+    }
+    out.gauge("riftmesh_queue_max_jobs", "Limit on unfinished jobs.")
+        .value(queue.live_max as f64);
+    let longest = queue.longest_ready.map_or(Millis(0), |(_, age)| age + idle);
+    out.gauge(
+        "riftmesh_queue_longest_wait_seconds",
+        "Time for which the oldest ready job has been ready.",
+    )
+    .value(longest.duration().as_secs_f64());
+    out.gauge("riftmesh_sessions", "Nodes that offer job slots.")
+        .value(queue.sessions as f64);
+    out.gauge("riftmesh_slots", "Job slots of all sessions.")
+        .value(queue.slots as f64);
+    out.gauge("riftmesh_slots_used", "Job slots in use.")
+        .value(queue.slots_used as f64);
+}
+
+fn write_tenants(
+    out: &mut Exposition,
+    queue: &QueueView,
+    ready: &BTreeMap<(String, JobKind), usize>,
+) {
+    let tenants = || queue.tenants.iter();
+    out.gauge("riftmesh_tenant_jobs", "A tenant's unfinished jobs.")
+        .by("tenant", tenants().map(|of| (&of.tenant, of.jobs as f64)));
+    out.gauge("riftmesh_tenant_slots_used", "Slots that a tenant uses.")
+        .by("tenant", tenants().map(|of| (&of.tenant, of.slots as f64)));
+    let mut family = out.gauge("riftmesh_tenant_ready_jobs", "A tenant's ready jobs.");
+    for ((tenant, kind), jobs) in ready {
+        let kind = kind.to_string();
+        family.sample(&[("kind", &kind), ("tenant", tenant)], *jobs as f64);
+    }
+}
+
+/// Returns a sample for each configuration that has the value.
+fn each(
+    all: &[ProgressAnswer],
+    read: fn(&ProgressAnswer) -> Option<f64>,
+) -> impl Iterator<Item = (String, f64)> {
+    all.iter()
+        .filter_map(move |of| Some((of.configuration.to_string(), read(of)?)))
+}
+
+fn write_learning(out: &mut Exposition, all: &[ProgressAnswer]) {
+    out.counter("riftmesh_games_total", "Accepted self-play games.")
+        .by("configuration", each(all, |of| Some(of.games as f64)));
+    out.counter("riftmesh_rows_total", "Accepted training rows.")
+        .by("configuration", each(all, |of| Some(of.rows as f64)));
+    let mut family = out.gauge("riftmesh_training_loss", "Losses of the newest network.");
+    for progress in all {
+        let name = progress.configuration.to_string();
+        for (head, loss) in &progress.losses {
+            family.sample(&[("configuration", &name), ("head", head)], *loss);
+        }
+    }
+}
+
+fn write_champions(out: &mut Exposition, all: &[ProgressAnswer]) {
+    let numbers = each(all, |of| Some(f64::from(of.champion.as_ref()?.number)));
+    out.gauge("riftmesh_champion_number", "The champion's model number.")
+        .by("configuration", numbers);
+    let ratings = each(all, |of| {
+        Some(of.champion.as_ref()?.rating_milli_elo? as f64 / 1e3)
+    });
+    out.gauge("riftmesh_champion_elo", "Rating, with random play at 0.")
+        .by("configuration", ratings);
+    let errors = each(all, |of| {
+        Some(of.champion.as_ref()?.standard_error_milli_elo? as f64 / 1e3)
+    });
+    out.gauge(
+        "riftmesh_champion_error_elo",
+        "The rating's standard error.",
+    )
+    .by("configuration", errors);
+}

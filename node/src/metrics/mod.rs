@@ -1,0 +1,16 @@
+//! Prometheus metrics. `docs/monitoring.md` lists them.
+//!
+//! A scrape reads counters in memory. The numbers that need the replicated state are sampled in the background, so a
+//! scrape never takes the state's lock.
+
+pub(crate) mod cluster;
+pub(crate) mod consensus;
+mod exposition;
+mod http;
+pub(crate) mod jobs;
+pub(crate) mod node;
+mod process;
+
+pub use exposition::{CONTENT_TYPE, Exposition, Family, HistogramFamily};
+pub use http::HttpMetrics;
+pub use process::write_process;

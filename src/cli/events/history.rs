@@ -1,0 +1,156 @@
+//! `events tail` with a filter: reads and follows the events on one voter's disk.
+
+use std::time::Duration;
+
+use chrono::Local;
+use clap::Args;
+use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::dates::rfc3339;
+use riftmesh_api::event_history::{EventKind, StoredEvent, StoredEventPage};
+use riftmesh_base::Millis;
+use riftmesh_base::text::printable;
+use riftmesh_base::time::wall_clock;
+
+use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
+use crate::cli::common::moment::{TypedTime, parse_moment};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::{AskArgs, percent_encode};
+use crate::interrupt::exit_when_stdout_closes;
+use crate::output::{eprint_line, is_open, print_line};
+
+const PATH: &str = "/v1/events/history";
+const PAGE_DEADLINE: Duration = Duration::from_secs(7);
+/// The interval at which new events are fetched. Voters write them sooner than this.
+const POLL_INTERVAL: Millis = Millis(300);
+
+/// The filters of `events tail`.
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub struct EventFilterArgs {
+    /// Start at this local time or age: 03:00, "2026-12-24 03:00", 90m or now
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    since: Option<Millis>,
+    /// Stop at this time; a time of day is the first one after --since
+    #[arg(long, value_name = "TIME", value_parser = TypedTime::parse)]
+    until: Option<TypedTime>,
+    /// Only these kinds: job, node, mesh, leader, model, data, setting, lock, trust, problem, cluster
+    #[arg(long, value_delimiter = ',')]
+    kind: Vec<EventKind>,
+    /// Only events of the node with this name or id, and of the jobs that it ran
+    #[arg(long)]
+    node: Option<String>,
+}
+
+impl EventFilterArgs {
+    fn end(&self) -> Result<Option<Millis>, String> {
+        let until = match (self.since, self.until) {
+            (_, None) => return Ok(None),
+            (None, Some(until)) => until.last_until(wall_clock(), &Local)?,
+            (Some(since), Some(until)) => until.first_after(since, &Local)?,
+        };
+        match self.since.filter(|since| *since > until) {
+            Some(since) => Err(format!(
+                "--since ({}) is later than --until ({})",
+                local(since),
+                local(until)
+            )),
+            None => Ok(Some(until)),
+        }
+    }
+
+    fn path(&self, until: Option<Millis>, cursor: Option<u64>) -> String {
+        let kinds: Vec<_> = self.kind.iter().map(|kind| kind.name()).collect();
+        let parameters = [
+            self.since.map(|time| format!("since={}", time.0)),
+            until.map(|time| format!("until={}", time.0)),
+            (!kinds.is_empty()).then(|| format!("kind={}", kinds.join(","))),
+            self.node
+                .as_ref()
+                .map(|node| format!("node={}", percent_encode(node))),
+            cursor.map(|cursor| format!("cursor={cursor}")),
+        ];
+        let parameters: Vec<_> = parameters.into_iter().flatten().collect();
+        format!("{PATH}?{}", parameters.join("&"))
+    }
+}
+
+/// Prints at most `count` events.
+pub fn run(filter: &EventFilterArgs, count: u64, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let until = match filter.end() {
+        Ok(until) => until,
+        Err(error) => {
+            eprint_line(&format!("error: {error}"));
+            return Ok(Exit::Usage);
+        }
+    };
+    exit_when_stdout_closes()?;
+    Ok(match follow(filter, until, count, ask) {
+        Ok(()) => Exit::Ok,
+        Err(error) => report_failure(&error),
+    })
+}
+
+fn follow(
+    filter: &EventFilterArgs,
+    until: Option<Millis>,
+    count: u64,
+    ask: &AskArgs,
+) -> Result<(), AskError> {
+    let (voter, mut cursor) = start(filter, ask)?;
+    let mut left = count;
+    loop {
+        let is_over = until.is_some_and(|until| until + POLL_INTERVAL <= wall_clock());
+        let path = filter.path(until, cursor);
+        let page: StoredEventPage = voter.get_within(&path, PAGE_DEADLINE)?.answer;
+        if let bytes @ 1.. = page.lost_bytes {
+            eprint_line(&format!(
+                "warning: skipped {bytes} bytes of damaged or deleted events"
+            ));
+        }
+        for event in &page.events {
+            print(event, ask.json);
+            left -= 1;
+            if left == 0 || !is_open() {
+                return Ok(());
+            }
+        }
+        cursor = Some(page.cursor);
+        match (page.more, is_over) {
+            (true, _) => {}
+            (false, true) => break,
+            (false, false) => std::thread::park_timeout(POLL_INTERVAL.duration()),
+        }
+    }
+    if left == count {
+        eprint_line("no event matches");
+    }
+    Ok(())
+}
+
+/// Chooses a voter, because cursors are valid at only one, and the first cursor.
+fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(Asker, Option<u64>), AskError> {
+    let path = format!("{PATH}?limit=0");
+    let (first, voter) = Asker::new(&ask.addr).get_and_pin::<StoredEventPage>(&path)?;
+    if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
+        && since < kept
+    {
+        eprint_line(&format!("{} has events since {}", first.name, local(kept)));
+    }
+    let only_new = filter.since.is_none() && filter.until.is_none();
+    Ok((voter, only_new.then_some(first.answer.end)))
+}
+
+fn local(time: Millis) -> String {
+    format_date(rfc3339(time).as_deref(), time)
+}
+
+fn print(event: &StoredEvent, as_json: bool) {
+    if as_json {
+        return print_line(&serde_json::json!(event).to_string());
+    }
+    let (time, kind) = (local(event.unix_ms), event.kind.name());
+    let runner = event.name.as_ref().filter(|_| event.kind == EventKind::Job);
+    let runner = runner.map(|name| format!("{name}: ")).unwrap_or_default();
+    let line = format!("{time}  {kind:<7}  {runner}{}", event.text);
+    print_line(&printable(&line));
+}

@@ -1,0 +1,180 @@
+//! Tests of metrics, stored events, remote logs and the diagnosis, with one voter and a worker that cannot be dialled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+
+use serde_json::Value;
+
+use crate::cluster::free_ports;
+use crate::join::make_credential;
+use crate::machine::{Machine, wait};
+
+const MATCH: &str = r#"{"do":"evaluate","seed":987654321,"shape":"tiny","candidate":"heuristic","opponent":"random","games":2}"#;
+const VOTER: [&str; 4] = ["--credential", "credential", "--bootstrap-expect", "1"];
+
+fn riftmesh(at: &Machine, line: &str) -> std::process::Output {
+    at.riftmesh(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn run(at: &Machine, line: &str) -> String {
+    let output = riftmesh(at, line);
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn refuses(at: &Machine, line: &str, code: i32, words: &str) {
+    let output = riftmesh(at, line);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{line}: {said}");
+    assert!(said.contains(words), "{line}: {said}");
+}
+
+fn events(voter: &Machine, filter: &str) -> Vec<Value> {
+    let lines = run(voter, &format!("events tail --until now --json {filter}"));
+    lines.lines().map(|line| line.parse().unwrap()).collect()
+}
+
+/// Runs `diagnose`, and returns the archive's files by path.
+fn diagnose(voter: &Machine, name: &str) -> BTreeMap<String, String> {
+    let out = voter.dir.join(name);
+    let line = format!("diagnose --out {}", out.display());
+    run(voter, &line);
+    refuses(voter, &line, 1, "it exists");
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(File::open(out).unwrap()));
+    let files = archive.entries().unwrap().map(Result::unwrap).map(|file| {
+        let path = file.path().unwrap().display().to_string();
+        (path, std::io::read_to_string(file).unwrap())
+    });
+    files.collect()
+}
+
+fn file<'a>(files: &'a BTreeMap<String, String>, node: &str, name: &str) -> &'a str {
+    let folder = format!("diagnosis/nodes/{node}-");
+    let mut paths = files.keys();
+    &files[paths
+        .find(|path| path.starts_with(&folder) && path.ends_with(name))
+        .expect(name)]
+}
+
+#[test]
+fn a_voter_tells_what_happened_on_a_hidden_worker() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(2));
+    let mut voter = Machine::new(folder.path(), "v", port);
+    let mut worker = Machine::new(folder.path(), "gpu-7", port + 1);
+    make_credential(&voter.dir.join("credential"));
+    let seeds = voter.address();
+    voter.start(&seeds, &VOTER);
+    wait("the founding", &[&voter], || {
+        voter.text("/v1/events/history")?.find("level-raised")
+    });
+    let token = run(&voter, "token create");
+    let token = token
+        .split_whitespace()
+        .find(|word| word.starts_with("riftmesh-join-"))
+        .unwrap();
+    let job = "job submit --configuration hex8_2p --tenant lab --priority 255 --payload";
+    run(&voter, &format!("{job} {MATCH}"));
+    worker.start(&seeds, &["--join", token, "--dial-out", "--slots", "1"]);
+
+    serves_metrics(&voter, &worker);
+    filters_events(&voter, &worker);
+    assert!(run(&voter, "node logs gpu-7 -n 5000").contains(r#"name="gpu-7""#));
+    assert_eq!(run(&voter, "node logs gpu-7 -n 1").lines().count(), 1);
+    refuses(&voter, "node logs gpu-8", 1, "no node \"gpu-8\"");
+    refuses(&worker, "node logs v", 1, "ask a voter");
+    keeps_secrets(&voter, token);
+
+    worker.terminate();
+    worker.wait_for_exit();
+    let files = diagnose(&voter, "without-worker.tar.gz");
+    assert!(file(&files, "gpu-7", "missing.txt").starts_with("gpu-7 "));
+    remembers_after_a_crash(&mut voter);
+}
+
+fn serves_metrics(voter: &Machine, worker: &Machine) {
+    for series in [
+        r#"riftmesh_job_wait_duration_seconds_count{kind="evaluate",tenant="lab"}"#,
+        r#"riftmesh_jobs_ended_total{kind="evaluate",state="done"}"#,
+        r#"riftmesh_job_run_duration_seconds_sum{kind="evaluate"}"#,
+        r#"riftmesh_http_requests_total{method="GET",route="/metrics",code="200"}"#,
+        "riftmesh_raft_commit_duration_seconds_sum",
+        "riftmesh_raft_sync_duration_seconds_sum",
+        "riftmesh_raft_leader_changes_total",
+        "riftmesh_disk_available_bytes",
+        "process_cpu_seconds_total",
+    ] {
+        wait(series, &[voter, worker], || {
+            let text = voter.text("/metrics")?;
+            let value = text.lines().find_map(|line| line.strip_prefix(series))?;
+            (value != " 0").then_some(())
+        });
+    }
+    let text = wait("the worker's metrics", &[voter, worker], || {
+        let targets: Value = voter
+            .text("/v1/metrics/targets?role=worker")?
+            .parse()
+            .ok()?;
+        voter.text(targets[0]["labels"]["__metrics_path__"].as_str()?)
+    });
+    assert!(text.contains("riftmesh_build_info") && !text.contains("riftmesh_queue"));
+}
+
+fn filters_events(voter: &Machine, worker: &Machine) {
+    let jobs = events(voter, "--since 1h --kind job --node gpu-7");
+    assert_eq!(
+        [&jobs[0]["type"], &jobs[1]["type"]],
+        ["job-granted", "job-done"]
+    );
+    assert!(jobs.iter().all(|event| event["name"] == "gpu-7"));
+    assert!(events(voter, "--kind job --node v").is_empty());
+    assert_eq!(run(voter, "events tail --since 2h --until 1h"), "");
+    let follower = voter.begin(&["events", "tail", "--since=1h", "--kind=lock", "--count=1"]);
+    run(voter, "lock acquire night");
+    let line = String::from_utf8(follower.wait_with_output().unwrap().stdout).unwrap();
+    assert!(line.contains("night"), "{line}");
+    refuses(voter, "events tail --since 1h --until 2h", 64, "later than");
+    refuses(voter, "events tail --kind jobs", 64, "job, node, mesh");
+    refuses(
+        voter,
+        "events tail --kind job --after 3",
+        64,
+        "cannot be used",
+    );
+    refuses(worker, "events tail --since 1h", 1, "ask a voter");
+}
+
+fn keeps_secrets(voter: &Machine, token: &str) {
+    run(voter, "config set database.password planted-password");
+    run(voter, &format!("config set pasted {token}"));
+    let credential = fs::read_to_string(voter.dir.join("credential")).unwrap();
+    let mut secrets = vec!["planted", "987654321", &token[token.len() - 24..]];
+    secrets.extend(credential.lines().filter(|line| line.len() == 64));
+    let files = diagnose(voter, "whole.tar.gz");
+    for (path, text) in &files {
+        assert!(!path.ends_with("missing.txt"), "{path}: {text}");
+        for secret in &secrets {
+            assert!(!text.contains(secret), "{secret} in {path}");
+        }
+    }
+    assert!(files["diagnosis/cluster/settings.json"].contains("database.password"));
+    assert!(file(&files, "gpu-7", "options.json").contains(r#""join": "[redacted]""#));
+    assert!(file(&files, "v", "events.ndjson").contains("job-done"));
+}
+
+fn remembers_after_a_crash(voter: &mut Machine) {
+    let before = events(voter, "--since 1h");
+    voter.kill();
+    voter.start(&voter.address(), &VOTER);
+    wait("the second election", &[voter], || {
+        let page = voter.text("/v1/events/history?kind=leader")?;
+        page.matches("leader-found").nth(1).map(drop)
+    });
+    let after = events(voter, "--since 1h");
+    assert_eq!(after[..before.len()], before);
+    let mut seen = BTreeSet::new();
+    for event in after.iter().filter(|event| event["type"] == "job-done") {
+        assert!(seen.insert(event["detail"].to_string()), "twice: {event}");
+    }
+    let log = run(voter, "node logs v -n 5000");
+    assert_eq!(log.matches("starting the node").count(), 2, "{log}");
+}
