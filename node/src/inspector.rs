@@ -130,12 +130,13 @@ impl Inspector {
         let request = riftmesh_base::encode(&Request::Inspect(what)).into();
         let call = self
             .link
-            .call_repeatable(target, Lane::Client, request, DEADLINE);
+            .call_repeatable(target, Lane::Inspect, request, DEADLINE);
         let reply = call.await.map_err(|error| match error {
             CallError::Refused(reason) if reason.contains("malformed request") => {
-                "runs an older build that cannot be inspected; upgrade it".to_owned()
+                "runs a build that is too old for this".to_owned()
             }
             CallError::Unknown(_) => format!("did not answer within {DEADLINE:?}"),
+            CallError::Unreachable { reason, .. } => format!("is unreachable: {reason}"),
             other => format!("did not answer: {other}"),
         })?;
         match riftmesh_base::decode(&reply) {
@@ -228,6 +229,7 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "credential": config.credential.as_ref().map(|path| path.to_string_lossy()),
         "join": config.join.as_ref().map(|_| REDACTED),
         "slots": config.slots,
+        "kinds": config.kinds,
         "cuda": config.cuda,
         "gpu_memory_mib": config.gpu_memory_mib,
         "labels": config.labels,

@@ -82,7 +82,7 @@ impl Handler for NodeHandler {
                     Some(raft) => raft.handle(from.node, request).await,
                     None => Err(Refused("this node does not vote".to_owned())),
                 },
-                Lane::Client => self.answer(from, request).await,
+                Lane::Client | Lane::Inspect => self.answer(from, request).await,
             }
         })
     }

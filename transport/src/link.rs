@@ -66,6 +66,9 @@ pub enum Lane {
     Client,
     /// Membership calls too large for a datagram: metadata bodies, stream pings, push-pull.
     Mesh,
+    /// Questions about the peer itself, which a worker may answer too. On the wire these are [`Lane::Client`] calls,
+    /// because older nodes end a shared stream at an unknown lane. So the handler must check the caller's role.
+    Inspect,
 }
 
 impl Lane {
@@ -73,7 +76,7 @@ impl Lane {
     pub(crate) fn may_ask(self, role: Role) -> bool {
         match self {
             Self::Raft => role == Role::Voter,
-            Self::Client | Self::Mesh => true,
+            Self::Client | Self::Mesh | Self::Inspect => true,
         }
     }
 
@@ -81,7 +84,7 @@ impl Lane {
     pub(crate) fn may_answer(self, role: Role) -> bool {
         match self {
             Self::Raft | Self::Client => role == Role::Voter,
-            Self::Mesh => true,
+            Self::Mesh | Self::Inspect => true,
         }
     }
 }
@@ -92,6 +95,7 @@ impl fmt::Display for Lane {
             Self::Raft => "raft",
             Self::Client => "client",
             Self::Mesh => "mesh",
+            Self::Inspect => "inspect",
         })
     }
 }

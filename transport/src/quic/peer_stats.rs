@@ -148,7 +148,12 @@ pub(super) struct PeerPermits([Arc<Semaphore>; 3]);
 
 impl PeerPermits {
     pub(super) fn on(&self, lane: Lane) -> &Arc<Semaphore> {
-        &self.0[lane as usize]
+        let [raft, client, mesh] = &self.0;
+        match lane {
+            Lane::Raft => raft,
+            Lane::Client | Lane::Inspect => client,
+            Lane::Mesh => mesh,
+        }
     }
 }
 

@@ -435,7 +435,7 @@ impl Server {
     fn permits(&self, lane: Lane) -> &Semaphore {
         match lane {
             Lane::Raft => &self.raft,
-            Lane::Client => &self.client,
+            Lane::Client | Lane::Inspect => &self.client,
             Lane::Mesh => &self.mesh,
         }
     }
