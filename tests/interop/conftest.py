@@ -5,7 +5,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from harness import Launcher, Server
+from harness import TIMEOUT_SECONDS, Launcher, Server, program
+from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 
 @pytest.fixture
@@ -26,3 +27,26 @@ def module_launcher(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Launch
 def voter(launcher: Launcher) -> Server:
     """A cluster of one voter that runs no jobs."""
     return launcher.voters()[0]
+
+
+@pytest.fixture(scope="module")
+def chromium() -> Iterator[Browser]:
+    """The system's Chromium, without a window."""
+    path = program("chromium")
+    expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=path, args=["--no-proxy-server", "--disable-gpu"])
+
+
+@pytest.fixture
+def page(chromium: Browser) -> Iterator[Page]:
+    """A tab that fails the test on an uncaught exception or a violation of the content security policy."""
+    errors: list[str] = []
+    # The certificate of `--api` comes from the test cluster's own authority.
+    with chromium.new_context(reduced_motion="reduce", has_touch=True, ignore_https_errors=True) as context:
+        tab = context.new_page()
+        tab.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        tab.on("pageerror", lambda error: errors.append(str(error)))
+        tab.on("console", lambda line: errors.append(line.text) if "Content Security Policy" in line.text else None)
+        yield tab
+    assert not errors
