@@ -6,6 +6,7 @@
 
 mod blob_gc;
 mod blobs;
+mod board;
 mod bootstrap;
 mod cgroup;
 mod client;

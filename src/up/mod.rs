@@ -204,9 +204,15 @@ fn welcome(prepared: &Prepared) {
         count(layout.slots.into(), "slot"),
         layout.configuration
     ));
+    let first = prepared.nodes.first().map(|node| node.address);
+    if let Some(first) = first {
+        eprint_line(&format!(
+            "in a browser: http://{first}/ to watch, /play to play"
+        ));
+    }
     eprint_line("from another terminal:");
     let columns = console::Term::stderr().size().1;
-    let first = prepared.nodes.first().map(|node| node.address);
+
     for line in first.iter().flat_map(|first| hints(*first, columns.into())) {
         eprint_line(&line);
     }

@@ -210,6 +210,7 @@ pub async fn start(
     } = started;
     let mut routes = http::routes::routes(&http_handlers);
     routes.extend(crate::data::routes::routes(&http_handlers));
+    routes.extend(http::pages::routes());
     routes.extend(http::play::routes(listener.local_addr()?));
     routes.extend(http::monitoring::routes(&parts.inspector));
     let http_metrics = parts.inspector.metrics.http.clone();

@@ -15,6 +15,7 @@ pub mod probes;
 mod request_log;
 pub mod play;
 pub mod monitoring;
+pub mod pages;
 pub mod route;
 pub mod routes;
 

@@ -1,0 +1,115 @@
+//! Tests of the board's description against the rules.
+
+use std::collections::BTreeSet;
+
+use riftmesh_rules::Cell;
+
+use super::choices::BoardChoice;
+use super::*;
+
+fn game(configuration: &str, moves: &str, line: &str) -> Result<BoardView, String> {
+    let list = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+    describe(&BoardRequest {
+        configuration: configuration.to_owned(),
+        moves: list(moves),
+        line: list(line),
+    })
+}
+
+fn view_of(position: &Position) -> BoardView {
+    BoardView::new(position, Vec::new(), Vec::new())
+}
+
+fn choice_in(position: &str, text: &str) -> BoardChoice {
+    let position = Position::parse_partial(position, RuleOptions::default()).unwrap();
+    let mut choices = view_of(&position).choices.into_iter();
+    choices.find(|choice| choice.action.text == text).unwrap()
+}
+
+fn picked_cells(choice: &BoardChoice) -> Vec<Cell> {
+    choice.picks.iter().map(|pick| pick.cell).collect()
+}
+
+#[test]
+fn whole_games_replay_with_and_without_passes_and_their_choices_look_different() {
+    for configuration in Configuration::ALL {
+        let mut position = Position::start(configuration, RuleOptions::default());
+        let mut moves = Vec::new();
+        while position.outcome().is_none() {
+            let legal = legal_actions(&position);
+            if position.geometry().cells() < 100 {
+                let choices = view_of(&position).choices;
+                let looks = choices
+                    .iter()
+                    .map(|one| (picked_cells(one), &one.action.words, &one.area));
+                assert_eq!(looks.collect::<BTreeSet<_>>().len(), legal.len());
+            }
+            let action = legal[(position.text_hash() >> 32) as usize % legal.len()];
+            moves.push(notation::format(&position, action));
+            position.apply(action);
+        }
+        let name = configuration.to_string();
+        let full = game(&name, &moves.join(" "), "").unwrap();
+        assert_eq!(full.position, position.canonical_text());
+        assert!(full.winner.is_some() && full.choices.is_empty());
+
+        let short: Vec<_> = full.history.into_iter().map(|played| played.text).collect();
+        assert!(short.len() < moves.len());
+        assert_eq!(
+            game(&name, &short.join(" "), "").unwrap().position,
+            full.position
+        );
+    }
+}
+
+#[test]
+fn a_line_is_described_but_not_played() {
+    let view = game("hex8_2p", "P30x2", "M30-32 nl nt P0x1").unwrap();
+    assert_eq!(view.cells[30].rings, [1, 1]);
+    assert!(view.choices.iter().all(|choice| choice.picks.len() == 1));
+    let line: Vec<_> = view
+        .line
+        .iter()
+        .map(|one| (one.seat, one.path.clone()))
+        .collect();
+    assert_eq!(line, [(Some(1), vec![30, 32]), (Some(2), vec![0])]);
+}
+
+#[test]
+fn a_region_shows_its_border_and_a_recovery_takes_three_picks() {
+    let region = "RR1;square8;2;A;1;TP;-;a;0::0:0;0;0,0,0/0,0,0;17:1,40:11,63:2;1,8,16/;/";
+    assert_eq!(choice_in(region, "T0").area, [0, 1, 8, 16]);
+    let recovery = "RR1;square8;2;A;1;MV;-;-;0::0:0;0;0,0,0/0,0,0;40:21,50:221;0-2,12/;/";
+    let recovery = choice_in(recovery, "R12-3L@50");
+    assert_eq!(picked_cells(&recovery), [12, 3, 50]);
+    assert_eq!(recovery.area, [0, 1, 2, 3]);
+}
+
+#[test]
+fn errors_name_the_move() {
+    for (configuration, moves, line, expected) in [
+        ("hex9_2p", "", "", "`hex9_2p` is not a configuration"),
+        (
+            "hex8_2p",
+            "P30x2 M30-31",
+            "",
+            "move 2 of the game: `M30-31` is not legal",
+        ),
+        (
+            "hex8_2p",
+            "P99x1",
+            "",
+            "move 1 of the game: `P99x1` names cell 99",
+        ),
+        ("hex8_2p", "", "é", "move 1 of the line"),
+        (
+            "hex8_2p",
+            &"nl ".repeat(MOVES_MAX + 1),
+            "",
+            "the game has 10001 moves",
+        ),
+    ] {
+        let error = game(configuration, moves, line).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
