@@ -4,15 +4,21 @@
 
 use std::time::Duration;
 
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, notation};
-use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues, Step};
+use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues, Step, noise};
 
 use crate::decision::{Choice, Decision};
+use crate::heuristic_evaluator::log_odds;
 
 /// The first budget of a deepening search.
 const FIRST_BUDGET: u32 = 16;
+/// The number of random moves of which a mistake is the worst. Merely random moves are too strong for ten levels.
+const MISTAKE_DRAWS: usize = 8;
+/// The scale of the noise of [`Effort::varies`]. Self-play's scale of 1 would cost much strength.
+const NOISE_SCALE: f64 = 0.2;
 /// The logit of an excluded move. No difference in value outweighs it.
 const EXCLUDED: f64 = -1e9;
 
@@ -27,8 +33,8 @@ pub struct Effort {
     pub deepens: bool,
     /// Adds Gumbel noise, so that the seed chooses among moves of similar value.
     pub varies: bool,
-    /// The probability, from 0 to 1, of playing a random move.
-    pub randomness: f64,
+    /// The probability, from 0 to 1, of a deliberate mistake: the worst of a few random moves, by the heuristic.
+    pub mistakes: f64,
 }
 
 /// The input of an analysis.
@@ -38,7 +44,7 @@ pub struct AnalysisTask {
     pub position: Position,
     /// The limits and the handicap.
     pub effort: Effort,
-    /// The seed of noise and random moves. It is mixed with the position, so one seed can serve a whole game.
+    /// The seed of noise and mistakes. It is mixed with the position, so one seed can serve a whole game.
     pub seed: u64,
     /// The legal moves to choose from; empty for all.
     pub candidates: Vec<Action>,
@@ -99,7 +105,7 @@ pub struct Analysis {
     /// The result of the last search that used its whole budget, while deepening.
     completed: Option<AnalysisResult>,
     /// The index of the choice that the handicap plays in place of the best.
-    random_choice: Option<usize>,
+    mistake: Option<usize>,
     rng: Xoshiro256PlusPlus,
 }
 
@@ -122,10 +128,10 @@ impl Analysis {
             budget: 0,
             is_root_evaluated: false,
             completed: None,
-            random_choice: None,
+            mistake: None,
         };
         if analysis.root.decider().is_some() {
-            analysis.random_choice = analysis.draw_random_choice();
+            analysis.mistake = analysis.draw_mistake();
             analysis.start_search(if effort.deepens {
                 FIRST_BUDGET
             } else {
@@ -135,25 +141,30 @@ impl Analysis {
         analysis
     }
 
-    fn draw_random_choice(&mut self) -> Option<usize> {
-        if self.rng.random::<f64>() >= self.task.effort.randomness {
+    fn draw_mistake(&mut self) -> Option<usize> {
+        if self.rng.random::<f64>() >= self.task.effort.mistakes {
             return None;
         }
         let choices = self.root.choices();
         let allowed: Vec<_> = (0..choices.len())
             .filter(|index| self.allows(&self.root, choices[*index]))
             .collect();
-        (!allowed.is_empty()).then(|| allowed[self.rng.random_range(0..allowed.len())])
+        let drawn = (0..MISTAKE_DRAWS).filter_map(|_| allowed.choose(&mut self.rng));
+        let rated = drawn.map(|index| (*index, log_odds(&self.root, choices[*index])));
+        rated
+            .min_by(|a, b| a.1.total_cmp(&b.1))
+            .map(|(index, _)| index)
     }
 
     fn start_search(&mut self, budget: u32) {
         self.budget = budget.min(self.task.effort.simulations);
         self.is_root_evaluated = false;
         let (root, settings) = (self.root.clone(), SearchSettings::gumbel(self.budget));
-        self.search = Some(match self.task.effort.varies {
-            true => Search::new(root, settings, &mut self.rng),
-            false => Search::with_noise(root, settings, Vec::new()),
-        });
+        let noise = match self.task.effort.varies {
+            true => noise::gumbel(root.choices().len(), NOISE_SCALE, &mut self.rng),
+            false => Vec::new(),
+        };
+        self.search = Some(Search::with_noise(root, settings, noise));
     }
 
     /// True if the task permits `choice` at `decision`, which is the root until that has been evaluated.
@@ -248,8 +259,7 @@ impl Analysis {
         };
         let outcome = search.outcome();
         AnalysisResult {
-            line: self
-                .line(&search.principal_variation(self.random_choice.unwrap_or(outcome.chosen))),
+            line: self.line(&search.principal_variation(self.mistake.unwrap_or(outcome.chosen))),
             probabilities: self.probabilities(&outcome.policy),
             // The root's own mean includes the bad moves that the search tried.
             values: by_seat(outcome.move_values[outcome.chosen].unwrap_or(outcome.raw_values)),

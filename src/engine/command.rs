@@ -14,7 +14,7 @@ pub const OPTIONS: [&str; 7] = [
     "level type spin min 1 max 10",
     "simulations type spin min 0 max 100000",
     "movetime type spin min 1 max 86400000",
-    "randomness type spin min 0 max 100",
+    "mistakes type spin min 0 max 100",
     "seed type spin min 0 max 18446744073709551615",
     "swap type check",
     "last_standing_rounds type spin min 1 max 255",
@@ -87,7 +87,7 @@ pub struct GoLimits {
     level: Option<Effort>,
     simulations: Option<u32>,
     movetime: Option<Duration>,
-    randomness: Option<f64>,
+    mistakes: Option<f64>,
     /// True if the move is held back until `stop`.
     pub infinite: bool,
 }
@@ -114,7 +114,7 @@ impl GoLimits {
             "movetime" => {
                 self.movetime = Some(Duration::from_millis(number(name, value, 1, 86_400_000)?))
             }
-            "randomness" => self.randomness = Some(number(name, value, 0, 100)? as f64 / 100.0),
+            "mistakes" => self.mistakes = Some(number(name, value, 0, 100)? as f64 / 100.0),
             _ => {
                 return Err(format!(
                     "`{name}` is not a limit or an option here; `hello` lists them"
@@ -140,7 +140,7 @@ impl GoLimits {
             time: self.movetime,
             deepens,
             varies: level.varies,
-            randomness: self.randomness.unwrap_or(level.randomness),
+            mistakes: self.mistakes.unwrap_or(level.mistakes),
         }
     }
 }

@@ -9,7 +9,7 @@ pub const SIMULATIONS_DEFAULT: u32 = 64;
 /// All levels, weakest first.
 pub const LEVELS: RangeInclusive<u8> = 1..=10;
 
-/// Each level's simulations and share of random moves.
+/// Each level's simulations and share of deliberate mistakes.
 const TABLE: [(u32, f64); 10] = [
     (0, 1.0),
     (8, 0.8),
@@ -29,11 +29,11 @@ const TABLE: [(u32, f64); 10] = [
 /// Fails if the level is not in [`LEVELS`].
 pub fn effort_of(level: u8) -> Result<Effort, String> {
     let found = LEVELS.zip(TABLE).find(|(number, _)| *number == level);
-    let (_, (simulations, randomness)) =
+    let (_, (simulations, mistakes)) =
         found.ok_or_else(|| format!("expected a level from 1 to 10, found {level}"))?;
     Ok(Effort {
         simulations,
-        randomness,
+        mistakes,
         varies: true,
         ..Effort::default()
     })

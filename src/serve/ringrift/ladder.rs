@@ -38,7 +38,7 @@ pub async fn tiers(call: Call, Query(filter): Query<LadderFilter>) -> Answer {
                 "use_neural_net": model.hash.is_some(),
                 "model_id": model.name,
                 "model_hash": model.hash,
-                "randomness": effort.randomness,
+                "randomness": effort.mistakes,
                 "simulations": effort.simulations,
             }));
         }
