@@ -285,10 +285,20 @@ impl Process {
 
     /// The job processes of this node.
     pub fn jobs(self) -> Vec<Self> {
-        let exec = |args: &[String]| args.iter().any(|arg| arg == "exec");
+        self.children("exec")
+    }
+
+    /// True until the process has exited.
+    pub fn is_running(self) -> bool {
+        processes().iter().any(|(process, _)| *process == self)
+    }
+
+    /// The child processes that run `subcommand`.
+    pub fn children(self, subcommand: &str) -> Vec<Self> {
+        let runs = |args: &[String]| args.iter().any(|arg| arg == subcommand);
         let found = processes()
             .into_iter()
-            .filter(|(process, args)| exec(args) && parent_of(*process) == Some(self));
+            .filter(|(process, args)| runs(args) && parent_of(*process) == Some(self));
         found.map(|(process, _)| process).collect()
     }
 

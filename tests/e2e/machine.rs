@@ -116,6 +116,11 @@ impl Machine {
         node.map_or_else(Vec::new, Process::jobs)
     }
 
+    /// The node's child processes that run `subcommand`.
+    pub fn children(&self, subcommand: &str) -> Vec<Process> {
+        Process::of(self.node.as_ref().unwrap()).children(subcommand)
+    }
+
     /// Sends SIGKILL to the node and waits for it.
     pub fn kill(&mut self) {
         if let Some(mut node) = self.node.take() {

@@ -1,0 +1,115 @@
+//! Starts `riftmesh serve` and talks to it.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use riftmesh_base::Seed;
+use riftmesh_learning::train::untrained;
+use riftmesh_learning::{Checkpoint, NetShape};
+use serde_json::Value;
+
+pub const BINARY: &str = env!("CARGO_BIN_EXE_riftmesh");
+
+pub fn network(configuration: &str, seed: u64) -> Checkpoint {
+    untrained(
+        configuration.parse().unwrap(),
+        NetShape::Tiny,
+        Seed(seed),
+        "test",
+    )
+}
+
+/// Writes the network of seed 1 into a subfolder named after its configuration.
+pub fn write_network(folder: &Path, configuration: &str) -> String {
+    let folder = folder.join(configuration);
+    std::fs::create_dir(&folder).unwrap();
+    network(configuration, 1)
+        .write(&folder.join("manifest"), &folder.join("weights"))
+        .unwrap();
+    folder.to_str().unwrap().to_owned()
+}
+
+pub struct HttpReply {
+    pub status: u16,
+    pub has_retry_after: bool,
+    pub text: String,
+}
+
+impl HttpReply {
+    #[track_caller]
+    pub fn json(&self, status: u16) -> Value {
+        assert_eq!(self.status, status, "{}", self.text);
+        serde_json::from_str(&self.text).unwrap()
+    }
+}
+
+/// Sends a POST request, or a GET request if `body` is empty.
+pub fn send(url: &str, body: &str) -> HttpReply {
+    let config = ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        .proxy(None)
+        .timeout_global(Some(crate::MINUTE));
+    let agent: ureq::Agent = config.build().into();
+    let mut response = match body {
+        "" => agent.get(url).call().unwrap(),
+        _ => agent
+            .post(url)
+            .content_type("application/json")
+            .send(body)
+            .unwrap(),
+    };
+    HttpReply {
+        status: response.status().as_u16(),
+        has_retry_after: response.headers().contains_key("retry-after"),
+        text: response.body_mut().read_to_string().unwrap(),
+    }
+}
+
+pub struct ServeProcess {
+    pub process: Child,
+    pub url: String,
+}
+
+impl ServeProcess {
+    pub fn start(arguments: &[&str]) -> Self {
+        let mut process = Command::new(BINARY)
+            .args(["serve", "--json", "--threads=1", "--listen=127.0.0.1:0"])
+            .args(arguments)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let line = BufReader::new(process.stdout.as_mut().unwrap())
+            .lines()
+            .next()
+            .unwrap()
+            .unwrap();
+        let line: Value = serde_json::from_str(&line).unwrap();
+        Self {
+            process,
+            url: line["url"].as_str().unwrap().to_owned(),
+        }
+    }
+
+    pub fn post(&self, path: &str, body: impl ToString) -> HttpReply {
+        send(&format!("{}{path}", self.url), &body.to_string())
+    }
+
+    pub fn get(&self, path: &str) -> HttpReply {
+        self.post(path, "")
+    }
+
+    pub fn metric(&self, name: &str) -> f64 {
+        let text = self.get("/metrics").text;
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+            .expect(&text)
+    }
+}
+
+impl Drop for ServeProcess {
+    fn drop(&mut self) {
+        self.process.kill().ok();
+        self.process.wait().ok();
+    }
+}
