@@ -1,0 +1,154 @@
+"""Runs `riftmesh up` with one slot and one thread, and reads its jobs' processor time from /proc."""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import statistics
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+POLL_SECONDS = 0.1
+TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+ONE_THREAD = {**os.environ, "RAYON_NUM_THREADS": "1"}
+
+
+@dataclass
+class Charge:
+    """Processor seconds that a job used since the previous poll."""
+
+    at: float
+    job: str
+    seconds: float
+
+
+@dataclass
+class Champion:
+    """An exported champion, and the processor seconds that its configuration had used at its promotion."""
+
+    configuration: str
+    seconds: float
+    folder: Path
+    is_transferred: bool
+
+
+def children(pid: int) -> list[int]:
+    found: list[int] = []
+    for file in Path(f"/proc/{pid}/task").glob("*/children"):
+        with contextlib.suppress(OSError):  # The thread has ended.
+            found += map(int, file.read_text().split())
+    return found
+
+
+def processor_seconds(pid: int, of_children: bool) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[13:15] if of_children else fields[11:13])) / TICKS_PER_SECOND
+
+
+class Run:
+    """A running cluster and the measurements so far."""
+
+    def __init__(self, binary: str, folder: Path, address: str, pid: int) -> None:
+        self.binary, self.folder, self.address, self.pid = binary, folder, address, pid
+        self.began = time.monotonic()
+        self.charges: list[Charge] = []
+        self.champions: dict[str, Champion] = {}
+        self.loads: list[float] = []
+        self.configurations: dict[str, str] = {}
+        self.total = 0.0
+
+    def elapsed(self) -> float:
+        return time.monotonic() - self.began
+
+    def get(self, path: str) -> Any:
+        """Asks the worker, and retries for a minute while there is no leader."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        deadline = time.monotonic() + 60
+        while True:
+            try:
+                with opener.open(f"http://{self.address}{path}", timeout=10) as response:
+                    return json.load(response)["answer"]
+            except OSError:
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(0.2)
+
+    def command(self, *words: str) -> None:
+        voter = self.get("/v1/leader")["address"]
+        subprocess.run([self.binary, *words, "--addr", voter], check=True, stdout=subprocess.DEVNULL)
+
+    def node(self, name: str) -> int:
+        option = f"--name\0{name}\0"
+        return next(pid for pid in children(self.pid) if option in Path(f"/proc/{pid}/cmdline").read_text())
+
+    def kill_leader(self) -> None:
+        os.kill(self.node(self.get("/v1/leader")["name"]), signal.SIGKILL)
+
+    def measure(self, is_over: Callable[[], bool]) -> None:
+        """Charges processor time to jobs and exports new champions, until `is_over`."""
+        worker = self.node("w1")
+        while not is_over():
+            for _ in range(30):
+                time.sleep(POLL_SECONDS)
+                with contextlib.suppress(OSError):  # The job has just ended; the next poll counts it.
+                    self.poll(worker)
+            self.loads.append(os.getloadavg()[0])
+            self.export_champions()
+
+    def poll(self, worker: int) -> None:
+        total = processor_seconds(worker, True) + sum(processor_seconds(pid, False) for pid in children(worker))
+        job = re.search(r"j\d+", " ".join(os.listdir(self.folder / "data/nodes/w1/scratch")))
+        if job and total > self.total:
+            self.charges.append(Charge(self.elapsed(), job[0], total - self.total))
+            self.total = total
+
+    def used(self, since: float = 0, until: float = float("inf")) -> dict[str, float]:
+        """Returns each configuration's processor seconds in a period."""
+        used: dict[str, float] = {}
+        for charge in (charge for charge in self.charges if since <= charge.at < until):
+            if charge.job not in self.configurations:
+                self.configurations[charge.job] = self.get(f"/v1/jobs/{charge.job}")["spec"]["configuration"]
+            name = self.configurations[charge.job]
+            used[name] = used.get(name, 0) + charge.seconds
+        return used
+
+    def export_champions(self) -> None:
+        for progress in self.get("/v1/progress"):
+            if progress["champion"] and (model := progress["champion"]["model"]) not in self.champions:
+                name, folder = progress["configuration"], self.folder / model[:12]
+                self.command("model", "export", model, "--out", str(folder))
+                is_transferred = progress["learning"]["transferred_from"] is not None
+                self.champions[model] = Champion(name, self.used().get(name, 0), folder, is_transferred)
+
+    def machine(self) -> dict[str, Any]:
+        return {
+            "cores": os.cpu_count(),
+            "median_load": round(statistics.median(self.loads), 1),
+            "cores_used_by_jobs": round(self.total / self.elapsed(), 2),
+        }
+
+
+@contextlib.contextmanager
+def cluster(binary: str, folder: Path, port: int, configurations: str, seed: int, voters: int = 1) -> Iterator[Run]:
+    """Starts a cluster in `folder`, with the rule for stalls switched off so that weights alone count."""
+    folder.mkdir(parents=True)
+    options = f"--configuration {configurations} --voters {voters} --slots 1 --port {port} --seed {seed}"
+    with open(folder / "up.out", "w") as log:
+        words = [binary, "up", "--dir", str(folder / "data"), *options.split()]
+        up = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=ONE_THREAD)
+    try:
+        run = Run(binary, folder, f"127.0.0.1:{port + voters}", up.pid)
+        while not run.get("/v1/progress"):
+            time.sleep(POLL_SECONDS)
+        run.command("learn", "set", "all", "stall-after", "off")
+        run.began = time.monotonic()
+        yield run
+    finally:
+        up.terminate()
+        up.wait()

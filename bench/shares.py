@@ -1,0 +1,117 @@
+#!/usr/bin/env python3
+"""Measures how several configurations learn in one cluster. Prints one JSON line per result. Linux only.
+
+    python3 bench/shares.py target/release/riftmesh together --dir runs/a
+    python3 bench/shares.py target/release/riftmesh alone --dir runs/b --configuration hex8_2p --seconds 700
+    python3 bench/shares.py target/release/riftmesh twelve --dir runs/c
+
+together  weights 3:1:1 with the leader killed halfway, then 1:1:3 for three minutes: the shares of processor time,
+          and the strength of the champions of the first part
+alone     one configuration, and so without transfer, for the processor seconds that `together` reported for it
+twelve    all configurations: the time that each training waits, and the jobs that ran meanwhile
+"""
+
+import argparse
+import json
+import statistics
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from learning_run import ONE_THREAD, Champion, Run, cluster
+
+
+def report(result: str, **figures: Any) -> None:
+    print(json.dumps({"result": result, **figures}), flush=True)
+
+
+def report_shares(result: str, run: Run, since: float, until: float) -> None:
+    used = sorted(run.used(since, until).items())
+    total = sum(seconds for _, seconds in used)
+    percent = {name: round(100 * seconds / total, 1) for name, seconds in used}
+    report(result, percent=percent, seconds={name: round(seconds) for name, seconds in used}, **run.machine())
+
+
+def report_strength(binary: str, champions: list[Champion]) -> None:
+    """Plays 200 games against the heuristic: the last two-player champion, and all others for their curves."""
+    last = {champion.configuration: champion for champion in champions}
+    for champion in champions:
+        name = champion.configuration
+        if name.endswith("_2p") and champion is not last[name]:
+            continue
+        words = [binary, "match", name, f"{champion.folder}@16", "heuristic", "--games", "200", "--json"]
+        played = json.loads(subprocess.run(words, check=True, capture_output=True, env=ONE_THREAD).stdout)
+        report(
+            "strength",
+            configuration=name,
+            seconds=round(champion.seconds),
+            transferred=champion.is_transferred,
+            **{key: played[key] for key in ("wins", "losses", "interval", "chance")},
+        )
+
+
+def together(options: argparse.Namespace) -> None:
+    first, second, third = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
+    with cluster(options.binary, options.dir, options.port, f"{first}=3,{second},{third}", options.seed, 3) as run:
+        run.measure(lambda: run.elapsed() >= options.seconds / 2)
+        report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
+        run.kill_leader()
+        run.measure(lambda: run.elapsed() >= options.seconds)
+        report_shares("3:1:1", run, 0, run.elapsed())
+        champions = list(run.champions.values())
+        run.command("learn", "add", f"{first}=1,{third}=3")
+        changed = run.elapsed()
+        for seconds in (60, 120, 180):
+            run.measure(lambda: run.elapsed() >= changed + seconds)
+            report_shares(f"1:1:3 for {seconds} s", run, changed, changed + seconds)
+    report_strength(options.binary, champions)
+
+
+def alone(options: argparse.Namespace) -> None:
+    with cluster(options.binary, options.dir, options.port, options.configuration or "hex8_2p", options.seed) as run:
+        run.measure(lambda: run.total >= options.seconds)
+        report_shares("alone", run, 0, run.elapsed())
+    report_strength(options.binary, list(run.champions.values()))
+
+
+def spread(millis: list[int]) -> dict[str, float]:
+    return {"count": len(millis), "median": statistics.median(millis) / 1000, "longest": max(millis) / 1000}
+
+
+def twelve(options: argparse.Namespace) -> None:
+    with cluster(options.binary, options.dir, options.port, "all", options.seed) as run:
+        # With a twelfth of a core, a large board would need an hour for its first training.
+        run.command("learn", "set", "all", "training-rows", str(options.training_rows))
+        run.measure(lambda: run.elapsed() >= options.seconds)
+        report_shares("twelve", run, 0, run.elapsed())
+        jobs = [run.get(f"/v1/jobs/{job}") for job in run.configurations]
+    spans = [(attempt["began"], attempt["ended"]) for job in jobs for attempt in job["attempts"]]
+    trainings = [job for job in jobs if job["spec"]["kind"] == "train" and job["attempts"]]
+    waits = [(job["submitted"], job["attempts"][0]["began"]) for job in trainings]
+    if not waits:
+        raise SystemExit("no training was due: raise --seconds or lower --training-rows")
+    report(
+        "waiting",
+        training_wait_seconds=spread([started - due for due, started in waits]),
+        job_seconds=spread([ended - began for began, ended in spans]),
+        most_jobs_waited_for=max(sum(b < started and e > due for b, e in spans) for due, started in waits),
+    )
+
+
+def main() -> None:
+    measurements = {"together": together, "alone": alone, "twelve": twelve}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary")
+    parser.add_argument("measurement", choices=measurements)
+    parser.add_argument("--dir", type=Path, required=True, help="a new directory for the cluster and its champions")
+    parser.add_argument("--configuration", help="three for `together`, one for `alone`")
+    parser.add_argument("--seconds", type=float, default=1200)
+    parser.add_argument("--training-rows", type=int, default=1000, help="for `twelve`")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--port", type=int, default=7900)
+    options = parser.parse_args()
+    measurements[options.measurement](options)
+
+
+if __name__ == "__main__":
+    main()
