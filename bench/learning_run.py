@@ -103,7 +103,7 @@ class Run:
 
     def poll(self, worker: int) -> None:
         total = processor_seconds(worker, True) + sum(processor_seconds(pid, False) for pid in children(worker))
-        job = re.search(r"j\d+", " ".join(os.listdir(self.folder / "data/nodes/w1/scratch")))
+        job = re.search(r"j\d+", " ".join(os.listdir(self.folder / "data/nodes/w1/work")))
         if job and total > self.total:
             self.charges.append(Charge(self.elapsed(), job[0], total - self.total))
             self.total = total

@@ -85,7 +85,7 @@ def twelve(options: argparse.Namespace) -> None:
         run.measure(lambda: run.elapsed() >= options.seconds)
         report_shares("twelve", run, 0, run.elapsed())
         jobs = [run.get(f"/v1/jobs/{job}") for job in run.configurations]
-    spans = [(attempt["began"], attempt["ended"]) for job in jobs for attempt in job["attempts"]]
+    spans = [(attempt["began"], attempt["ended"]) for job in jobs for attempt in job["attempts"] if attempt["ended"]]
     trainings = [job for job in jobs if job["spec"]["kind"] == "train" and job["attempts"]]
     waits = [(job["submitted"], job["attempts"][0]["began"]) for job in trainings]
     if not waits:

@@ -57,7 +57,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use crate::hosts::HostList;
-use crate::leader::settings::LoopSettings;
+use crate::leader::start::StartOptions;
 
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
@@ -112,8 +112,8 @@ pub struct NodeConfig {
     pub log_engine: Option<LogKind>,
     /// The operator's name for the machine's location.
     pub zone: Option<String>,
-    /// The learning loops to schedule while this node leads.
-    pub loops: Vec<LoopSettings>,
+    /// What the cluster learns at first, if this node is its first leader.
+    pub learning: StartOptions,
 }
 
 /// Runs a node until it is signalled, is asked to leave, or fails. With `lifeline`, it also stops when stdin closes.

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     (
         "Jobs, models and settings",
-        &["job", "queue", "model", "ratings", "config", "lock"],
+        &["learn", "job", "queue", "model", "ratings", "config", "lock"],
     ),
     (
         "Operating a cluster",

@@ -17,6 +17,7 @@ mod help;
 mod inspect;
 mod job;
 mod leader;
+mod learn;
 mod local;
 mod lock;
 mod members;
@@ -98,6 +99,9 @@ enum Command {
     Model(model::ModelCommand),
     /// List a configuration's players by strength
     Ratings(ratings::RatingsArgs),
+    /// Choose what the cluster learns, and with which share of its time
+    #[command(subcommand)]
+    Learn(learn::LearnCommand),
     /// Read and write cluster-wide settings
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -221,6 +225,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Job(command) => job::run(command),
         Command::Raft(command) => raft::run(&command),
         Command::Queue(command) => queue::run(&command),
+        Command::Learn(command) => learn::run(command),
         Command::Model(command) => model::run(&command),
         Command::Config(command) => config::run(command),
         Command::Lock(command) => lock::run(command),

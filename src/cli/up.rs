@@ -4,14 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use riftmesh_base::ConfigurationName;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_learning::device::DeviceChoice;
 use riftmesh_node::leader::settings::Preset;
+use riftmesh_node::leader::start::WeightedConfigurations;
 use riftmesh_node::leader::tuning::Tuning;
 
 use crate::cli::Exit;
-use crate::cli::common::values::parse_configuration;
 use crate::up::{Until, UpOptions};
 
 /// Options of `up`. An omitted option keeps the value saved in the directory, if any, or else its default.
@@ -22,6 +21,7 @@ Examples:
   riftmesh up --for 15m                        a quarter of an hour, then a report
   riftmesh up --once                           until the first verdict on a trained network
   riftmesh up --configuration square8_2p --dir ./square8 --port 7800
+  riftmesh up --configuration hex8_2p,square8_2p=2
   riftmesh up --shape small --budget throughput
   riftmesh up --preset gpu --device cuda:0     with a build for CUDA
 Ports --port, --port + 1, ... are used, one per node, both UDP (between nodes) and TCP (HTTP), on loopback.")]
@@ -35,9 +35,9 @@ pub struct UpArgs {
     /// Jobs each worker runs at once [default: the machine's cores, shared between the workers]
     #[arg(long)]
     slots: Option<u16>,
-    /// Board and number of players to train [default: hex8_2p]
-    #[arg(long, value_parser = parse_configuration)]
-    configuration: Option<ConfigurationName>,
+    /// Boards and numbers of players to train, with optional weights, or `all` [default: hex8_2p]
+    #[arg(long)]
+    configuration: Option<WeightedConfigurations>,
     /// Preset for the training settings [default: tiny]
     #[arg(long, value_enum)]
     preset: Option<Preset>,

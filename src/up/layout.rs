@@ -6,9 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use riftmesh_base::{ConfigurationName, Seed};
+use riftmesh_base::Seed;
 use riftmesh_learning::device::{Backend, DeviceChoice};
+use riftmesh_node::leader::list::LearningList;
 use riftmesh_node::leader::settings::{LoopSettings, Preset};
+use riftmesh_node::leader::start::{StartOptions, WeightedConfigurations};
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_storage::format::is_user_file;
 use serde::{Deserialize, Serialize};
@@ -36,8 +38,8 @@ pub struct ClusterLayout {
     pub workers: u16,
     /// Jobs each worker runs at once.
     pub slots: u16,
-    /// The board and number of players to train.
-    pub configuration: ConfigurationName,
+    /// The configurations to train, with their weights.
+    pub configuration: WeightedConfigurations,
     /// The preset for the training settings.
     pub preset: Preset,
     /// Overrides of the preset.
@@ -66,11 +68,26 @@ fn is_cpu(device: &DeviceChoice) -> bool {
 }
 
 impl ClusterLayout {
-    /// Returns the settings of the learning loop.
-    pub fn learning(&self) -> LoopSettings {
-        let (configuration, seed) = (self.configuration.clone(), Seed(self.seed));
-        let preset = LoopSettings::preset(self.preset, configuration, seed);
-        self.tuning.apply(&preset)
+    /// Returns the options that the nodes start with.
+    pub fn start(&self) -> StartOptions {
+        StartOptions {
+            configurations: self.configuration.clone(),
+            preset: self.preset,
+            tuning: self.tuning,
+            seed: Seed(self.seed),
+        }
+    }
+
+    /// Returns the settings of the first configuration, which the final report is about.
+    ///
+    /// # Errors
+    /// Fails if there is no configuration.
+    pub fn learning(&self) -> anyhow::Result<LoopSettings> {
+        let list = LearningList::new(std::iter::empty()).or_start(&self.start());
+        let first = self.configuration.names().find_map(|name| list.entry(name));
+        Ok(first
+            .context("--configuration names nothing to learn")?
+            .settings)
     }
 }
 
@@ -237,8 +254,8 @@ fn check_disk(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Merges options, saved settings and defaults, in that order of precedence. A directory's configuration and number of
-/// voters cannot change.
+/// Merges options, saved settings and defaults, in that order of precedence. A directory's number of voters cannot
+/// change.
 fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<ClusterLayout> {
     let cores = std::thread::available_parallelism().map_or(1, |n| n.get() as u16);
     let workers = options.workers.or(saved.map(|s| s.workers)).unwrap_or(1);
@@ -256,7 +273,7 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<C
             .or(saved.map(|s| s.configuration.clone()))
         {
             Some(configuration) => configuration,
-            None => "hex8_2p".parse()?,
+            None => "hex8_2p".parse().map_err(anyhow::Error::msg)?,
         },
         preset: options
             .preset
@@ -291,11 +308,6 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<C
             saved.voters == layout.voters,
             "this directory's cluster has {} voters; omit --voters or use another --dir",
             saved.voters
-        );
-        ensure!(
-            saved.configuration == layout.configuration,
-            "this directory's cluster learns {}; omit --configuration or use another --dir",
-            saved.configuration
         );
     }
     Ok(layout)
@@ -363,7 +375,7 @@ mod tests {
         more.tuning.budget = Some(64);
         let again = prepare(&more).unwrap();
         assert!(again.resumed);
-        let learning = again.layout.learning();
+        let learning = again.layout.learning().unwrap();
         assert_eq!(
             (learning.shape, learning.match_simulations),
             (NetShape::Small, 64)

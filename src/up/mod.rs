@@ -5,6 +5,7 @@
 mod block;
 mod layout;
 mod logs;
+mod options;
 mod ports;
 mod program;
 mod report;
@@ -19,10 +20,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
-use riftmesh_base::ConfigurationName;
 use riftmesh_learning::device::{Backend, DeviceChoice};
 use riftmesh_node::exit_evidence::SupervisedNode;
 use riftmesh_node::leader::settings::Preset;
+use riftmesh_node::leader::start::WeightedConfigurations;
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_node::logging::LogSettings;
 
@@ -43,7 +44,7 @@ pub struct UpOptions {
     pub voters: Option<u16>,
     pub workers: Option<u16>,
     pub slots: Option<u16>,
-    pub configuration: Option<ConfigurationName>,
+    pub configuration: Option<WeightedConfigurations>,
     pub preset: Option<Preset>,
     pub tuning: Tuning,
     pub device: Option<DeviceChoice>,
@@ -266,7 +267,9 @@ fn watch(
         .collect();
     let asker = Asker::new(&addresses);
     let mut view = View::new(is_ansi_terminal());
-    let mut report = Report::new(prepared.layout.learning());
+    let first = prepared.layout.learning()?;
+    let mut report = Report::new(first.clone());
+    let mut has_options = !prepared.resumed;
     let begin = Instant::now();
     let mut verdicts_before = None;
     loop {
@@ -281,9 +284,20 @@ fn watch(
                 .map(|envelope| &envelope.answer)
                 .map_err(ToString::to_string),
         );
-        let progress = status
-            .ok()
-            .and_then(|envelope| envelope.answer.progress.into_iter().next());
+        if !has_options
+            && status
+                .as_ref()
+                .is_ok_and(|status| status.answer.leader.confirmed)
+        {
+            let updated = options::update_start(&asker, &prepared.layout.start());
+            has_options = updated
+                .map_err(|error| view.event(&format!("the options are not applied yet: {error}")))
+                .is_ok();
+        }
+        let mut all = status
+            .into_iter()
+            .flat_map(|envelope| envelope.answer.progress);
+        let progress = all.find(|progress| progress.configuration == first.configuration);
         if let Some(progress) = &progress {
             for line in report.advance(begin.elapsed(), progress, &asker) {
                 view.event(&line);

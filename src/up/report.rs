@@ -132,7 +132,7 @@ impl Report {
         view: &mut View,
         begin: Instant,
     ) -> bool {
-        let Some(progress) = progress(asker, interrupts) else {
+        let Some(progress) = progress(asker, &self.settings, interrupts) else {
             view.event("report: unavailable, because no node answers");
             return false;
         };
@@ -286,10 +286,17 @@ fn champion(progress: &ProgressAnswer, simulations: u32) -> Player {
     }
 }
 
-fn progress(asker: &Asker, interrupts: &Receiver<()>) -> Option<ProgressAnswer> {
+fn progress(
+    asker: &Asker,
+    settings: &LoopSettings,
+    interrupts: &Receiver<()>,
+) -> Option<ProgressAnswer> {
     for _ in 0..15 {
         if let Ok(envelope) = asker.get::<Vec<ProgressAnswer>>("/v1/progress") {
-            return envelope.answer.into_iter().next();
+            return envelope
+                .answer
+                .into_iter()
+                .find(|progress| progress.configuration == settings.configuration);
         }
         if interrupts.recv_timeout(Duration::from_secs(1)).is_ok() {
             return None;

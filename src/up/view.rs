@@ -1,10 +1,10 @@
 //! The live view: a block that is redrawn on a terminal, plain lines elsewhere.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{ProgressAnswer, StatusAnswer};
-use riftmesh_base::Millis;
+use riftmesh_base::{ConfigurationName, Millis};
 
 use super::block::{Block, TerminalSize};
 use crate::output::status::{leader_line, rating};
@@ -25,7 +25,7 @@ pub struct View {
     block: Option<Block>,
     games: VecDeque<(Instant, u64)>,
     last_plain: Option<Instant>,
-    verdicts_shown: Option<usize>,
+    verdicts_shown: BTreeMap<ConfigurationName, usize>,
     answered: bool,
     /// True once a leader has been confirmed.
     had_leader: bool,
@@ -38,7 +38,7 @@ impl View {
             block: terminal.then(Block::default),
             games: VecDeque::new(),
             last_plain: None,
-            verdicts_shown: None,
+            verdicts_shown: BTreeMap::new(),
             answered: false,
             had_leader: false,
         }
@@ -62,9 +62,12 @@ impl View {
         if let Ok(status) = &status {
             self.answered = true;
             self.had_leader |= status.leader.confirmed;
-            self.verdicts(status);
-            if let Some(progress) = status.progress.first() {
-                self.games.push_back((Instant::now(), progress.games));
+            for progress in &status.progress {
+                self.verdicts(progress, status.progress.len() > 1);
+            }
+            if !status.progress.is_empty() {
+                let games = status.progress.iter().map(|progress| progress.games).sum();
+                self.games.push_back((Instant::now(), games));
                 while self
                     .games
                     .front()
@@ -102,11 +105,18 @@ impl View {
     }
 
     /// Prints each new verdict once, and skips verdicts from before this run.
-    fn verdicts(&mut self, status: &StatusAnswer) {
-        let Some(progress) = status.progress.first() else {
-            return;
+    fn verdicts(&mut self, progress: &ProgressAnswer, has_others: bool) {
+        let name = &progress.configuration;
+        let subject = if has_others {
+            format!(" on {name}")
+        } else {
+            String::new()
         };
-        let shown = self.verdicts_shown.unwrap_or(progress.verdicts.len());
+        let shown = self
+            .verdicts_shown
+            .get(name)
+            .copied()
+            .unwrap_or(progress.verdicts.len());
         for verdict in progress.verdicts.iter().skip(shown) {
             let word = if verdict.promoted {
                 "promoted"
@@ -114,13 +124,14 @@ impl View {
                 "rejected"
             };
             self.event(&format!(
-                "verdict: #{} {} {word}: {}",
+                "verdict{subject}: #{} {} {word}: {}",
                 verdict.number,
                 verdict.model.short(),
                 verdict.reason
             ));
         }
-        self.verdicts_shown = Some(shown.max(progress.verdicts.len()));
+        self.verdicts_shown
+            .insert(name.clone(), shown.max(progress.verdicts.len()));
     }
 
     fn rate(&self) -> f64 {
@@ -156,6 +167,10 @@ impl View {
             ),
         ];
         for progress in &status.progress {
+            if status.progress.len() > 1 {
+                lines.push(short_line(progress));
+                continue;
+            }
             lines.push(format!(
                 "  {} {}: {} games ({:.2}/s), {} rows",
                 progress.configuration,
@@ -195,6 +210,13 @@ impl View {
             .progress
             .first()
             .map_or_else(String::new, |progress| {
+                if status.progress.len() > 1 {
+                    let each = status
+                        .progress
+                        .iter()
+                        .map(|one| format!(" | {} {} games", one.configuration, one.games));
+                    return each.collect::<Vec<_>>().concat();
+                }
                 let mut text = format!(
                     " | {} {} games ({:.2}/s) {} rows | champion {}",
                     progress.phase,
@@ -220,6 +242,21 @@ impl View {
             status.members_up, status.members
         )
     }
+}
+
+/// Describes one of several configurations.
+fn short_line(progress: &ProgressAnswer) -> String {
+    let share = progress
+        .learning
+        .as_ref()
+        .map_or(0.0, |learning| 100.0 * learning.share);
+    format!(
+        "  {:<12} {share:>3.0} % {:>7} games  {}  {}",
+        progress.configuration.as_str(),
+        progress.games,
+        champion(progress),
+        progress.phase
+    )
 }
 
 fn champion(progress: &ProgressAnswer) -> String {

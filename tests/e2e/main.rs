@@ -7,6 +7,7 @@ mod exec;
 mod games;
 mod http;
 mod join;
+mod learn;
 mod leave;
 mod local;
 mod machine;

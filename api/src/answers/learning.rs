@@ -49,6 +49,9 @@ pub struct ProgressAnswer {
     pub last_match: Option<String>,
     /// Losses of the last training, by head.
     pub losses: Vec<(String, f64)>,
+    /// The share and settings. `None` if the configuration was never on the cluster's list.
+    #[serde(default)]
+    pub learning: Option<super::LearningAnswer>,
 }
 
 /// The result of importing a network into the registry.

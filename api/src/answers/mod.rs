@@ -6,6 +6,7 @@ mod machine;
 mod mesh;
 mod raft;
 mod read;
+mod shares;
 mod trust;
 
 use riftmesh_base::{JobId, NodeId};
@@ -29,6 +30,7 @@ pub use mesh::{
 };
 pub use raft::{EventLine, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer};
 pub use read::ReadWish;
+pub use shares::{LearningAnswer, LearningState, LearningValue, ValueSource};
 pub use trust::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, RotationAnswer};
 
 /// A read-only request. Each variant names its response type.

@@ -411,7 +411,8 @@ impl Parts {
             node: self.node,
             name: self.config.name.clone(),
             client: Arc::new(clients.make()),
-            loops: self.config.loops.clone(),
+            start: self.config.learning.clone(),
+            queries: Arc::clone(&queries),
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
             watchers: Watchers::default(),
         };
@@ -421,11 +422,7 @@ impl Parts {
             blobs: Arc::clone(&self.blobs),
             client: Arc::clone(&commands.client),
             queries: Arc::clone(&queries),
-            learns: commands
-                .loops
-                .iter()
-                .map(|settings| settings.configuration.clone())
-                .collect(),
+            learns: commands.start.configurations.names().cloned().collect(),
         };
         HttpHandlers {
             queries,

@@ -137,7 +137,8 @@ impl Parts {
             raft.clone(),
             Arc::clone(&self.mesh),
             self.cluster,
-            self.config.loops.clone(),
+            self.config.learning.clone(),
+            Arc::clone(&self.blobs),
             clients.make(),
         );
         let stopping = self.stopping.clone();

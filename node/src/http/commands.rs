@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
-use riftmesh_base::{LogIndex, Millis, NodeId};
+use riftmesh_base::{ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_raft::{MemberProgress, RaftNode};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::{Refusal, Reply};
@@ -11,14 +11,17 @@ use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
 
 use super::events::{Lines, Watchers};
-use super::{AnswerError, CommandService, to_json};
+use super::{AnswerError, CommandService, QueryService, to_json};
 use crate::client::NodeClient;
 use crate::leader::jobs::{job_spec, match_payload};
+use crate::leader::keys;
+use crate::leader::list::LearningList;
 use crate::leader::settings::LoopSettings;
-use crate::leader::tuning::Tuning;
+use crate::leader::start::StartOptions;
 use crate::protocol::{Request, Response};
 use riftmesh_api::answers::{
-    Envelope, MatchRequest, MemberChangeAnswer, MemberRequest, ReadMode, SnapshotAnswer,
+    Envelope, MatchRequest, MemberChangeAnswer, MemberRequest, Query, ReadMode, ReadWish,
+    SettingAnswer, SnapshotAnswer,
 };
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest, check_jobs};
 
@@ -38,7 +41,9 @@ pub struct CommandHandler {
     pub node: NodeId,
     pub name: String,
     pub client: Arc<NodeClient>,
-    pub loops: Vec<LoopSettings>,
+    /// This node's own options, which count until the cluster has recorded some.
+    pub start: StartOptions,
+    pub queries: Arc<dyn QueryService>,
     /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
     /// The clients of the event stream.
@@ -46,22 +51,22 @@ pub struct CommandHandler {
 }
 
 impl CommandHandler {
-    async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {
+    async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
         let settings = self
-            .loops
-            .iter()
-            .find(|settings| settings.configuration == request.configuration);
-        let settings = settings.ok_or_else(|| {
-            AnswerError::Invalid(format!(
-                "this cluster does not learn {}",
-                request.configuration
-            ))
-        })?;
-        // A worker has no replicated state, so it uses its startup settings.
-        let raft = self.raft.as_ref();
-        let tuning = raft.map(|raft| raft.read(|_, state| Tuning::of(state)));
-        let tuning = tuning.transpose().map_err(AnswerError::Invalid)?;
-        let settings = &tuning.unwrap_or_default().apply(settings);
+            .queries
+            .answer(Query::Settings, ReadWish::default())
+            .await?;
+        let settings: Envelope<Vec<SettingAnswer>> = serde_json::from_str(&settings)
+            .map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+        let list = LearningList::new(settings.answer.iter().map(|setting| &setting.record));
+        let entry = list.or_start(&self.start).entry(name);
+        entry
+            .map(|entry| entry.settings)
+            .ok_or_else(|| AnswerError::Invalid(format!("this cluster does not learn {name}")))
+    }
+
+    async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {
+        let settings = &self.loop_settings(&request.configuration).await?;
         if request.candidate == request.opponent {
             return Err(AnswerError::Invalid(
                 "a player cannot play against itself".to_owned(),
@@ -113,7 +118,7 @@ impl CommandHandler {
             }
             Order::WriteSetting(write) => {
                 let value = write.value.as_deref();
-                let checked = value.map_or(Ok(()), |value| Tuning::check(&write.key, value));
+                let checked = value.map_or(Ok(()), |value| keys::check(&write.key, value));
                 checked.map_err(AnswerError::Invalid)?;
                 Levels::default()
             }

@@ -111,11 +111,13 @@ impl ModelHandler {
         let progress = self.queries.answer(Query::Progress, ReadWish::default());
         let progress: Envelope<Vec<ProgressAnswer>> =
             serde_json::from_str(&progress.await?).map_err(unavailable)?;
+        let is_listed = progress.answer.iter().any(|known| known.learning.is_some());
         let mut learned = progress.answer.into_iter();
         let learned = learned.find(|learned| learned.configuration == *configuration);
-        // A new cluster has no progress record yet.
+        // This node's own options count only until the cluster has recorded its list.
         let rows = learned.map(|learned| learned.rows);
-        let rows = rows.or_else(|| self.learns.contains(configuration).then_some(0));
+        let rows =
+            rows.or_else(|| (!is_listed && self.learns.contains(configuration)).then_some(0));
         rows.ok_or_else(|| {
             AnswerError::Invalid(format!("this cluster does not learn {configuration}"))
         })

@@ -2,10 +2,11 @@
 //! followers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{ClusterId, LogIndex, NodeId, Role, Term};
+use riftmesh_base::{BlobHash, ClusterId, LogIndex, NodeId, Role, Term};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
@@ -16,12 +17,14 @@ use riftmesh_statemachine::trust::TrustVerb;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::facts::LoopCopy;
 use super::leadership::Leadership;
+use super::list::LearningList;
 use super::roster;
-use super::settings::LoopSettings;
-use super::steps::{Judged, judged_by, next_steps};
-use super::tuning::Tuning;
+use super::round::{RoundInput, record_start};
+use super::start::StartOptions;
+use super::steps::{Judged, judged_by};
+use super::transfer::due_transfers;
+use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::gossip::SharedMesh;
 
@@ -38,22 +41,26 @@ pub struct Scheduler {
     leadership: Leadership,
     mesh: SharedMesh,
     cluster: ClusterId,
-    loops: Vec<LoopSettings>,
+    start: StartOptions,
+    blobs: Arc<BlobAccess>,
     client: NodeClient,
     /// True if this leader founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
     judged: Judged,
+    /// Champions whose transfer has failed in this term.
+    untransferable: BTreeSet<BlobHash>,
     /// The term and applied index of the last plan.
     planned: (Option<Term>, LogIndex),
 }
 
 impl Scheduler {
-    /// Creates a scheduler for the given learning loops.
+    /// Creates a scheduler. `start` counts only if the cluster has not recorded start options yet.
     pub fn new(
         raft: RaftNode,
         mesh: SharedMesh,
         cluster: ClusterId,
-        loops: Vec<LoopSettings>,
+        start: StartOptions,
+        blobs: Arc<BlobAccess>,
         client: NodeClient,
     ) -> Self {
         Self {
@@ -61,7 +68,9 @@ impl Scheduler {
             raft,
             mesh,
             cluster,
-            loops,
+            start,
+            blobs,
+            untransferable: BTreeSet::new(),
             client,
             founding: false,
             judged: Judged::new(),
@@ -102,13 +111,15 @@ impl Scheduler {
         if self.planned.0 != Some(term) {
             tracing::info!(%term, "became leader; starting the scheduler");
             self.judged.clear();
+            self.untransferable.clear();
+            self.warn_of_ignored_options();
             self.planned = (Some(term), LogIndex(0));
         }
         if self.founding {
             self.raise_level().await;
         }
         let (mut proposals, rest) = self.maintenance();
-        proposals.extend(self.learning());
+        proposals.extend(self.learning().await);
         for body in proposals {
             let judged = judged_by(&body);
             if !self.propose(body).await {
@@ -154,6 +165,7 @@ impl Scheduler {
                 self.founding = true;
             }
             bodies.extend(raise_to_base_level(state));
+            bodies.extend(record_start(state, &self.start));
             // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
             let due = due.map(|due| due.duration().saturating_sub(time_since_entry));
@@ -166,28 +178,47 @@ impl Scheduler {
     }
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
-    fn learning(&mut self) -> Vec<Body> {
-        let (index, tuning) = self.raft.read(|index, state| (index, Tuning::of(state)));
+    async fn learning(&mut self) -> Vec<Body> {
+        let index = self.raft.read(|index, _| index);
         if index == self.planned.1 {
             return Vec::new();
         }
         self.planned.1 = index;
-        // An invalid setting pauses the loops, which `status` reports.
-        let Ok(tuning) = tuning else {
-            return Vec::new();
-        };
         let members = self.mesh.members().into_iter();
         let gone = members.filter(|member| member.state.is_gone());
         let gone: BTreeSet<NodeId> = gone.map(|member| member.node).collect();
-        let mut bodies = Vec::new();
-        for settings in &self.loops {
-            let settings = tuning.apply(settings);
-            let copy = self
-                .raft
-                .read(|_, state| LoopCopy::of(state, &settings, &gone));
-            bodies.extend(next_steps(&copy, &settings, &mut self.judged));
+        let mut round = self.raft.read(|_, state| RoundInput::of(state, &gone));
+        if self.transfer(&round).await {
+            round = self.raft.read(|_, state| RoundInput::of(state, &gone));
         }
-        bodies
+        round.commands(&mut self.judged)
+    }
+
+    /// Makes the transfers that are due. Returns true if the state may have changed.
+    async fn transfer(&mut self, round: &RoundInput) -> bool {
+        let mut has_changed = false;
+        for due in due_transfers(round) {
+            let (source, to) = (due.source.hash, due.to.clone());
+            if self.untransferable.contains(&source) || !due.is_possible(&self.blobs) {
+                continue;
+            }
+            tracing::info!(source = source.short(), %to, "transferring the two-player champion");
+            match due.run(&self.blobs, self.raft.node()).await {
+                Ok(register) => has_changed |= self.propose(register).await,
+                Err(error) => {
+                    tracing::warn!(source = source.short(), %to, "the transfer failed: {error:#}");
+                    self.untransferable.insert(source);
+                }
+            }
+        }
+        has_changed
+    }
+
+    fn warn_of_ignored_options(&self) {
+        let recorded = self.raft.read(|_, state| LearningList::of(state)).start();
+        if let Some(recorded) = recorded.filter(|recorded| *recorded != self.start) {
+            tracing::warn!(%recorded, own = %self.start, "this node's learning options are ignored; see `riftmesh learn`");
+        }
     }
 
     /// Proposes a command. Returns true if it was committed, even if it was refused.

@@ -5,7 +5,8 @@
 
 use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
-use crate::leader::promotion::baseline::score;
+use super::sizing::Sizing;
+use crate::leader::promotion::baseline::{BaselineStatus, score};
 use crate::leader::promotion::gate::regression;
 use crate::leader::promotion::lineage::{self, Lineage};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
@@ -13,7 +14,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
 use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
 use riftmesh_statemachine::purpose::JobPurpose;
-use riftmesh_statemachine::query::PairView;
+use riftmesh_statemachine::query::{LedgerTotals, PairView};
 use riftmesh_statemachine::roster::Role;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,18 +24,22 @@ pub struct OwnJob {
     pub job: JobId,
     pub purpose: JobPurpose,
     pub phase: JobPhase,
+    pub kind: JobKind,
     pub device: DeviceNeed,
+    pub labels: Vec<String>,
+    pub submitted: Millis,
+    /// The cluster time of its grant, while it runs.
+    pub leased: Option<Millis>,
+    pub has_checkpoint: bool,
 }
 
 /// The part of the state that decides what the loop of one configuration needs.
 #[derive(Debug, Clone)]
 pub struct LoopCopy {
-    /// Jobs that can run at once.
-    pub slots: u32,
     /// The loop's unfinished jobs, newest first.
     pub own_jobs: Vec<OwnJob>,
-    /// All rows ever accepted, including lost rows.
-    pub rows: u64,
+    /// All games ever accepted, including lost ones.
+    pub ledger: LedgerTotals,
     /// The newest available segments that fill the window, oldest first.
     pub segments: Vec<SegmentFact>,
     /// The registered models, oldest first.
@@ -52,7 +57,6 @@ pub struct LoopCopy {
     pub now: Millis,
     /// The last entry applied.
     pub serial: u64,
-    pub level: u32,
 }
 
 impl LoopCopy {
@@ -67,7 +71,12 @@ impl LoopCopy {
         let keepers: BTreeSet<_> = keepers.map(|node| node.record.id).collect();
         let rows = state.ledger(name).rows;
         let is_available = |node: &NodeId| keepers.contains(node) && !gone.contains(node);
-        let segments = segments(state, name, settings.window(rows), is_available);
+        // A window smaller than the rows that a training waits for must not hide them.
+        let wanted = settings
+            .window(rows)
+            .max(settings.rows_first)
+            .max(settings.rows_step);
+        let segments = segments(state, name, wanted, is_available);
         let candidates = state.candidates(name).map(|model| model.record.hash);
         let favoured = candidates.filter(|model| state.passes_promotion_test(name, *model));
         let deaths = JobKind::ALL.map(|kind| {
@@ -75,9 +84,8 @@ impl LoopCopy {
             (kind, u32::try_from(deaths).unwrap_or(u32::MAX))
         });
         Self {
-            slots: slots(state, settings.device),
             own_jobs: own_jobs(state, name),
-            rows,
+            ledger: state.ledger(name),
             segments,
             models: state.models(name).cloned().collect(),
             favoured: favoured.collect(),
@@ -87,7 +95,6 @@ impl LoopCopy {
             deaths: deaths.into(),
             now: state.now(),
             serial: state.applied().0,
-            level: state.level(),
             keepers,
         }
     }
@@ -118,19 +125,6 @@ fn segments(
     segments
 }
 
-/// Returns the number of jobs that can run at once: one per slot, or one per GPU worker for GPU jobs. If no worker has
-/// a GPU, returns 1 so that operators see a job waiting in the queue.
-fn slots(state: &State, needed: DeviceNeed) -> u32 {
-    let sessions = state.sessions();
-    match needed {
-        DeviceNeed::Any => sessions.map(|session| u32::from(session.slots)).sum(),
-        DeviceNeed::Cuda => sessions
-            .map(|session| u32::from(session.cuda))
-            .reduce(|all, more| all + more)
-            .map_or(0, |devices| devices.max(1)),
-    }
-}
-
 fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
     let jobs = state
         .scheduled_jobs()
@@ -140,7 +134,12 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
             job: job.id,
             purpose,
             phase: job.state.phase(),
+            kind: job.spec.kind,
             device: job.spec.needs.device,
+            labels: job.terms.labels.clone(),
+            submitted: job.submitted,
+            leased: job.state.lease().map(|lease| lease.since),
+            has_checkpoint: state.checkpoint(job.id).is_some(),
         })
         .collect();
     jobs.sort_unstable_by_key(|job| std::cmp::Reverse(job.job));
@@ -151,20 +150,25 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
 const LOST_AFTER: Millis = Millis::from_secs(60);
 
 /// The facts of one configuration.
-pub fn of(copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
+pub fn of(copy: &LoopCopy, sizing: &Sizing<'_>) -> LoopFacts {
+    let (settings, fleet) = (sizing.settings, sizing.fleet);
+    let judges = fleet.capacity(JobKind::Evaluate, sizing.match_device());
     let lineages = lineage::lineages(&copy.models);
     let models = copy.models.iter().filter_map(|entry| {
         let lineage = *lineages.get(&entry.record.hash)?;
         Some(model(copy, settings, entry, lineage))
     });
     LoopFacts {
-        slots: copy.slots,
+        // Without a suitable worker, operators should see a job that waits for one.
+        slots: judges.max(u32::from(!fleet.is_empty())),
+        match_games: sizing.match_games(),
+        verdict_rows: sizing.verdict_rows(),
         live: copy
             .own_jobs
             .iter()
             .map(|job| job.purpose.clone())
             .collect(),
-        rows: copy.rows,
+        rows: copy.ledger.rows,
         segments: copy.segments.clone(),
         models: models.collect(),
         champion: copy.champion,
@@ -203,7 +207,12 @@ fn model(
         .map(|baseline| {
             let opponent = baseline.against.player();
             let simulations = settings.match_simulations;
-            baseline.status(score(hash, simulations, &opponent, &copy.pairs))
+            let score = score(hash, simulations, &opponent, &copy.pairs);
+            // Jobs may be short, but the regression check needs a full match.
+            match score.games() < settings.games_per_match.min(baseline.games_max) {
+                true => BaselineStatus::Open,
+                false => baseline.status(score),
+            }
         });
     let bare_match = is_measured && score(hash, 0, &Player::Random, &copy.pairs).games() > 0;
     let has_live_holder = entry.holders.iter().any(|node| copy.keepers.contains(node));
@@ -222,6 +231,22 @@ fn model(
             regression(hash, champion, settings.match_simulations, &copy.pairs)
         }),
     }
+}
+
+/// Returns the facts as they are before any speed is known.
+#[cfg(test)]
+pub fn unmeasured(state: &State, copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
+    let fleet = &super::fleet::Fleet::of(state, &BTreeSet::new(), &BTreeMap::new());
+    let usage = &super::usage::LoopUsage::default();
+    of(
+        copy,
+        &Sizing {
+            settings,
+            usage,
+            ledger: copy.ledger,
+            fleet,
+        },
+    )
 }
 
 #[cfg(test)]
@@ -247,7 +272,7 @@ mod tests {
         let mut after = |line: &str| {
             script.line(line).unwrap();
             let copy = LoopCopy::of(script.state(), &settings, &BTreeSet::new());
-            let facts = of(&copy, &settings);
+            let facts = unmeasured(script.state(), &copy, &settings);
             let lost = facts.models.iter().filter(|model| model.is_lost).count();
             (facts.segments.len(), lost)
         };

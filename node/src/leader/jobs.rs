@@ -6,12 +6,12 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, Millis};
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::job::{JobSpec, Needs, Player, RetryPolicy};
+use riftmesh_statemachine::job::{DeviceNeed, JobSpec, Needs, Player, RetryPolicy};
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
-use super::settings::LoopSettings;
+use super::settings::{DevicePolicy, LoopSettings};
 use crate::job::run::CONCURRENT;
 
 /// A job that the learning loop needs.
@@ -19,7 +19,9 @@ use crate::job::run::CONCURRENT;
 pub struct PlannedJob {
     pub spec: JobSpec,
     pub purpose: JobPurpose,
-    is_preemptible: bool,
+    /// The labels that its worker must offer, sorted.
+    pub labels: Vec<String>,
+    pub is_preemptible: bool,
 }
 
 impl PlannedJob {
@@ -35,6 +37,7 @@ impl PlannedJob {
         Self {
             spec: job_spec(settings, payload, priority, key),
             purpose,
+            labels: Vec::new(),
             is_preemptible: is_preemptible(payload),
         }
     }
@@ -49,7 +52,10 @@ pub fn submissions(jobs: &[PlannedJob]) -> Vec<Body> {
             .map(|job| NewJob {
                 request: JobRequest {
                     spec: job.spec.clone(),
-                    terms: Terms::default(),
+                    terms: Terms {
+                        labels: job.labels.clone(),
+                        ..Terms::default()
+                    },
                 },
                 options: Vec::new(),
                 purpose: Some(job.purpose.clone()),
@@ -85,6 +91,15 @@ fn unique_key(name: &ConfigurationName, purpose: &JobPurpose, serial: impl Displ
     }
 }
 
+/// True if the job has a key from [`unique_key`]. The state keeps no purposes of finished jobs.
+pub fn is_planned(spec: &JobSpec) -> bool {
+    let parts = spec
+        .unique_key
+        .as_deref()
+        .and_then(|key| key.split_once('/'));
+    matches!(parts, Some(("selfplay" | "train" | "match" | "floor" | "yardstick", rest)) if rest.contains('/'))
+}
+
 /// True if the job loses little when it is preempted. Training resumes from a checkpoint. Self-play keeps finished
 /// games, but finishes none early if all run concurrently. A match would restart while the loop waits for it.
 fn is_preemptible(payload: &Payload) -> bool {
@@ -118,7 +133,10 @@ pub fn job_spec(settings: &LoopSettings, payload: &Payload, priority: u8, key: S
         unique_key: Some(key),
         needs: Needs {
             slots: 1,
-            device: settings.device,
+            device: match settings.device(payload.kind()) {
+                DevicePolicy::Cuda => DeviceNeed::Cuda,
+                DevicePolicy::Auto | DevicePolicy::Any => DeviceNeed::Any,
+            },
         },
         retry: RetryPolicy {
             attempts_max: 5,

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
-use riftmesh_base::{BlobHash, EngineMix, Millis, NetShape};
+use riftmesh_base::{BlobHash, Millis, NetShape};
+use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, Player};
 use riftmesh_statemachine::models::Evidence;
 use riftmesh_statemachine::note::Regression;
@@ -15,10 +16,10 @@ use crate::leader::promotion::baseline::BaselineStatus;
 use crate::leader::promotion::lineage::{Ancestry, Lineage};
 use riftmesh_api::payload::{Payload, TrainParameters};
 
-/// Matches that decide a promotion run first.
+/// Training runs first, because all self-play is better after it.
+const PRIORITY_TRAIN: u8 = 170;
+/// Matches that decide a promotion run before baseline matches and self-play.
 const PRIORITY_MATCH: u8 = 150;
-/// Training runs before baseline matches and self-play.
-const PRIORITY_TRAIN: u8 = 140;
 /// The champion's baseline matches run before self-play, but after jobs that the loop waits for.
 const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
@@ -27,7 +28,7 @@ const PRIORITY_SELFPLAY: u8 = 100;
 /// take about 300 bytes.
 const SEGMENTS_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
 /// The number of games after which the promotion rule always reaches a verdict.
-const EVIDENCE_GAMES_MAX: u32 = 400;
+pub const EVIDENCE_GAMES_MAX: u32 = 400;
 
 /// The number of consecutive dead jobs of one kind at which backoff starts.
 const DEATHS_BEFORE_BACKOFF: u32 = 3;
@@ -37,8 +38,12 @@ const BACKOFF_MAX: Millis = Millis::from_secs(60);
 /// The planner's input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoopFacts {
-    /// Jobs that can run at once.
+    /// Evaluation jobs that can run at once. Zero only without workers.
     pub slots: u32,
+    /// Games per evaluation job.
+    pub match_games: u32,
+    /// New rows between two verdicts.
+    pub verdict_rows: u64,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -111,7 +116,7 @@ impl ModelFact {
     }
 }
 
-/// The jobs to submit now.
+/// Returns the trainings and matches that are due.
 pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     if facts.slots == 0 {
         return Vec::new();
@@ -121,71 +126,68 @@ pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     jobs.extend(train_job(facts, settings));
     jobs.extend(bare_job(facts, settings));
     jobs.extend(baseline_jobs(facts, settings));
-    jobs.extend(selfplay_jobs(facts, settings));
     for job in &mut jobs {
-        job.spec.not_before = backoff_until(facts, job.spec.kind);
+        job.spec.not_before = backoff_until(&facts.deaths, facts.now, job.spec.kind);
     }
     jobs
 }
 
 /// Returns the earliest start time for a new job. A kind that keeps dying gets exponential backoff, which avoids a
 /// flood but still notices a fix.
-fn backoff_until(facts: &LoopFacts, kind: JobKind) -> Millis {
-    let deaths = facts.deaths.get(&kind).copied().unwrap_or(0);
+pub fn backoff_until(deaths: &BTreeMap<JobKind, u32>, now: Millis, kind: JobKind) -> Millis {
+    let deaths = deaths.get(&kind).copied().unwrap_or(0);
     if deaths < DEATHS_BEFORE_BACKOFF {
         return Millis(0);
     }
     let doublings = (deaths - DEATHS_BEFORE_BACKOFF).min(10);
-    Millis(facts.now.0 + (1_000u64 << doublings).min(BACKOFF_MAX.0))
+    Millis(now.0 + (1_000u64 << doublings).min(BACKOFF_MAX.0))
 }
 
-/// One self-play job per slot and one ahead, so that no slot waits for the leader.
-fn selfplay_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
-    let wanted = facts.slots as usize + 1;
-    let live = count_live(facts, &JobPurpose::Selfplay);
-    (live..wanted)
-        .enumerate()
-        .map(|(i, _)| {
-            let payload = Payload::Selfplay {
-                beginner: settings.beginner,
-                seed: settings.seed,
-                games: settings.games_per_job,
-                simulations: settings.selfplay_simulations,
-                full_percent: settings.full_percent,
-                shape: settings.shape,
-                engine: EngineMix::default(),
-                temperature: None,
-                progress_percent: 0,
-                pie_rule: false,
-            };
-            let serial = format!("{}.{i}", facts.serial);
-            PlannedJob::new(
-                settings,
-                JobPurpose::Selfplay,
-                &payload,
-                PRIORITY_SELFPLAY,
-                serial,
-            )
-        })
-        .collect()
-}
-
-/// Returns the next training job, once enough new rows have arrived. The first network of a shape has no parent, so all
-/// rows count as new.
-fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
-    let busy = facts.live.contains(&JobPurpose::Training);
-    let last = of_shape(facts, settings.shape).next_back();
-    let needed = if last.is_some() {
-        settings.rows_step
-    } else {
-        settings.rows_first
+/// Returns a self-play job. `serial` makes its key unique.
+pub fn selfplay_job(settings: &LoopSettings, games: u32, serial: &str) -> PlannedJob {
+    let has_two_players =
+        Configuration::try_from(&settings.configuration).is_ok_and(|known| known.players() == 2);
+    let payload = Payload::Selfplay {
+        beginner: settings.beginner,
+        seed: settings.seed,
+        games,
+        simulations: settings.selfplay_simulations,
+        full_percent: settings.full_percent,
+        shape: settings.shape,
+        engine: settings.engines,
+        temperature: settings.temperature,
+        progress_percent: 0,
+        pie_rule: settings.pie_rule && has_two_players,
     };
-    if busy || rows_since(facts, last) < needed {
+    PlannedJob::new(
+        settings,
+        JobPurpose::Selfplay,
+        &payload,
+        PRIORITY_SELFPLAY,
+        serial,
+    )
+}
+
+/// Returns the rows that are missing for the next training. The first network of a shape has no parent, so all rows
+/// count as new.
+pub fn rows_to_training(facts: &LoopFacts, settings: &LoopSettings) -> u64 {
+    let last = of_shape(facts, settings.shape).next_back();
+    let needed = last.map_or(settings.rows_first, |_| settings.rows_step);
+    needed.saturating_sub(rows_since(facts, last))
+}
+
+/// Returns the next training job, once enough new rows have arrived.
+fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
+    if facts.live.contains(&JobPurpose::Training) || rows_to_training(facts, settings) > 0 {
         return None;
     }
     let parent = parent(facts, settings.shape);
     // An older parent has not seen the rows that later networks were trained on.
     let unseen = rows_since(facts, parent);
+    // The limit grows with the window, or most of what many workers play would never be read.
+    let steps_max = settings
+        .steps_max
+        .max(settings.window(facts.rows) / u64::from(settings.batch));
     let order = TrainParameters {
         seed: settings.seed,
         shape: settings.shape,
@@ -194,9 +196,10 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         list: None,
         rate: None,
         steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
-            .clamp(1, settings.steps_max),
+            .clamp(1, steps_max),
         batch: settings.batch,
         rows: facts.rows,
+        rate: settings.rate,
     };
     let payload = Payload::Train(order);
     Some(PlannedJob::new(
@@ -214,7 +217,9 @@ fn rows_since(facts: &LoopFacts, model: Option<&ModelFact>) -> u64 {
     let begin = model.map_or(0, |model| model.rows);
     let segments = facts.segments.iter();
     let newer = segments.filter(|segment| segment.end > begin);
-    newer.map(|segment| u64::from(segment.rows)).sum()
+    newer
+        .map(|segment| u64::from(segment.rows).min(segment.end - begin))
+        .sum()
 }
 
 /// Returns the models of this shape, oldest first.
@@ -282,7 +287,7 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
                     model: model.hash,
                     simulations: settings.match_simulations,
                 };
-                let payload = match_payload(settings, player, opponent, settings.games_per_match);
+                let payload = match_payload(settings, player, opponent, facts.match_games);
                 jobs.push(PlannedJob::new(
                     settings,
                     purpose,
@@ -299,14 +304,14 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
 /// Returns the candidate to evaluate: the oldest that has started its match or starts a new lineage, or else the newest
 /// once enough rows have arrived since the last evaluation. Not all are evaluated, because a verdict costs hundreds of
 /// games that yield no training data.
-fn next_candidate<'a>(facts: &'a LoopFacts, settings: &LoopSettings) -> Option<&'a ModelFact> {
+fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let candidates = || facts.models.iter().filter(|model| model.is_candidate);
     let first =
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = facts.models.iter().filter(|model| model.was_tried(facts));
     let seen = tried.map(|model| model.rows).max().unwrap_or(0);
     let is_due = |model: &&ModelFact| {
-        facts.champion.is_none() || model.rows >= seen.saturating_add(settings.rows_judged)
+        facts.champion.is_none() || model.rows >= seen.saturating_add(facts.verdict_rows)
     };
     first.or_else(|| candidates().next_back().filter(is_due))
 }
@@ -322,7 +327,7 @@ pub fn is_passed_over(facts: &LoopFacts, model: &ModelFact) -> bool {
 /// games than the promotion rule considers.
 fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     let is_open = |model: &&ModelFact| model.is_contested() && !facts.judging.contains(&model.hash);
-    let Some(candidate) = next_candidate(facts, settings).filter(is_open) else {
+    let Some(candidate) = next_candidate(facts).filter(is_open) else {
         return Vec::new();
     };
     // A started match keeps its budget, even if the setting has changed.
@@ -343,7 +348,7 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     };
     let live = count_live(facts, &purpose);
     let missing = EVIDENCE_GAMES_MAX.saturating_sub(games);
-    let missing = missing.div_ceil(settings.games_per_match.max(1));
+    let missing = missing.div_ceil(facts.match_games.max(1));
     // At least one, because a verdict is requested only after new results.
     let wanted = (facts.slots / 2).min(missing).max(1) as usize;
     (live..wanted)
@@ -353,8 +358,7 @@ fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
                 model: candidate.hash,
                 simulations,
             };
-            let payload =
-                match_payload(settings, player, opponent.clone(), settings.games_per_match);
+            let payload = match_payload(settings, player, opponent.clone(), facts.match_games);
             let serial = format!("{}.{i}", facts.serial);
             PlannedJob::new(settings, purpose.clone(), &payload, PRIORITY_MATCH, serial)
         })

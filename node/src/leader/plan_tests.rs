@@ -8,7 +8,6 @@ use riftmesh_statemachine::note::ModelReason;
 use super::*;
 use crate::leader::promotion::gate::{PromotionGate, gate};
 use crate::leader::settings::Preset;
-use crate::leader::tuning::Tuning;
 
 fn settings() -> LoopSettings {
     LoopSettings::preset(Preset::Tiny, "hex8_2p".parse().unwrap(), Seed(7))
@@ -51,6 +50,8 @@ fn segments(rows: u64) -> Vec<SegmentFact> {
 fn facts(rows: u64) -> LoopFacts {
     LoopFacts {
         slots: 2,
+        match_games: 40,
+        verdict_rows: 48_000,
         rows,
         segments: segments(rows),
         serial: 40,
@@ -76,16 +77,6 @@ fn without_workers_nothing_is_queued() {
     );
 }
 
-#[test]
-fn a_new_loop_begins_with_self_play_one_ahead_of_the_slots() {
-    let jobs = plan(&facts(0), &settings());
-    assert_eq!(kinds(&jobs), [JobKind::Selfplay; 3]);
-    assert_eq!(
-        jobs[2].spec.unique_key.as_deref(),
-        Some("selfplay/hex8_2p/40.2")
-    );
-}
-
 /// Planning must be idempotent, because the scheduler runs several times a second.
 #[test]
 fn a_plan_that_was_submitted_is_not_made_again() {
@@ -104,7 +95,7 @@ fn a_plan_that_was_submitted_is_not_made_again() {
         },
     ];
     let jobs = plan(&facts, &settings());
-    assert_eq!(jobs.len(), 7, "{jobs:?}");
+    assert_eq!(jobs.len(), 4, "{jobs:?}");
     facts.live = jobs.into_iter().map(|job| job.purpose).collect();
     assert!(plan(&facts, &settings()).is_empty());
 }
@@ -160,7 +151,6 @@ fn training_continues_during_evaluation() {
 #[test]
 fn candidates_are_evaluated_at_row_intervals() {
     let mut facts = facts(0);
-    let settings = settings();
     let at = |n: u8, rows| ModelFact {
         rows,
         ..model(n, true)
@@ -180,8 +170,7 @@ fn candidates_are_evaluated_at_row_intervals() {
     ];
     facts.models[0].is_candidate = false;
     facts.models[1].lineage.has_successor = true;
-    let next_candidate =
-        |facts: &LoopFacts| next_candidate(facts, &settings).map(|model| model.hash);
+    let next_candidate = |facts: &LoopFacts| next_candidate(facts).map(|model| model.hash);
     let passed_over = |facts: &LoopFacts| -> Vec<_> {
         let models = facts.models.iter();
         let over = models.filter(|model| is_passed_over(facts, model));
@@ -267,11 +256,10 @@ fn new_shape_starts_its_own_lineage() {
         ..model(1, false)
     }];
     assert!(!kinds(&plan(&facts, &settings())).contains(&JobKind::Train));
-    let parity = Tuning {
-        shape: Some(NetShape::Parity),
-        ..Tuning::default()
+    let parity = LoopSettings {
+        shape: NetShape::Parity,
+        ..settings()
     };
-    let parity = parity.apply(&settings());
     let first = order(&plan(&facts, &parity));
     assert_eq!((first.shape, first.parent), (NetShape::Parity, None));
     assert_eq!((first.segments.len(), first.steps), (40, 937));
@@ -305,15 +293,12 @@ fn a_match_ends_at_the_budget_at_which_it_began() {
     assert_eq!(opponent, Player::Untrained { simulations: 64 });
 }
 
-/// A job for a GPU waits for a worker with one.
 #[test]
-fn gpu_preset_requires_cuda() {
+fn gpu_preset_trains_on_cuda() {
     let gpu = LoopSettings::preset(Preset::Gpu, "hex8_2p".parse().unwrap(), Seed(7));
-    let jobs = plan(&facts(0), &gpu);
-    assert!(
-        jobs.iter()
-            .all(|job| job.spec.needs.device == DeviceNeed::Cuda)
-    );
+    let jobs = plan(&facts(140_000), &gpu);
+    assert_eq!(kinds(&jobs), [JobKind::Train]);
+    assert_eq!(jobs[0].spec.needs.device, DeviceNeed::Cuda);
 }
 
 #[test]
@@ -366,16 +351,16 @@ fn long_window_is_sampled_evenly() {
 /// queue.
 #[test]
 fn consecutive_dead_jobs_cause_backoff() {
-    let mut facts = facts(0);
+    let mut facts = facts(14_000);
     facts.now = Millis(5_000);
     let earliest = |facts: &LoopFacts| plan(facts, &settings())[0].spec.not_before;
-    facts.deaths.insert(JobKind::Selfplay, 2);
+    facts.deaths.insert(JobKind::Train, 2);
     assert_eq!(earliest(&facts), Millis(0));
-    facts.deaths.insert(JobKind::Selfplay, 3);
+    facts.deaths.insert(JobKind::Train, 3);
     assert_eq!(earliest(&facts), Millis(6_000));
-    facts.deaths.insert(JobKind::Selfplay, 5);
+    facts.deaths.insert(JobKind::Train, 5);
     assert_eq!(earliest(&facts), Millis(9_000));
-    facts.deaths.insert(JobKind::Selfplay, 60);
+    facts.deaths.insert(JobKind::Train, 60);
     assert_eq!(earliest(&facts), Millis(65_000));
 }
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use riftmesh_base::BlobHash;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::{DeviceNeed, JobPhase};
+use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::models::Evidence;
 use riftmesh_statemachine::note::{ModelReason, Note};
 
-use super::facts::{self, LoopCopy, OwnJob};
-use super::jobs::submissions;
+use super::facts::{LoopCopy, OwnJob};
+use super::jobs::PlannedJob;
 use super::plan::{self, LoopFacts};
 use super::settings::LoopSettings;
 use crate::leader::promotion::gate::{PromotionGate, gate, regression};
@@ -19,19 +19,20 @@ use crate::leader::promotion::gate::{PromotionGate, gate, regression};
 /// includes the opponent, because the champion may change.
 pub type Judged = BTreeMap<BlobHash, Evidence>;
 
-/// Returns the commands to propose, in order.
-pub fn next_steps(copy: &LoopCopy, settings: &LoopSettings, judged: &mut Judged) -> Vec<Body> {
-    let mut facts = facts::of(copy, settings);
+/// Returns the commands to propose, in order, and the trainings and matches that are due.
+pub fn next_steps(
+    copy: &LoopCopy,
+    mut facts: LoopFacts,
+    settings: &LoopSettings,
+    judged: &mut Judged,
+) -> (Vec<Body>, Vec<PlannedJob>) {
     let mut bodies = judgements(&facts, settings, judged);
     facts.judging = bodies.iter().filter_map(judged_by).collect();
     // Do not roll back in a round whose verdict may replace the champion.
     let is_settled = !bodies.iter().any(|v| matches!(v, Body::Promote { .. }));
     bodies.extend(rollback_on_regression(copy, settings).filter(|_| is_settled));
-    let jobs = plan::plan(&facts, settings);
-    bodies.extend(submissions(&jobs));
-    bodies.extend(cancel_obsolete(copy, settings, &facts));
-    let bodies = bodies.into_iter().map(|body| body.at_level(copy.level));
-    bodies.collect()
+    bodies.extend(cancel_obsolete(copy, &facts));
+    (bodies, plan::plan(&facts, settings))
 }
 
 /// Returns the candidate that a proposal promotes or rejects.
@@ -42,14 +43,8 @@ pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
     }
 }
 
-/// Cancels obsolete jobs: games of a decided match, and jobs that wait for a GPU after the loop was restarted without
-/// requiring one.
-fn cancel_obsolete(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) -> Vec<Body> {
-    let is_stale = |job: &OwnJob| {
-        settings.device == DeviceNeed::Any
-            && job.phase == JobPhase::Ready
-            && job.device == DeviceNeed::Cuda
-    };
+/// Cancels the remaining games of a decided match.
+fn cancel_obsolete(copy: &LoopCopy, facts: &LoopFacts) -> Vec<Body> {
     let is_open = |job: &&OwnJob| {
         matches!(
             job.phase,
@@ -57,7 +52,7 @@ fn cancel_obsolete(copy: &LoopCopy, settings: &LoopSettings, facts: &LoopFacts) 
         )
     };
     let open = copy.own_jobs.iter().filter(is_open);
-    let useless = open.filter(|job| plan::is_settled(facts, &job.purpose) || is_stale(job));
+    let useless = open.filter(|job| plan::is_settled(facts, &job.purpose));
     let cancelled = useless.map(|job| Body::cancel(job.job));
     cancelled.take(SUBMIT_JOBS_MAX).collect()
 }
@@ -122,6 +117,8 @@ mod tests {
     use riftmesh_statemachine::script::{Script, apply_one};
 
     use super::*;
+    use crate::leader::facts::unmeasured;
+    use crate::leader::jobs::submissions;
     use crate::leader::settings::Preset;
 
     const B1: BlobHash = BlobHash([0xb1; 32]);
@@ -152,8 +149,15 @@ mod tests {
         }
 
         fn steps(&mut self) -> Vec<Body> {
-            let copy = LoopCopy::of(self.script.state(), &self.settings, &BTreeSet::new());
-            next_steps(&copy, &self.settings, &mut self.judged)
+            self.steps_at(&self.script.state().clone())
+        }
+
+        fn steps_at(&mut self, state: &riftmesh_statemachine::State) -> Vec<Body> {
+            let copy = LoopCopy::of(state, &self.settings, &BTreeSet::new());
+            let facts = unmeasured(state, &copy, &self.settings);
+            let (bodies, jobs) = next_steps(&copy, facts, &self.settings, &mut self.judged);
+            let bodies = bodies.into_iter().chain(submissions(&jobs));
+            bodies.map(|body| body.at_level(state.level())).collect()
         }
     }
 
@@ -246,12 +250,8 @@ mod tests {
                 state.jobs_in(JobPhase::Ready)
             );
             let copy = LoopCopy::of(&state, &cluster.settings, &BTreeSet::new());
-            assert!(copy.own_jobs.len() > 64, "level {level}");
-            assert_eq!(
-                next_steps(&copy, &cluster.settings, &mut cluster.judged),
-                [],
-                "level {level}"
-            );
+            assert!(copy.own_jobs.len() > 10, "level {level}");
+            assert_eq!(cluster.steps_at(&state), [], "level {level}");
         }
     }
 

@@ -1,15 +1,22 @@
 //! Answers the `progress` query. The only I/O is reading the latest model's manifest from the local disk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
+use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::job::{JobKind, MatchRecord, Output, Player, StoredJob};
 use riftmesh_statemachine::models::{ModelState, RejectReason};
 use riftmesh_statemachine::query::{ConfigurationView, ModelView};
 
 use super::facts::StateFacts;
 use crate::blobs::BlobAccess;
-use riftmesh_api::answers::{ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer};
+use crate::leader::overview::overview;
+use crate::leader::round::RoundInput;
+use riftmesh_api::answers::{
+    ChampionAnswer, ProgressAnswer, RunningAnswer, StatusAnswer, VerdictAnswer,
+};
 
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";
@@ -23,6 +30,53 @@ pub fn all(facts: &StateFacts, blobs: &BlobAccess) -> Vec<ProgressAnswer> {
         .collect()
 }
 
+/// Adds the scheduler's view to `answers`, and an answer for each listed configuration that has had no job yet.
+pub fn with_learning(mut answers: Vec<ProgressAnswer>, raft: &RaftNode) -> Vec<ProgressAnswer> {
+    let (round, now) = raft.read(|_, state| (RoundInput::of(state, &BTreeSet::new()), state.now()));
+    for (name, learning) in overview(&round) {
+        let learning = Some(learning);
+        match answers
+            .iter_mut()
+            .find(|answer| answer.configuration == name)
+        {
+            Some(answer) => answer.learning = learning,
+            None => answers.push(ProgressAnswer {
+                learning,
+                ..not_started(name, now.0)
+            }),
+        }
+    }
+    answers.sort_by(|a, b| a.configuration.cmp(&b.configuration));
+    answers
+}
+
+/// Adds the scheduler's view to a status, without the long lists of values.
+pub fn with_shares(mut status: StatusAnswer, raft: &RaftNode) -> StatusAnswer {
+    status.progress = with_learning(status.progress, raft);
+    let learning = status
+        .progress
+        .iter_mut()
+        .filter_map(|answer| answer.learning.as_mut());
+    learning.for_each(|learning| learning.values.clear());
+    status
+}
+
+fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer {
+    ProgressAnswer {
+        configuration,
+        learning: None,
+        phase: phase(&[]),
+        games: 0,
+        rows: 0,
+        now_ms,
+        running: Vec::new(),
+        champion: None,
+        verdicts: Vec::new(),
+        last_match: None,
+        losses: Vec::new(),
+    }
+}
+
 fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> ProgressAnswer {
     let running = facts.running.iter().map(Arc::as_ref);
     let running: Vec<&StoredJob> = running
@@ -30,6 +84,7 @@ fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> Prog
         .collect();
     ProgressAnswer {
         configuration: view.name.clone(),
+        learning: None,
         phase: phase(&running),
         games: view.ledger.games,
         rows: view.ledger.rows,

@@ -69,7 +69,11 @@ impl Sources {
                     stalled: &self.stalls.stalled(),
                     bodies: self.mesh.bodies(),
                 };
-                self.wrap(&status, mode, view.status())
+                self.wrap(
+                    &status,
+                    mode,
+                    progress::with_shares(view.status(), &self.raft),
+                )
             }
             Query::Leader => {
                 let leader = cluster_view::leader(&self.roster(), &status, confirmed);
@@ -95,7 +99,10 @@ impl Sources {
             Query::Job(job) => self.wrap(&status, mode, self.job(*job)?),
             Query::Models => self.wrap(&status, mode, self.models()),
             Query::Model(wanted) => self.wrap(&status, mode, self.model(wanted)?),
-            Query::Progress => self.wrap(&status, mode, progress::all(&self.facts(), &self.blobs)),
+            Query::Progress => {
+                let answers = progress::all(&self.facts(), &self.blobs);
+                self.wrap(&status, mode, progress::with_learning(answers, &self.raft))
+            }
             Query::Data(query) => {
                 let rated = || self.ratings.configurations(&self.raft);
                 let answer = data::queries::answer(query, &self.raft, &self.mesh, rated)?;

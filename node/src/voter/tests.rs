@@ -76,7 +76,7 @@ fn config(i: u64) -> NodeConfig {
         log_engine: None,
         labels: BTreeSet::new(),
         zone: None,
-        loops: Vec::new(),
+        learning: crate::leader::start::StartOptions::default(),
     }
 }
 

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, value_parser};
-use riftmesh_base::{ConfigurationName, HostAddress, Millis, Role, Seed};
-use riftmesh_node::leader::settings::{LoopSettings, Preset};
+use riftmesh_base::{HostAddress, Millis, Role, Seed};
+use riftmesh_node::leader::settings::Preset;
+use riftmesh_node::leader::start::{StartOptions, WeightedConfigurations};
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
@@ -21,8 +22,8 @@ use super::run_values::{
 };
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;
-use crate::cli::common::values::{RoleArg, parse_configuration};
 use crate::cli::job::KindArg;
+use crate::cli::common::values::RoleArg;
 
 pub const RUN_EXAMPLES: &str = "\
 Three machines, by hand:
@@ -124,9 +125,10 @@ pub struct RunArgs {
     /// Where the machine is located, such as `rack-3` or `eu-west`; `members` shows it and filters by it
     #[arg(long, value_parser = parse_zone)]
     zone: Option<String>,
-    /// Boards and player counts to train; use the same on each voter
-    #[arg(long, value_delimiter = ',', default_value = "hex8_2p", value_parser = parse_configuration)]
-    configuration: Vec<ConfigurationName>,
+    /// Boards and player counts that a new cluster trains, such as `hex8_2p,square8_2p=2` or `all`. The first leader's
+    /// learning options count; afterwards, use `riftmesh learn`
+    #[arg(long, value_delimiter = ',', default_value = "hex8_2p")]
+    configuration: Vec<WeightedConfigurations>,
     /// Preset for the training settings
     #[arg(long, value_enum, default_value_t = Preset::Tiny)]
     preset: Preset,
@@ -192,12 +194,12 @@ impl RunArgs {
             "--label: {} labels, and a node has at most {LABELS_MAX}",
             labels.len()
         );
-        let loops = self
-            .configuration
-            .into_iter()
-            .map(|configuration| LoopSettings::preset(self.preset, configuration, Seed(self.seed)))
-            .map(|preset| self.tuning.apply(&preset))
-            .collect();
+        let learning = StartOptions {
+            configurations: self.configuration.into_iter().collect(),
+            preset: self.preset,
+            tuning: self.tuning,
+            seed: Seed(self.seed),
+        };
         Ok(NodeConfig {
             dir: self.dir,
             name,
@@ -221,7 +223,7 @@ impl RunArgs {
             job_silence: self.job_silence,
             log_engine: self.log_engine.map(LogKind::from),
             zone: self.zone,
-            loops,
+            learning,
         })
     }
 }

@@ -1,0 +1,177 @@
+//! Decides on which devices and nodes the learning loops' jobs run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_base::NodeId;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind};
+use riftmesh_statemachine::roster::SessionRecord;
+use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_label};
+
+use super::facts::OwnJob;
+use super::settings::DevicePolicy;
+
+/// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
+/// a tied training cannot resume elsewhere.
+const CLEARLY_FASTER: f64 = 1.3;
+
+#[derive(Debug, Clone)]
+struct Worker {
+    session: SessionRecord,
+    /// False while the node is draining, down or failing its jobs.
+    is_reliable: bool,
+    has_free_slot: bool,
+    /// The trainings that it runs or that are tied to it.
+    trainings: u32,
+    speed: f64,
+}
+
+impl Worker {
+    /// Returns the number of such jobs that the worker can run at once.
+    fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        let slots = match device {
+            DeviceNeed::Any => self.session.slots,
+            DeviceNeed::Cuda => self.session.gpus().min(self.session.slots),
+        };
+        u32::from(slots) * u32::from(self.session.takes(kind))
+    }
+
+    fn offers(&self, labels: &[String]) -> bool {
+        let own = node_label(self.session.node);
+        labels
+            .iter()
+            .all(|label| *label == own || self.session.labels.contains(label))
+    }
+}
+
+/// The workers with a session.
+#[derive(Debug, Clone)]
+pub struct Fleet {
+    workers: Vec<Worker>,
+    /// True if the state machine knows the labels that sessions imply.
+    has_implied_labels: bool,
+}
+
+impl Fleet {
+    /// Copies the sessions. `gone` has the nodes that gossip reports as down or left.
+    pub fn of(state: &State, gone: &BTreeSet<NodeId>, speeds: &BTreeMap<NodeId, f64>) -> Self {
+        let jobs = state.scheduled_jobs().map(|(job, _)| job);
+        let trainings: Vec<_> = jobs.filter(|job| job.spec.kind == JobKind::Train).collect();
+        let workers = state.roster().into_iter().filter_map(|row| {
+            let (node, session) = (row.node.record.id, row.session?);
+            let is_failing = state
+                .node_record(node)
+                .is_some_and(|record| !record.consecutive_faults.is_empty());
+            let label = node_label(node);
+            let own = trainings
+                .iter()
+                .filter(|job| session.jobs.contains(&job.id) || job.terms.labels.contains(&label));
+            Some(Worker {
+                is_reliable: !row.node.draining && !gone.contains(&node) && !is_failing,
+                has_free_slot: session.slots_used < session.record.slots,
+                trainings: own.count() as u32,
+                speed: speeds.get(&node).copied().unwrap_or(1.0),
+                session: session.record,
+            })
+        });
+        Self {
+            workers: workers.collect(),
+            has_implied_labels: state.level() >= 8,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.workers.is_empty()
+    }
+
+    /// Returns the number of such jobs that can run at once.
+    pub fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        self.workers
+            .iter()
+            .map(|worker| worker.capacity(kind, device))
+            .sum()
+    }
+
+    fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &Worker> {
+        self.workers
+            .iter()
+            .filter(move |worker| worker.is_reliable && worker.capacity(kind, device) > 0)
+    }
+
+    /// Returns the device for a training or a match.
+    pub fn device(&self, kind: JobKind, policy: DevicePolicy) -> DeviceNeed {
+        let has_gpu = self.reliable(kind, DeviceNeed::Cuda).next().is_some();
+        match (policy, has_gpu) {
+            (DevicePolicy::Cuda, _) | (DevicePolicy::Auto, true) => DeviceNeed::Cuda,
+            (DevicePolicy::Any, _) | (DevicePolicy::Auto, false) => DeviceNeed::Any,
+        }
+    }
+
+    /// Returns the number of self-play jobs that should run at once on `device`.
+    pub fn selfplay_slots(&self, policy: DevicePolicy, device: DeviceNeed) -> u32 {
+        let all = self.capacity(JobKind::Selfplay, device);
+        match (policy, device) {
+            (DevicePolicy::Auto, DeviceNeed::Any) => {
+                let cpus = self.workers.iter().filter(|worker| !worker.session.cuda);
+                cpus.map(|worker| worker.capacity(JobKind::Selfplay, device))
+                    .sum()
+            }
+            (DevicePolicy::Auto, DeviceNeed::Cuda) | (DevicePolicy::Any, DeviceNeed::Any) => all,
+            // Without a GPU, operators should see a job that waits for one.
+            (DevicePolicy::Cuda, DeviceNeed::Cuda) => all.max(u32::from(!self.is_empty())),
+            (DevicePolicy::Any, DeviceNeed::Cuda) | (DevicePolicy::Cuda, DeviceNeed::Any) => 0,
+        }
+    }
+
+    /// Returns the label that keeps self-play sized for a CPU away from GPUs, if there are any.
+    pub fn selfplay_label(&self, policy: DevicePolicy, device: DeviceNeed) -> Option<String> {
+        let is_mixed =
+            device == DeviceNeed::Any && self.selfplay_slots(policy, DeviceNeed::Cuda) > 0;
+        (is_mixed && self.has_implied_labels).then(|| CPU_LABEL.to_owned())
+    }
+
+    /// True if a match would use a slot that self-play cannot use.
+    pub fn has_idle_judge(&self, device: DeviceNeed) -> bool {
+        let mut judges = self.reliable(JobKind::Evaluate, device);
+        judges.any(|worker| worker.has_free_slot && !worker.session.takes(JobKind::Selfplay))
+    }
+
+    /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
+    /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
+    pub fn reserve_trainer(&mut self, device: DeviceNeed, labels: &[String]) -> Option<String> {
+        let trainers = || {
+            self.reliable(JobKind::Train, device)
+                .filter(|worker| worker.offers(labels))
+        };
+        let free = || {
+            trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
+        };
+        let by_speed = |a: &&Worker, b: &&Worker| a.speed.total_cmp(&b.speed);
+        let idle = free().filter(|worker| !worker.session.takes(JobKind::Selfplay));
+        let best = idle.max_by(by_speed).or_else(|| free().max_by(by_speed))?;
+        let slowest = trainers().min_by(by_speed)?;
+        if !self.has_implied_labels || best.speed < CLEARLY_FASTER * slowest.speed {
+            return None;
+        }
+        let node = best.session.node;
+        self.workers
+            .iter_mut()
+            .find(|worker| worker.session.node == node)?
+            .trainings += 1;
+        Some(node_label(node))
+    }
+
+    /// True if a queued job waits for workers that are gone, while a job planned now would find one.
+    pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
+        if job.kind == JobKind::Selfplay {
+            let has_players = self.capacity(job.kind, DeviceNeed::Any) > 0;
+            return has_players && self.selfplay_slots(policy, job.device) == 0;
+        }
+        let mut suited = self.reliable(job.kind, job.device);
+        let device = self.device(job.kind, policy);
+        let is_tied = job.labels.iter().any(|label| label != LISTS_LABEL);
+        (is_tied || device != job.device)
+            && !suited.any(|worker| worker.offers(&job.labels))
+            && self.reliable(job.kind, device).next().is_some()
+    }
+}

@@ -1,0 +1,198 @@
+//! Resolves the replicated settings into the list of configurations and their parameters.
+
+use std::collections::BTreeMap;
+
+use riftmesh_api::answers::{LearningValue, ValueSource};
+use riftmesh_base::ConfigurationName;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::setting::SettingRecord;
+
+use super::keys::{self, KEYS, ListState, PREFIX, START, STATE, setting_key};
+use super::settings::LoopSettings;
+use super::start::StartOptions;
+
+/// A copy of the learning settings.
+#[derive(Debug, Clone)]
+pub struct LearningList(BTreeMap<String, String>);
+
+/// A configuration that is or was on the list.
+#[derive(Debug, Clone)]
+pub struct ListEntry {
+    /// The operator's decision.
+    pub state: ListState,
+    /// The effective parameters.
+    pub settings: LoopSettings,
+    /// The error in one of the configuration's own values, which stops it.
+    pub invalid: Option<String>,
+    /// The effective value of each key.
+    pub values: Vec<LearningValue>,
+}
+
+impl LearningList {
+    /// Copies the settings from the state.
+    pub fn of(state: &State) -> Self {
+        Self::new(state.settings())
+    }
+
+    /// Copies the learning settings among `records`.
+    pub fn new<'a>(records: impl Iterator<Item = &'a SettingRecord>) -> Self {
+        let own = records.filter(|record| record.key.starts_with(PREFIX));
+        Self(
+            own.map(|record| (record.key.clone(), record.value.clone()))
+                .collect(),
+        )
+    }
+
+    /// Uses `start` if the cluster has not recorded its start options yet.
+    #[must_use]
+    pub fn or_start(mut self, start: &StartOptions) -> Self {
+        self.0
+            .entry(START.to_owned())
+            .or_insert_with(|| start.to_string());
+        self
+    }
+
+    /// Returns the start options, unless they are missing or invalid.
+    pub fn start(&self) -> Option<StartOptions> {
+        self.0.get(START)?.parse().ok()
+    }
+
+    /// Returns the key and the error of each invalid setting. A node of another build may have accepted it.
+    pub fn problems(&self) -> Vec<(String, String)> {
+        let settings = self.0.iter();
+        settings
+            .filter_map(|(key, value)| Some((key.clone(), keys::check(key, value).err()?)))
+            .collect()
+    }
+
+    /// Returns all entries, including removed ones.
+    pub fn entries(&self) -> Vec<ListEntry> {
+        let Some(start) = self.start() else {
+            return Vec::new();
+        };
+        let names = Configuration::ALL.into_iter().map(ConfigurationName::from);
+        names
+            .filter_map(|name| self.resolve(&name, &start))
+            .collect()
+    }
+
+    /// Returns the entry of one configuration.
+    pub fn entry(&self, name: &ConfigurationName) -> Option<ListEntry> {
+        self.resolve(name, &self.start()?)
+    }
+
+    fn resolve(&self, name: &ConfigurationName, start: &StartOptions) -> Option<ListEntry> {
+        let state = match self.0.get(&setting_key(Some(name), STATE)) {
+            Some(text) => keys::choice::<ListState>(text),
+            None if start.configurations.names().any(|known| known == name) => {
+                Ok(ListState::Learning)
+            }
+            None => return None,
+        };
+        let wrong = |key: &str, reason: String| {
+            format!("setting {}: {reason}", setting_key(Some(name), key))
+        };
+        let mut entry = ListEntry {
+            invalid: state.clone().err().map(|reason| wrong(STATE, reason)),
+            state: state.unwrap_or(ListState::Learning),
+            settings: LoopSettings::preset(start.preset, name.clone(), start.seed),
+            values: Vec::new(),
+        };
+        let usual = LoopSettings::for_small_boards(start.preset, name.clone(), start.seed);
+        let mut flags: BTreeMap<_, _> = start.tuning.options().into_iter().collect();
+        flags.extend(
+            start
+                .configurations
+                .weight(name)
+                .map(|weight| ("weight", weight.to_string())),
+        );
+        for key in KEYS {
+            let mut source = match (key.read)(&entry.settings) == (key.read)(&usual) {
+                true => ValueSource::Preset,
+                false => ValueSource::Board,
+            };
+            for (layer, text) in [
+                (
+                    ValueSource::Configuration,
+                    self.0.get(&setting_key(Some(name), key.name)),
+                ),
+                (ValueSource::All, self.0.get(&setting_key(None, key.name))),
+                (ValueSource::StartOption, flags.get(key.name)),
+            ] {
+                match text.map(|text| (key.write)(&mut entry.settings, text)) {
+                    Some(Ok(())) => {
+                        source = layer;
+                        break;
+                    }
+                    Some(Err(reason)) if layer == ValueSource::Configuration => {
+                        entry.invalid = Some(wrong(key.name, reason))
+                    }
+                    // An invalid value for all must not stop the whole cluster. `problems` reports it.
+                    Some(Err(_)) | None => {}
+                }
+            }
+            entry.values.push(LearningValue {
+                key: key.name.to_owned(),
+                value: (key.read)(&entry.settings),
+                source,
+                chosen: None,
+            });
+        }
+        Some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(settings: &[(&str, &str)]) -> LearningList {
+        let mut start = StartOptions {
+            configurations: "hex8_2p,square19_2p=2".parse().unwrap(),
+            ..StartOptions::default()
+        };
+        (start.tuning.batch, start.tuning.budget) = (Some(256), Some(8));
+        let settings = settings
+            .iter()
+            .map(|(key, value)| (setting_key(None, key), (*value).to_owned()));
+        LearningList(settings.collect()).or_start(&start)
+    }
+
+    #[test]
+    fn the_most_specific_value_counts() {
+        let list = list(&[
+            ("shape", "small"),
+            ("square19_2p.shape", "parity"),
+            ("budget", "standard"),
+        ]);
+        let entry = list.entry(&"square19_2p".parse().unwrap()).unwrap();
+        for (key, value, source) in [
+            ("shape", "parity", ValueSource::Configuration),
+            ("budget", "150", ValueSource::All),
+            ("batch", "256", ValueSource::StartOption),
+            ("weight", "2", ValueSource::StartOption),
+            ("window", "100000", ValueSource::Board),
+            ("engines", "gumbel", ValueSource::Preset),
+        ] {
+            let found = entry.values.iter().find(|known| known.key == key).unwrap();
+            assert_eq!((found.value.as_str(), found.source), (value, source));
+        }
+        assert_eq!(entry.settings.match_simulations, 150);
+    }
+
+    #[test]
+    fn an_invalid_value_stops_at_most_its_own_configuration() {
+        let list = list(&[("batch", "none"), ("hex8_2p.shape", "huge")]);
+        let entry = |name: &str| list.entry(&name.parse().unwrap()).unwrap();
+        assert!(
+            entry("hex8_2p")
+                .invalid
+                .unwrap()
+                .contains("learning.hex8_2p.shape")
+        );
+        let other = entry("square19_2p");
+        assert_eq!((other.invalid, other.settings.batch), (None, 256));
+        assert_eq!(list.problems().len(), 2);
+    }
+}

@@ -1,0 +1,313 @@
+//! Tests of the planner in virtual time.
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::BlobHash;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::job::{DeviceNeed, ModelRecord};
+
+use super::*;
+use crate::leader::overview::overview;
+use crate::leader::transfer::due_transfers;
+use crate::leader::virtual_cluster::{VirtualCluster, VirtualRun};
+
+const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
+
+fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
+    let found = ["hex8_2p", "square8_2p", "hexagonal_4p"].map(|name| cluster.share(name, seconds));
+    let is_close = |(found, share): (&f64, f64)| (found - share).abs() <= tolerance * share;
+    assert!(
+        found.iter().zip(shares).all(is_close),
+        "{found:?} instead of {shares:?}"
+    );
+}
+
+fn seconds(run: &VirtualRun) -> u64 {
+    run.ends.since(run.began).0 / 1_000
+}
+
+#[test]
+fn weights_are_shares_of_time_whatever_a_game_costs() {
+    for slots in [1, 4] {
+        let mut cluster = VirtualCluster::new(THREE).cpu(slots, 1.0);
+        cluster.run(1_200);
+        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], 0.1);
+        assert!(
+            cluster
+                .state
+                .champion(&"square8_2p".parse().unwrap())
+                .is_some()
+        );
+    }
+}
+
+#[test]
+fn a_changed_weight_counts_within_a_minute_and_makes_up_for_nothing() {
+    let mut cluster = VirtualCluster::new(THREE).cpu(1, 1.0);
+    cluster.run(300);
+    cluster.set("hex8_2p.weight", "1");
+    cluster.set("hexagonal_4p.weight", "3");
+    cluster.run(60);
+    let share = cluster.share("hexagonal_4p", 60);
+    assert!((0.45..0.7).contains(&share), "{share}");
+    cluster.run(440);
+    assert_shares(&cluster, 500, [0.2, 0.2, 0.6], 0.1);
+}
+
+#[test]
+fn a_new_leader_with_other_options_plans_the_same_jobs() {
+    let other = StartOptions {
+        configurations: "square19_2p".parse().unwrap(),
+        ..StartOptions::default()
+    };
+    let [kept, replaced] = [false, true].map(|is_replaced| {
+        let mut cluster = VirtualCluster::new(THREE).cpu(1, 1.0);
+        for _ in 0..4 {
+            cluster.run(50);
+            if is_replaced {
+                cluster.judged.clear();
+                assert_eq!(record_start(&cluster.state, &other), None);
+            }
+        }
+        let runs = cluster.runs.into_iter();
+        runs.map(|run| {
+            (
+                run.began,
+                run.grant.spec.configuration,
+                run.grant.spec.payload,
+            )
+        })
+        .collect::<Vec<_>>()
+    });
+    assert_eq!(kept, replaced);
+}
+
+#[test]
+fn among_twelve_no_training_waits_longer_than_one_job() {
+    let mut cluster = VirtualCluster::new("all").cpu(2, 1.0);
+    cluster.set("training-rows", "2000");
+    cluster.run(900);
+    let trainings = cluster.of_kind(JobKind::Train);
+    let trained: BTreeSet<_> = trainings
+        .iter()
+        .map(|run| &run.grant.spec.configuration)
+        .collect();
+    assert_eq!(trained.len(), 12);
+    for training in trainings {
+        let due = training.began.since(training.waited);
+        let between = |run: &&VirtualRun| run.began > due && run.ends <= training.began;
+        assert_eq!(
+            cluster.runs.iter().filter(between).count(),
+            0,
+            "{training:?}"
+        );
+    }
+    for name in Configuration::ALL {
+        let share = 12.0 * cluster.share(&name.to_string(), 900);
+        assert!((0.85..1.15).contains(&share), "{name}: {share}");
+    }
+}
+
+#[test]
+fn pausing_lets_jobs_finish_and_removing_ends_them() {
+    let name = "hex8_2p".parse().unwrap();
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+    cluster.run(70);
+    cluster.set("training-rows", "1000000");
+    cluster.set("job-time", "10m");
+    cluster.run(60);
+    let kept = (
+        cluster.state.ledger(&name),
+        cluster.state.latest(&name).unwrap(),
+    );
+    for (state, left) in [
+        ("paused", JobPhase::Leased),
+        ("removed", JobPhase::Cancelling),
+    ] {
+        cluster.set("hex8_2p.state", state);
+        cluster.run(1);
+        let phases: Vec<_> = cluster
+            .state
+            .scheduled_jobs()
+            .map(|(job, _)| job.state.phase())
+            .collect();
+        assert_eq!(phases, [left]);
+    }
+    assert_eq!(
+        (
+            cluster.state.ledger(&name),
+            cluster.state.latest(&name).unwrap()
+        ),
+        kept
+    );
+}
+
+#[test]
+fn an_invalid_or_failing_configuration_leaves_its_time_to_the_others() {
+    let mut cluster = VirtualCluster::new(THREE).cpu(1, 1.0);
+    cluster.set("square8_2p.shape", "huge");
+    cluster.broken = "hexagonal_4p";
+    cluster.run(200);
+    assert!(cluster.share("hex8_2p", 200) > 0.99);
+    assert!(
+        cluster
+            .state
+            .champion(&"hex8_2p".parse().unwrap())
+            .is_some()
+    );
+    assert!(cluster.state.jobs_in(JobPhase::Dead) < 25);
+}
+
+#[test]
+fn values_reach_the_jobs() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+    for (key, value) in [
+        ("games", "500"),
+        ("engines", "mcts"),
+        ("temperature", "step:1:9"),
+        ("pie-rule", "on"),
+        ("rate", "0.5"),
+        ("window", "100"),
+    ] {
+        cluster.set(key, value);
+    }
+    cluster.run(90);
+    let payload = |kind| &cluster.of_kind(kind)[0].grant.spec.payload;
+    for part in [r#""games":500"#, "mcts", "step:1:9", r#""pie_rule":true"#] {
+        assert!(payload(JobKind::Selfplay).contains(part), "{part}");
+    }
+    let Ok(Payload::Train(order)) = Payload::from_json(payload(JobKind::Train)) else {
+        panic!("no training")
+    };
+    assert_eq!(order.segments.len(), 1);
+    assert!(payload(JobKind::Train).contains(r#""rate":0.5"#));
+}
+
+#[test]
+fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
+    let mut cluster =
+        VirtualCluster::new("hexagonal_2p")
+            .cpu(2, 1.0)
+            .worker(4, 20.0, 2, &JobKind::ALL);
+    cluster.set("job-time", "20s");
+    cluster.run(200);
+    for run in &cluster.runs {
+        assert_eq!(
+            run.node == NodeId(2),
+            run.grant.spec.needs.device == DeviceNeed::Cuda,
+            "{run:?}"
+        );
+        assert!(
+            run.node == NodeId(2) || run.grant.spec.kind == JobKind::Selfplay,
+            "{run:?}"
+        );
+    }
+    for node in [NodeId(1), NodeId(2)] {
+        let last = cluster
+            .of_kind(JobKind::Selfplay)
+            .into_iter()
+            .rfind(|run| run.node == node)
+            .unwrap();
+        assert!((13..28).contains(&seconds(last)), "{last:?}");
+    }
+    cluster.lose(NodeId(2));
+    cluster.run(400);
+    assert_eq!(cluster.state.stranded(), None);
+    assert_eq!(
+        cluster.of_kind(JobKind::Train).last().unwrap().node,
+        NodeId(1)
+    );
+}
+
+#[test]
+fn the_fastest_machine_trains_until_it_is_gone() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 0.5).cpu(1, 2.0);
+    cluster.run(120);
+    let trainers = |cluster: &VirtualCluster| {
+        cluster
+            .of_kind(JobKind::Train)
+            .iter()
+            .map(|run| run.node.0)
+            .collect::<Vec<_>>()
+    };
+    let before = trainers(&cluster);
+    assert!(
+        before.len() > 3 && before.iter().all(|node| *node == 2),
+        "{before:?}"
+    );
+    while !cluster
+        .state
+        .scheduled_jobs()
+        .any(|(job, _)| job.spec.kind == JobKind::Train)
+    {
+        cluster.run(1);
+    }
+    cluster.lose(NodeId(2));
+    cluster.run(120);
+    assert_eq!(trainers(&cluster).last(), Some(&1));
+}
+
+#[test]
+fn a_machine_that_only_trains_adds_nothing_to_the_backlog() {
+    let plays = [JobKind::Selfplay, JobKind::Evaluate];
+    let mut cluster = VirtualCluster::new("hex8_2p")
+        .worker(8, 1.0, 0, &[JobKind::Train])
+        .worker(2, 1.0, 0, &plays);
+    cluster.run(1);
+    assert_eq!(cluster.state.scheduled_jobs().count(), 3);
+    cluster.run(120);
+    assert!(
+        cluster
+            .state
+            .champion(&"hex8_2p".parse().unwrap())
+            .is_some()
+    );
+}
+
+#[test]
+fn verdicts_on_a_large_board_are_further_apart() {
+    let mut cluster = VirtualCluster::new("hex8_2p,hexagonal_2p").cpu(1, 1.0);
+    cluster.run(30);
+    let round = cluster.input();
+    let rows: Vec<_> = round
+        .learning()
+        .map(|input| input.sizing(&round.fleet).verdict_rows())
+        .collect();
+    assert_eq!(rows[0], 48_000);
+    assert!(rows[1].abs_diff(168_000) <= 1, "{rows:?}");
+}
+
+#[test]
+fn level_7_learns_all_configurations() {
+    let mut cluster = VirtualCluster::at_level(THREE, 7).cpu(1, 1.0);
+    cluster.run(300);
+    assert_shares(&cluster, 300, [0.6, 0.2, 0.2], 0.4);
+}
+
+#[test]
+fn the_two_player_champion_is_offered_once_and_training_continues_from_it() {
+    let mut cluster = VirtualCluster::new("hex8_2p=50,hex8_3p,hex8_4p,square8_3p").cpu(1, 1.0);
+    cluster.set("hex8_4p.transfer", "off");
+    assert!(due_transfers(&cluster.input()).is_empty());
+    cluster.run(120);
+    cluster.set("hex8_2p.state", "paused");
+    let [due] = <[_; 1]>::try_from(due_transfers(&cluster.input())).unwrap();
+    assert_eq!(due.to.as_str(), "hex8_3p");
+    let (hash, parent) = (BlobHash([7; 32]), Some(due.source.hash));
+    let model = ModelRecord {
+        hash,
+        parent,
+        rows: 0,
+        ..due.source
+    };
+    cluster.apply(Body::RegisterModel {
+        configuration: due.to.clone(),
+        model,
+    });
+    cluster.run(300);
+    assert!(due_transfers(&cluster.input()).is_empty());
+    assert_eq!(
+        cluster.state.models(&due.to).nth(1).unwrap().record.parent,
+        Some(hash)
+    );
+    assert_eq!(overview(&cluster.input())[&due.to].transferred_from, parent);
+}

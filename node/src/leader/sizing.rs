@@ -1,0 +1,121 @@
+//! Sizes jobs and spaces verdicts by measured speed.
+
+use riftmesh_base::Millis;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind};
+use riftmesh_statemachine::query::LedgerTotals;
+
+use super::fleet::Fleet;
+use super::keys::GAMES_MAX;
+use super::plan::EVIDENCE_GAMES_MAX;
+use super::settings::LoopSettings;
+use super::usage::LoopUsage;
+
+/// A job takes this long per slot of the cluster, so that some slot becomes free at this interval. One slot can then
+/// follow the weights within a minute.
+const JOB_TIME_PER_SLOT: Millis = Millis::from_secs(4);
+/// After this time all running self-play was planned with the current weights.
+const JOB_TIME_MAX: Millis = Millis::from_secs(60);
+/// Keeps a job's games small enough to reach the trainer within the deadline of a transfer.
+const SEGMENT_BYTES_MAX: f64 = 64e6;
+/// The cost of a match game in self-play games, until it is measured. Matches search every decision fully.
+const MATCH_GAME_COST: f64 = 2.5;
+/// Self-play between two verdicts takes at least this many times as long as the longest promotion match.
+const PLAY_PER_VERDICT: f64 = 2.0;
+
+/// The inputs for sizing the jobs of one configuration.
+pub struct Sizing<'a> {
+    pub settings: &'a LoopSettings,
+    pub usage: &'a LoopUsage,
+    pub ledger: LedgerTotals,
+    pub fleet: &'a Fleet,
+}
+
+impl Sizing<'_> {
+    /// Returns the time that a job should take. A GPU needs many games at once, so its jobs are always long.
+    pub fn job_time(&self, device: DeviceNeed) -> Millis {
+        self.settings.job_time.unwrap_or_else(|| match device {
+            DeviceNeed::Any => {
+                Millis(JOB_TIME_PER_SLOT.0 * u64::from(self.slots(device).max(1))).min(JOB_TIME_MAX)
+            }
+            DeviceNeed::Cuda => JOB_TIME_MAX,
+        })
+    }
+
+    /// Returns the expected length of a job in milliseconds.
+    pub fn job_cost(&self, kind: JobKind, device: DeviceNeed) -> f64 {
+        self.usage
+            .job_cost(kind, device)
+            .unwrap_or_else(|| self.job_time(device).0 as f64)
+    }
+
+    /// Returns the number of self-play jobs that should run at once.
+    pub fn slots(&self, device: DeviceNeed) -> u32 {
+        self.fleet
+            .selfplay_slots(self.settings.selfplay_device, device)
+    }
+
+    /// Returns the games of the next self-play job.
+    pub fn selfplay_games(&self, device: DeviceNeed) -> u32 {
+        let settings = self.settings;
+        let first = match device {
+            DeviceNeed::Any => settings.first_games,
+            DeviceNeed::Cuda => settings.first_games_gpu,
+        };
+        let measured = self.usage.unit_cost(JobKind::Selfplay, device).map(|cost| {
+            let by_time = self.job_time(device).0 as f64 / cost;
+            // Running jobs should not hold more than half a window, or training would see only outdated play.
+            let window = settings.window(self.ledger.rows).max(settings.window_floor) as f64;
+            let by_window = window
+                / 2.0
+                / f64::from(self.slots(device).max(1))
+                / self.per_game(self.ledger.rows);
+            let by_size = SEGMENT_BYTES_MAX / self.per_game(self.ledger.bytes);
+            let games = match settings.job_time {
+                Some(_) => by_time,
+                None => by_time.min(by_window.max(first.into())),
+            };
+            (games.min(by_size).round() as u32).clamp(1, GAMES_MAX)
+        });
+        settings.games_per_job.or(measured).unwrap_or(first)
+    }
+
+    /// Returns the games of the next evaluation job, an even number.
+    pub fn match_games(&self) -> u32 {
+        let (most, device) = (self.settings.games_per_match, self.match_device());
+        self.match_game_cost(device).map_or(most, |cost| {
+            let games = (self.job_time(device).0 as f64 / cost) as u32;
+            games.clamp(1, most).next_multiple_of(2)
+        })
+    }
+
+    /// Returns the new rows between two verdicts.
+    pub fn verdict_rows(&self) -> u64 {
+        let device = self.match_device();
+        let costs = self
+            .match_game_cost(device)
+            .zip(self.usage.unit_cost(JobKind::Selfplay, device));
+        let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
+        let games = PLAY_PER_VERDICT * f64::from(EVIDENCE_GAMES_MAX) * ratio;
+        let rows = (games * self.per_game(self.ledger.rows)) as u64;
+        match self.settings.spaces_verdicts {
+            true => rows.max(self.settings.rows_judged),
+            false => self.settings.rows_judged,
+        }
+    }
+
+    pub fn match_device(&self) -> DeviceNeed {
+        self.fleet
+            .device(JobKind::Evaluate, self.settings.match_device)
+    }
+
+    fn match_game_cost(&self, device: DeviceNeed) -> Option<f64> {
+        let estimate = || Some(MATCH_GAME_COST * self.usage.unit_cost(JobKind::Selfplay, device)?);
+        self.usage
+            .unit_cost(JobKind::Evaluate, device)
+            .or_else(estimate)
+    }
+
+    fn per_game(&self, total: u64) -> f64 {
+        total.max(1) as f64 / self.ledger.games.max(1) as f64
+    }
+}

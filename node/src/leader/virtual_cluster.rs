@@ -1,0 +1,300 @@
+//! Runs the planner against the real state machine, with workers that only pretend to work, in virtual time.
+
+use std::collections::BTreeSet;
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed};
+use riftmesh_statemachine::command::{Batch, Command, Loss};
+use riftmesh_statemachine::job::{Grant, JobKind, MatchRecord, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::roster::abilities::ability_labels;
+use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::{Body, State};
+
+use super::keys::setting_key;
+use super::round::{RoundInput, record_start};
+use super::start::StartOptions;
+use super::steps::Judged;
+
+/// A job that a worker has started.
+#[derive(Debug, Clone)]
+pub struct VirtualRun {
+    pub grant: Grant,
+    pub node: NodeId,
+    pub waited: Millis,
+    pub began: Millis,
+    pub ends: Millis,
+    output: Option<Output>,
+}
+
+/// Workers are the nodes 1, 2, ... in the order in which they are added.
+pub struct VirtualCluster {
+    pub state: State,
+    pub runs: Vec<VirtualRun>,
+    /// The only thing that a leader keeps in memory.
+    pub judged: Judged,
+    /// The configuration whose jobs fail.
+    pub broken: &'static str,
+    now: Millis,
+    speeds: Vec<f64>,
+}
+
+impl VirtualCluster {
+    pub fn new(configurations: &str) -> Self {
+        Self::at_level(configurations, 8)
+    }
+
+    pub fn at_level(configurations: &str, level: u32) -> Self {
+        let mut script = Script::new();
+        script
+            .line("admit n9 voter ; admit n1 worker ; admit n2 worker ; admit n3 worker")
+            .unwrap();
+        for level in 2..=level {
+            script.line(&format!("upgrade {level} n9")).unwrap();
+        }
+        let state = script.state().clone();
+        let mut cluster = Self {
+            now: state.now(),
+            state,
+            runs: Vec::new(),
+            judged: Judged::new(),
+            broken: "",
+            speeds: Vec::new(),
+        };
+        let start = StartOptions {
+            configurations: configurations.parse().unwrap(),
+            ..StartOptions::default()
+        };
+        match record_start(&cluster.state, &start) {
+            Some(record) => drop(cluster.apply(record)),
+            None => cluster.set("start", &start.to_string()),
+        }
+        cluster
+    }
+
+    /// Adds a worker that takes all kinds of jobs.
+    pub fn cpu(self, slots: u16, speed: f64) -> Self {
+        self.worker(slots, speed, 0, &JobKind::ALL)
+    }
+
+    pub fn worker(mut self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
+        self.speeds.push(speed);
+        let mut offer = Offer {
+            labels: ability_labels(kinds, gpus),
+            ..Offer::plain(slots, gpus > 0)
+        };
+        offer.labels.sort();
+        self.apply(Body::OpenSession {
+            node: NodeId(self.speeds.len() as u64),
+            generation: 1,
+            offer,
+        });
+        self
+    }
+
+    pub fn lose(&mut self, node: NodeId) {
+        let session = self.state.node(node).unwrap().session.unwrap();
+        self.apply(Body::ExpireSession {
+            session,
+            reason: Loss::Down,
+        });
+    }
+
+    pub fn set(&mut self, key: &str, value: &str) {
+        self.apply(Body::WriteSetting(SettingWrite {
+            key: setting_key(None, key),
+            value: Some(value.to_owned()),
+            expected: Expected::Any,
+            author: "test".to_owned(),
+            guard: None,
+        }));
+    }
+
+    pub fn apply(&mut self, body: Body) -> Reply {
+        let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
+        let reply = self
+            .state
+            .apply(LogIndex(self.state.applied().0 + 1), &batch)
+            .0
+            .remove(0);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply} for {batch:?}");
+        reply
+    }
+
+    pub fn input(&self) -> RoundInput {
+        RoundInput::of(&self.state, &BTreeSet::new())
+    }
+
+    /// Lets time pass. As in a real cluster, a worker claims its next job before the leader has seen the last result.
+    pub fn run(&mut self, seconds: u64) {
+        let end = self.now + Millis::from_secs(seconds);
+        while self.now < end {
+            self.claim();
+            self.plan();
+            self.claim();
+            let running = self.runs.iter().filter(|run| run.output.is_some());
+            self.now = running
+                .map(|run| run.ends)
+                .chain(self.state.next_deadline())
+                .fold(end, Millis::min);
+            self.apply(Body::Tick);
+            self.finish();
+        }
+    }
+
+    /// Returns a configuration's share of the work in the last `seconds`.
+    pub fn share(&self, name: &str, seconds: u64) -> f64 {
+        let from = self.now.since(Millis::from_secs(seconds));
+        let time = |run: &VirtualRun| run.ends.min(self.now).since(run.began.max(from)).0 as f64;
+        let own = self
+            .runs
+            .iter()
+            .filter(|run| run.grant.spec.configuration.as_str() == name);
+        own.map(time).sum::<f64>() / self.runs.iter().map(time).sum::<f64>()
+    }
+
+    pub fn of_kind(&self, kind: JobKind) -> Vec<&VirtualRun> {
+        self.runs
+            .iter()
+            .filter(|run| run.grant.spec.kind == kind)
+            .collect()
+    }
+
+    fn plan(&mut self) {
+        for _ in 0..8 {
+            let commands = self.input().commands(&mut self.judged);
+            if commands.is_empty() {
+                return;
+            }
+            commands.into_iter().for_each(|body| drop(self.apply(body)));
+        }
+        panic!("the planner does not come to rest");
+    }
+
+    fn claim(&mut self) {
+        for session in self.state.sessions().cloned().collect::<Vec<_>>() {
+            let kinds = JobKind::ALL
+                .into_iter()
+                .filter(|kind| session.takes(*kind))
+                .collect();
+            let reply = self.apply(Body::Claim {
+                session: session.id,
+                kinds,
+                jobs_max: 64,
+            });
+            for grant in reply.granted().unwrap().into_iter().map(|job| job.grant) {
+                let (node, began) = (session.node, self.now);
+                let (millis, output) = self.work(&grant, node);
+                let noise = 0.8 + (Seed(1).derive("noise", grant.job.0).0 % 400) as f64 / 1_000.0;
+                let length = match grant.spec.configuration.as_str() == self.broken {
+                    true => 0.0,
+                    false => millis * noise / self.speeds[node.0 as usize - 1],
+                };
+                let waited = began.since(self.state.job_record(grant.job).unwrap().submitted);
+                self.runs.push(VirtualRun {
+                    grant,
+                    node,
+                    waited,
+                    began,
+                    ends: began + Millis(20 + length as u64),
+                    output: Some(output),
+                });
+            }
+        }
+    }
+
+    /// Returns a job's milliseconds and result. The costs are about those of the tiny network on one core.
+    fn work(&self, grant: &Grant, holder: NodeId) -> (f64, Output) {
+        let name = &grant.spec.configuration;
+        let (game, rows, step) = if name.as_str().contains('8') {
+            (50.0, 17, 15.0)
+        } else {
+            (2_000.0, 84, 90.0)
+        };
+        let hash = BlobHash::of(&grant.job.0.to_le_bytes());
+        match Payload::from_json(&grant.spec.payload).unwrap() {
+            Payload::Selfplay { games, .. } => {
+                let segment = SegmentRecord {
+                    hash,
+                    bytes: 5_000 * u64::from(games),
+                    games,
+                    rows: rows * games,
+                    model: self.state.champion(name),
+                    holder,
+                };
+                (game * f64::from(games), Output::Segment(segment))
+            }
+            Payload::Train(order) => {
+                let inherited = order
+                    .parent
+                    .and_then(|parent| self.state.model(name, parent));
+                let steps = order.steps + inherited.map_or(0, |parent| parent.record.steps);
+                let model = ModelRecord {
+                    hash,
+                    bytes: 1,
+                    manifest: hash,
+                    parent: order.parent,
+                    shape: order.shape.to_string(),
+                    rows: order.rows,
+                    steps,
+                    holder,
+                };
+                (step * order.steps as f64, Output::Model(model))
+            }
+            Payload::Evaluate {
+                candidate,
+                opponent,
+                games,
+                ..
+            } => {
+                let searching =
+                    u32::from(candidate.simulations() > 0) + u32::from(opponent.simulations() > 0);
+                let losses = games / 3;
+                let played = MatchRecord {
+                    candidate,
+                    opponent,
+                    wins: games - losses,
+                    losses,
+                };
+                (
+                    1.25 * game * f64::from(games * searching),
+                    Output::Match(played),
+                )
+            }
+        }
+    }
+
+    fn finish(&mut self) {
+        let ended = self.runs.iter_mut().filter(|run| run.ends <= self.now);
+        let ended: Vec<_> = ended
+            .filter_map(|run| Some((run.output.take()?, run.grant.clone())))
+            .collect();
+        for (
+            output,
+            Grant {
+                job, token, spec, ..
+            },
+        ) in ended
+        {
+            let state = &self.state.job_record(job).unwrap().state;
+            if state.lease().is_none_or(|lease| lease.token != token) {
+                continue;
+            }
+            self.apply(match spec.configuration.as_str() == self.broken {
+                true => Body::Fail {
+                    job,
+                    token,
+                    error: "broken".to_owned(),
+                    retry: false,
+                },
+                false => Body::Complete {
+                    job,
+                    token,
+                    outputs: vec![output],
+                },
+            });
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! `riftmesh learn` on a running cluster.
+
+use serde_json::Value;
+
+use crate::MINUTE;
+use crate::cluster::Cluster;
+
+fn learn(cluster: &Cluster, words: &str) -> Result<String, String> {
+    let words: Vec<_> = ["learn"].into_iter().chain(words.split(' ')).collect();
+    let output = cluster.riftmesh(&words);
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout).unwrap()),
+        false => Err(String::from_utf8(output.stderr).unwrap()),
+    }
+}
+
+fn progress(cluster: &Cluster, name: &str) -> Option<Value> {
+    let all = cluster.ask("/v1/progress")?;
+    all.as_array()?
+        .iter()
+        .find(|one| one["configuration"] == name)
+        .cloned()
+}
+
+#[test]
+fn the_list_changes_at_run_time_and_outlives_the_leader() {
+    let mut cluster = Cluster::new();
+    cluster.start();
+    cluster.wait(MINUTE, "the first list", || progress(&cluster, "hex8_2p"));
+    for (words, error) in [
+        ("set hex8_2p shape huge", "expected tiny"),
+        ("set all speed 1", "the keys are"),
+        ("pause hex8_4p", "does not learn hex8_4p"),
+        ("add hex8_3p=0", "1 to 1000"),
+    ] {
+        let said = learn(&cluster, words).unwrap_err();
+        assert!(said.contains(error), "{words}: {said}");
+    }
+    for words in [
+        "set all stall-after off",
+        "set square8_2p training-rows 900000",
+        "add square8_2p",
+        "set hex8_2p --weight 3",
+    ] {
+        learn(&cluster, words).unwrap();
+    }
+    let (leader, term) = cluster.wait(MINUTE, "a leader", || cluster.leader());
+    cluster.node(&leader).unwrap().kill();
+    cluster.wait(MINUTE, "a new leader", || {
+        cluster.leader().filter(|(_, now)| *now > term)
+    });
+    let games = || progress(&cluster, "square8_2p")?["games"].as_u64();
+    let played = cluster.wait(MINUTE, "games of square8_2p", || {
+        games().filter(|games| *games > 0)
+    });
+    let shown = learn(&cluster, "show square8_2p").unwrap();
+    for part in [
+        "25 % of the time",
+        "rows until the next training",
+        "set for it",
+        "set for all",
+    ] {
+        assert!(shown.contains(part), "{shown}");
+    }
+    learn(&cluster, "remove square8_2p").unwrap();
+    learn(&cluster, "pause all").unwrap();
+    cluster.wait(MINUTE, "the end of all jobs", || {
+        (cluster.ask("/v1/queue")?["live"] == 0).then_some(())
+    });
+    let list = learn(&cluster, "list").unwrap();
+    assert!(
+        list.contains("paused") && !list.contains("square8_2p"),
+        "{list}"
+    );
+    assert!(games() >= Some(played));
+    assert!(cluster.stop());
+}
