@@ -1,5 +1,6 @@
 """Runs `riftmesh up` with one slot and one thread, and reads its jobs' processor time from /proc."""
 
+import argparse
 import contextlib
 import json
 import os
@@ -62,12 +63,13 @@ class Run:
         self.loads: list[float] = []
         self.configurations: dict[str, str] = {}
         self.total = 0.0
+        self.worker = 0
 
     def elapsed(self) -> float:
         return time.monotonic() - self.began
 
     def get(self, path: str) -> Any:
-        """Asks the worker, and retries for a minute while there is no leader."""
+        """Asks the first voter, and retries for a minute while there is no leader."""
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         deadline = time.monotonic() + 60
         while True:
@@ -92,18 +94,17 @@ class Run:
 
     def measure(self, is_over: Callable[[], bool]) -> None:
         """Charges processor time to jobs and exports new champions, until `is_over`."""
-        worker = self.node("w1")
         while not is_over():
             for _ in range(30):
                 time.sleep(POLL_SECONDS)
                 with contextlib.suppress(OSError):  # The job has just ended; the next poll counts it.
-                    self.poll(worker)
+                    self.poll(self.worker)
             self.loads.append(os.getloadavg()[0])
             self.export_champions()
 
     def poll(self, worker: int) -> None:
         total = processor_seconds(worker, True) + sum(processor_seconds(pid, False) for pid in children(worker))
-        job = re.search(r"j\d+", " ".join(os.listdir(self.folder / "data/nodes/w1/work")))
+        job = re.search(r"j\d+", " ".join(os.listdir(self.folder / "w1/work")))
         if job and total > self.total:
             self.charges.append(Charge(self.elapsed(), job[0], total - self.total))
             self.total = total
@@ -135,20 +136,30 @@ class Run:
 
 
 @contextlib.contextmanager
-def cluster(binary: str, folder: Path, port: int, configurations: str, seed: int, voters: int = 1) -> Iterator[Run]:
-    """Starts a cluster in `folder`, with the rule for stalls switched off so that weights alone count."""
-    folder.mkdir(parents=True)
-    options = f"--configuration {configurations} --voters {voters} --slots 1 --port {port} --seed {seed}"
-    with open(folder / "up.out", "w") as log:
-        words = [binary, "up", "--dir", str(folder / "data"), *options.split()]
-        up = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=ONE_THREAD)
+def running(words: list[str], log: Path) -> Iterator[int]:
+    with open(log, "w") as file:
+        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=ONE_THREAD)
     try:
-        run = Run(binary, folder, f"127.0.0.1:{port + voters}", up.pid)
+        yield process.pid
+    finally:
+        process.terminate()
+        process.wait()
+
+
+@contextlib.contextmanager
+def cluster(options: argparse.Namespace, configurations: str, voters: int = 1) -> Iterator[Run]:
+    """Starts a new cluster, with the rule for stalls switched off so that weights alone count."""
+    folder, port = options.dir, options.port
+    folder.mkdir(parents=True)
+    first, own = f"127.0.0.1:{port}", f"127.0.0.1:{port + voters}"
+    up = f"up --configuration {configurations} --voters {voters} --workers 0 --port {port} --seed {options.seed}"
+    worker = f"node run --role worker --name w1 --slots 1 --seeds {first} --listen {own} --http {own}".split()
+    worker += ["--dir", str(folder / "w1"), "--credential", str(folder / "data/cluster.credential")]
+    with running([options.binary, *up.split(), "--dir", str(folder / "data")], folder / "up.log") as pid:
+        run = Run(options.binary, folder, first, pid)
         while not run.get("/v1/progress"):
             time.sleep(POLL_SECONDS)
         run.command("learn", "set", "all", "stall-after", "off")
-        run.began = time.monotonic()
-        yield run
-    finally:
-        up.terminate()
-        up.wait()
+        with running([options.worker_binary, *worker], folder / "w1.log") as run.worker:
+            run.began = time.monotonic()
+            yield run

@@ -52,7 +52,7 @@ def report_strength(binary: str, champions: list[Champion]) -> None:
 
 def together(options: argparse.Namespace) -> None:
     first, second, third = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
-    with cluster(options.binary, options.dir, options.port, f"{first}=3,{second},{third}", options.seed, 3) as run:
+    with cluster(options, f"{first}=3,{second},{third}", 3) as run:
         run.measure(lambda: run.elapsed() >= options.seconds / 2)
         report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
         run.kill_leader()
@@ -64,14 +64,14 @@ def together(options: argparse.Namespace) -> None:
         for seconds in (60, 120, 180):
             run.measure(lambda: run.elapsed() >= changed + seconds)
             report_shares(f"1:1:3 for {seconds} s", run, changed, changed + seconds)
-    report_strength(options.binary, champions)
+    report_strength(options.worker_binary, champions)
 
 
 def alone(options: argparse.Namespace) -> None:
-    with cluster(options.binary, options.dir, options.port, options.configuration or "hex8_2p", options.seed) as run:
+    with cluster(options, options.configuration or "hex8_2p") as run:
         run.measure(lambda: run.total >= options.seconds)
         report_shares("alone", run, 0, run.elapsed())
-    report_strength(options.binary, list(run.champions.values()))
+    report_strength(options.worker_binary, list(run.champions.values()))
 
 
 def spread(millis: list[int]) -> dict[str, float]:
@@ -79,7 +79,7 @@ def spread(millis: list[int]) -> dict[str, float]:
 
 
 def twelve(options: argparse.Namespace) -> None:
-    with cluster(options.binary, options.dir, options.port, "all", options.seed) as run:
+    with cluster(options, "all") as run:
         # With a twelfth of a core, a large board would need an hour for its first training.
         run.command("learn", "set", "all", "training-rows", str(options.training_rows))
         run.measure(lambda: run.elapsed() >= options.seconds)
@@ -109,7 +109,9 @@ def main() -> None:
     parser.add_argument("--training-rows", type=int, default=1000, help="for `twelve`")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--port", type=int, default=7900)
+    parser.add_argument("--worker-binary", help="another build for the worker and the final matches")
     options = parser.parse_args()
+    options.worker_binary = options.worker_binary or options.binary
     measurements[options.measurement](options)
 
 
