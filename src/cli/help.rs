@@ -25,7 +25,9 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     (
         "Jobs, models and settings",
-        &["learn", "job", "queue", "model", "ratings", "config", "lock"],
+        &[
+            "learn", "job", "queue", "model", "ratings", "config", "lock",
+        ],
     ),
     (
         "Operating a cluster",

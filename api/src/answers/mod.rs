@@ -14,9 +14,9 @@ use riftmesh_statemachine::job::JobKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::data::DataQuery;
 use super::events::EventPageQuery;
 use super::filter::{JobListQuery, ListFilter};
-use super::data::DataQuery;
 use super::history::HistoryQuery;
 
 pub use job::{AttemptAnswer, JobAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer};

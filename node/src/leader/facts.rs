@@ -6,6 +6,7 @@
 use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
+use crate::data::window::{TrainingInputs, UsableFiles, training_inputs};
 use crate::leader::promotion::baseline::{BaselineStatus, score};
 use crate::leader::promotion::gate::regression;
 use crate::leader::promotion::lineage::{self, Lineage};
@@ -42,6 +43,8 @@ pub struct LoopCopy {
     pub ledger: LedgerTotals,
     /// The newest available segments that fill the window, oldest first.
     pub segments: Vec<SegmentFact>,
+    /// The games that a training would read now.
+    pub window: TrainingInputs,
     /// The registered models, oldest first.
     pub models: Vec<StoredModel>,
     /// Candidates that a verdict would promote now.
@@ -70,13 +73,12 @@ impl LoopCopy {
         });
         let keepers: BTreeSet<_> = keepers.map(|node| node.record.id).collect();
         let rows = state.ledger(name).rows;
-        let is_available = |node: &NodeId| keepers.contains(node) && !gone.contains(node);
         // A window smaller than the rows that a training waits for must not hide them.
         let wanted = settings
             .window(rows)
             .max(settings.rows_first)
             .max(settings.rows_step);
-        let segments = segments(state, name, wanted, is_available);
+        let segments = segments(state, name, wanted, &UsableFiles::of(state, gone));
         let candidates = state.candidates(name).map(|model| model.record.hash);
         let favoured = candidates.filter(|model| state.passes_promotion_test(name, *model));
         let deaths = JobKind::ALL.map(|kind| {
@@ -86,6 +88,7 @@ impl LoopCopy {
         Self {
             own_jobs: own_jobs(state, name),
             ledger: state.ledger(name),
+            window: training_inputs(state, name, settings.window(rows), gone),
             segments,
             models: state.models(name).cloned().collect(),
             favoured: favoured.collect(),
@@ -105,7 +108,7 @@ fn segments(
     state: &State,
     name: &ConfigurationName,
     window: u64,
-    is_available: impl Fn(&NodeId) -> bool,
+    usable: &UsableFiles<'_>,
 ) -> Vec<SegmentFact> {
     let (mut end, mut covered) = (state.ledger(name).rows, 0);
     let mut segments = Vec::new();
@@ -114,10 +117,9 @@ fn segments(
             break;
         }
         let rows = entry.record.rows;
-        if entry.holders.iter().any(&is_available) {
+        if usable.contains(entry) {
             covered += u64::from(rows);
-            let hash = entry.record.hash;
-            segments.push(SegmentFact { hash, rows, end });
+            segments.push(SegmentFact { rows, end });
         }
         end = end.saturating_sub(u64::from(rows));
     }
@@ -170,6 +172,7 @@ pub fn of(copy: &LoopCopy, sizing: &Sizing<'_>) -> LoopFacts {
             .collect(),
         rows: copy.ledger.rows,
         segments: copy.segments.clone(),
+        window: copy.window.clone(),
         models: models.collect(),
         champion: copy.champion,
         now: copy.now,

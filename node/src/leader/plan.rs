@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_base::{BlobHash, Millis, NetShape};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, Player};
@@ -12,6 +11,7 @@ use riftmesh_statemachine::purpose::JobPurpose;
 
 use super::jobs::{PlannedJob, match_payload};
 use super::settings::LoopSettings;
+use crate::data::window::TrainingInputs;
 use crate::leader::promotion::baseline::BaselineStatus;
 use crate::leader::promotion::lineage::{Ancestry, Lineage};
 use riftmesh_api::payload::{Payload, TrainParameters};
@@ -24,9 +24,7 @@ const PRIORITY_MATCH: u8 = 150;
 const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
-/// The number of segment hashes that fit a training payload. Each takes 64 digits, quotes and a comma; the other fields
-/// take about 300 bytes.
-const SEGMENTS_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
+
 /// The number of games after which the promotion rule always reaches a verdict.
 pub const EVIDENCE_GAMES_MAX: u32 = 400;
 
@@ -50,6 +48,8 @@ pub struct LoopFacts {
     pub rows: u64,
     /// The newest available segments that fill the window, oldest first.
     pub segments: Vec<SegmentFact>,
+    /// The games that a training would read now.
+    pub window: TrainingInputs,
     /// Models, oldest first.
     pub models: Vec<ModelFact>,
     pub champion: Option<BlobHash>,
@@ -66,7 +66,6 @@ pub struct LoopFacts {
 /// An available replay segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentFact {
-    pub hash: BlobHash,
     pub rows: u32,
     /// The ledger's row count after this segment, including lost segments, as in [`ModelFact::rows`].
     pub end: u64,
@@ -192,9 +191,8 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         seed: settings.seed,
         shape: settings.shape,
         parent: parent.map(|model| model.hash),
-        segments: window(facts, settings.window(facts.rows)),
-        list: None,
-        rate: None,
+        segments: facts.window.segments.clone(),
+        list: facts.window.list,
         steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
             .clamp(1, steps_max),
         batch: settings.batch,
@@ -202,13 +200,17 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         rate: settings.rate,
     };
     let payload = Payload::Train(order);
-    Some(PlannedJob::new(
+    let job = PlannedJob::new(
         settings,
         JobPurpose::Training,
         &payload,
         PRIORITY_TRAIN,
         facts.models.len(),
-    ))
+    );
+    Some(PlannedJob {
+        labels: facts.window.labels.clone(),
+        ..job
+    })
 }
 
 /// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do
@@ -233,22 +235,6 @@ fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     of_shape(facts, shape)
         .rfind(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
-}
-
-/// Returns the newest segments that add up to `rows` rows, oldest first. If they do not fit a payload, samples them
-/// evenly, because taking only the newest would cap the window.
-fn window(facts: &LoopFacts, rows: u64) -> Vec<BlobHash> {
-    let mut have = 0;
-    let newest = facts.segments.iter().rev().take_while(|segment| {
-        let more = have < rows;
-        have += u64::from(segment.rows);
-        more
-    });
-    let covered = newest.count();
-    let older = facts.segments.len() - covered;
-    let named = covered.min(SEGMENTS_MAX);
-    let segments = (1..=named).map(|i| facts.segments[older + i * covered / named - 1]);
-    segments.map(|segment| segment.hash).collect()
 }
 
 fn champion(facts: &LoopFacts) -> Option<&ModelFact> {

@@ -40,7 +40,6 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
 /// Splits `rows` rows into segments of 500.
 fn segments(rows: u64) -> Vec<SegmentFact> {
     let segment = |n: u64| SegmentFact {
-        hash: BlobHash::of(&n.to_le_bytes()),
         rows: 500,
         end: (n + 1) * 500,
     };
@@ -105,13 +104,10 @@ fn enough_new_rows_trigger_training_with_bounded_steps() {
     assert!(!kinds(&plan(&facts(13_999), &settings())).contains(&JobKind::Train));
     let jobs = plan(&facts(14_000), &settings());
     let order = order(&jobs);
-    assert_eq!(
-        (order.steps, order.segments.len(), order.parent, order.rows),
-        (656, 28, None, 14_000)
-    );
+    assert_eq!((order.steps, order.parent, order.rows), (656, None, 14_000));
 }
 
-/// Lost segments neither count towards the next training job nor appear in it.
+/// Lost segments do not count towards the next training job.
 #[test]
 fn lost_rows_do_not_trigger_training() {
     let mut facts = facts(26_000);
@@ -121,20 +117,18 @@ fn lost_rows_do_not_trigger_training() {
     }];
     let is_due = |facts: &LoopFacts| kinds(&plan(facts, &settings())).contains(&JobKind::Train);
     assert!(is_due(&facts));
-    let lost = facts.segments.remove(40);
+    facts.segments.remove(40);
     assert!(
         !is_due(&facts),
         "11,500 rows are left of the 12,000 new ones"
     );
     facts.segments.push(SegmentFact {
-        hash: hash(1),
         rows: 500,
         end: 26_500,
     });
     facts.rows = 26_500;
     let order = order(&plan(&facts, &settings()));
     assert_eq!((order.rows, order.steps), (26_500, 562));
-    assert!(!order.segments.contains(&lost.hash));
 }
 
 /// A verdict takes hundreds of games: training does not wait for it.
@@ -262,7 +256,7 @@ fn new_shape_starts_its_own_lineage() {
     };
     let first = order(&plan(&facts, &parity));
     assert_eq!((first.shape, first.parent), (NetShape::Parity, None));
-    assert_eq!((first.segments.len(), first.steps), (40, 937));
+    assert_eq!(first.steps, 937);
 
     // A champion of another shape is never the parent.
     facts.models.extend((2..5).map(|n| ModelFact {
@@ -302,49 +296,9 @@ fn gpu_preset_trains_on_cuda() {
 }
 
 #[test]
-fn a_training_job_fits_its_payload_however_many_segments_there_are() {
-    let mut facts = facts(0);
-    facts.rows = 1_000_000;
-    facts.segments = vec![
-        SegmentFact {
-            hash: hash(3),
-            rows: 10,
-            end: 1_000_000,
-        };
-        9_000
-    ];
-    let jobs = plan(&facts, &settings());
-    let train = jobs
-        .iter()
-        .find(|job| job.spec.kind == JobKind::Train)
-        .unwrap();
-    assert!(
-        train.spec.payload.len() <= riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX,
-        "{}",
-        train.spec.payload.len()
-    );
-}
-
-/// A sampled window still spans its full length and ends with the newest segment.
-#[test]
-fn long_window_is_sampled_evenly() {
-    // The window for a million rows is 309,000 rows, or 619 segments.
-    let facts = facts(1_000_000);
-    let named = order(&plan(&facts, &settings())).segments;
-    assert_eq!(named.len(), SEGMENTS_MAX);
-    let place = |hash: &BlobHash| {
-        let mut segments = facts.segments.iter();
-        segments.position(|segment| segment.hash == *hash).unwrap()
-    };
-    let places: Vec<_> = named.iter().map(place).collect();
-    let window = settings().window(facts.rows).div_ceil(500) as usize;
-    assert!(places[0] < 2_000 - window + 3, "{places:?}");
-    assert_eq!(places.last(), Some(&1_999));
-    assert!(
-        places
-            .windows(2)
-            .all(|two| (2..=3).contains(&(two[1] - two[0])))
-    );
+fn steps_grow_with_the_window() {
+    // The window for a million rows is 309,000 rows.
+    assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 48);
 }
 
 /// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the

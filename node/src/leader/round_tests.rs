@@ -311,3 +311,18 @@ fn the_two_player_champion_is_offered_once_and_training_continues_from_it() {
     );
     assert_eq!(overview(&cluster.input())[&due.to].transferred_from, parent);
 }
+
+#[test]
+fn a_window_of_many_files_is_named_as_a_list_or_sampled_at_level_7() {
+    for level in [7, 8] {
+        let mut cluster = VirtualCluster::at_level("hex8_2p", level).cpu(1, 1.0);
+        cluster.set("games", "3");
+        cluster.run(50);
+        let payload = &cluster.of_kind(JobKind::Train)[0].grant.spec.payload;
+        let Ok(Payload::Train(order)) = Payload::from_json(payload) else {
+            panic!("{payload}")
+        };
+        let expected = if level == 7 { (false, 236) } else { (true, 0) };
+        assert_eq!((order.list.is_some(), order.segments.len()), expected);
+    }
+}

@@ -328,4 +328,3 @@ impl Sources {
         named(&self.models(), wanted).cloned()
     }
 }
-

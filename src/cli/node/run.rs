@@ -22,8 +22,8 @@ use super::run_values::{
 };
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;
-use crate::cli::job::KindArg;
 use crate::cli::common::values::RoleArg;
+use crate::cli::job::KindArg;
 
 pub const RUN_EXAMPLES: &str = "\
 Three machines, by hand:
