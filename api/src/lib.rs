@@ -11,6 +11,7 @@ pub mod filter;
 pub mod diagnosis;
 pub mod event_history;
 pub mod history;
+pub mod keys;
 pub mod model_bundle;
 pub mod orders;
 pub mod payload;

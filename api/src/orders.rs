@@ -1,6 +1,7 @@
 //! Orders: an operator's requests over HTTP to change the cluster. Each becomes one log command or is refused.
 //!
-//! The commands of workers and of the leader are not available as orders, because the HTTP API is unauthenticated.
+//! The commands of workers and of the leader are not available as orders. An admin key may give any
+//! order at any node, also those that are otherwise accepted only on a voter's machine.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
@@ -16,6 +17,7 @@ use riftmesh_statemachine::rotation::{RotationPhase, RotationVerb};
 use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare};
+use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -227,6 +229,8 @@ pub enum Order {
         /// True if more urgent jobs may preempt these jobs.
         give_way: bool,
     },
+    /// Creates, revokes or rotates an API key. Its secret stays with the caller. Only accepted on a voter's machine.
+    Key(KeyVerb),
 }
 
 /// The result of an order.
@@ -363,6 +367,7 @@ impl Order {
             Self::Lock(verb) => Body::Lock(verb),
             Self::SetTenant { tenant, share } => Body::SetTenant { tenant, share },
             Self::CreateToken(new) => Body::Trust(TrustVerb::CreateToken(new)),
+            Self::Key(verb) => Body::Trust(TrustVerb::Key(verb)),
             Self::RevokeToken(id) => Body::Trust(TrustVerb::RevokeToken { id }),
             Self::DrainNode { node, within } => Body::DrainNode {
                 node,

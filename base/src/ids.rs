@@ -117,6 +117,10 @@ hex_id!(
     /// Identifies a join token. The id is public, unlike the secret that the token also contains.
     JoinTokenId, "join token id"
 );
+hex_id!(
+    /// Identifies an API key. The id is public, unlike the secret that the key also contains.
+    ApiKeyId, "key id"
+);
 decimal_id!(
     /// Identifies a job in the replicated queue. Increases in submission order within a cluster.
     JobId, "job id", "j"

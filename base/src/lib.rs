@@ -24,8 +24,8 @@ pub use address::{HostAddress, NODE_PORT};
 pub use codec::{DecodeError, decode, encode};
 pub use engine::{Engine, EngineMix};
 pub use ids::{
-    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, NodeId,
-    ParseIdError, SessionId, Term, TraceId,
+    ApiKeyId, BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex,
+    NodeId, ParseIdError, SessionId, Term, TraceId,
 };
 pub use role::Role;
 pub use scope::Scope;

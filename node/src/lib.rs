@@ -34,7 +34,7 @@ mod router;
 mod service;
 mod sessions;
 mod trace;
-mod trust;
+pub mod trust;
 mod voter;
 mod worker;
 
@@ -56,6 +56,7 @@ use riftmesh_transport::{ClusterAuthority, JoinToken};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
+pub use crate::compose::api::ApiConfig;
 use crate::hosts::HostList;
 use crate::leader::start::StartOptions;
 
@@ -86,6 +87,8 @@ pub struct NodeConfig {
     pub http_open: bool,
     /// The listen address for health checks alone.
     pub health: Option<SocketAddr>,
+    /// The HTTPS listener that asks for keys, if the node has one.
+    pub api: Option<ApiConfig>,
     /// Voter or worker.
     pub role: Role,
     /// The nodes to contact first.

@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
+use riftmesh_api::keys::{ApiKey, KeyList};
 
 /// A request to a voter. Only the leader answers, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +97,25 @@ pub enum Inspection {
     Logs { lines: u16 },
     /// Its state, options and last lines.
     Diagnosis,
+    /// A change that has the rights of an API key instead of its sender's. Keys exist only from level 8 on.
+    Keyed { key: ApiKey, request: KeyedRequest },
+    /// Asks for the current API keys. Answered by any voter that has a quorum.
+    Keys,
+    /// Asks for a certificate for the caller's HTTPS listener. Answered like [`Request::Renew`].
+    ServerCertificate {
+        /// The output of `NodeKey::request`.
+        request: Vec<u8>,
+    },
+}
+
+/// The [`Request`]s that can come with an API key. They are a type of their own so that decoding cannot recurse.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyedRequest {
+    Propose(Command),
+    Members {
+        order: MemberOrder,
+        expected: Option<LogIndex>,
+    },
 }
 
 /// The trusted certificate authorities and the state of their rotation.
@@ -244,6 +264,14 @@ pub enum Response {
         blobs: Vec<BlobHash>,
         /// The retention period for unreferenced blobs.
         keep: Millis,
+    },
+    /// The key of a [`Request::Keyed`] does not allow it. Nothing was done.
+    Forbidden { reason: String },
+    /// The answer to [`Request::Keys`].
+    Keys {
+        list: KeyList,
+        /// True if the caller needs a key to give orders.
+        needs_key: bool,
     },
 }
 

@@ -34,6 +34,9 @@ pub enum AnswerError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The caller's key does not allow the request.
+    #[error("{0}")]
+    Forbidden(String),
     /// The state machine refused the order. Nothing changed, however often the order was sent.
     #[error("{0}")]
     Refused(String),

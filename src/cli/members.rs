@@ -56,7 +56,7 @@ pub struct MembersArgs {
 
 /// Runs `members`.
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let envelope = match fetch_filtered_members(&asker, &args.filter) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),

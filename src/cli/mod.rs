@@ -16,6 +16,7 @@ mod exit;
 mod help;
 mod inspect;
 mod job;
+mod key;
 mod leader;
 mod learn;
 mod local;
@@ -124,6 +125,9 @@ enum Command {
     /// Manage the tokens that let new nodes join
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Manage the keys that let people and programs use the API
+    #[command(subcommand)]
+    Key(key::KeyCommand),
     /// Show, renew and revoke certificates
     #[command(subcommand)]
     Cert(cert::CertCommand),
@@ -235,6 +239,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Diagnose(args) => diagnose::run(&args),
         Command::Inspect(command) => inspect::run(&command),
         Command::Token(command) => token::run(command),
+        Command::Key(command) => key::run(command),
         Command::Cert(command) => cert::run(command),
         Command::Rules(command) => rules::run(&command),
         Command::Play(args) => play::run(&args),

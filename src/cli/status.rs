@@ -1,7 +1,6 @@
 //! `status`: shows the cluster's health, jobs and training progress.
 
 use riftmesh_api::answers::{Health, MemberAnswer, ProgressAnswer, StatusAnswer};
-use riftmesh_api::client::Asker;
 use riftmesh_base::Role;
 
 use crate::cli::Exit;
@@ -33,7 +32,9 @@ fn departed_workers(args: &AskArgs, status: &StatusAnswer) -> usize {
         // Any other absent member would have degraded the cluster.
         Health::Healthy => absent,
         Health::Degraded if absent > 0 => {
-            let members = Asker::new(&args.addr).get::<Vec<MemberAnswer>>("/v1/members?read=stale");
+            let members = args
+                .asker()
+                .get::<Vec<MemberAnswer>>("/v1/members?read=stale");
             let members = members.map(|envelope| envelope.answer).unwrap_or_default();
             let has_left =
                 |member: &&MemberAnswer| member.state == "left" && member.role != Some(Role::Voter);

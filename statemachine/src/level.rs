@@ -5,7 +5,7 @@
 //!
 //! - Level 7 is the behaviour of the first release, revision 4042944. Every log counts up from 1 to 7 in its first
 //!   entries, because that release expects it; the lower levels behave like level 7.
-//! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, and purposes of jobs. Notes,
+//! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, and purposes of jobs. Notes,
 //!   verdicts and refusals are stored as values instead of sentences.
 
 use riftmesh_base::NodeId;
@@ -18,6 +18,7 @@ use crate::level7;
 use crate::note::{JobEvent, Note};
 use crate::reply::Reply;
 use crate::roster::Role;
+use crate::trust::TrustVerb;
 
 use crate::state::{ApplyContext, State};
 
@@ -31,7 +32,7 @@ pub const BASE_LEVEL: u32 = 7;
 fn needs_level_8(body: &Body) -> bool {
     match body {
         Body::Submit(submission) => submission.needs_level_8(),
-        Body::TimedOut { .. } | Body::Data { .. } => true,
+        Body::TimedOut { .. } | Body::Data { .. } | Body::Trust(TrustVerb::Key(_)) => true,
         Body::RejectModel { reason, .. } | Body::Rollback { reason, .. } => {
             reason.value().is_some()
         }

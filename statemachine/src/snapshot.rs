@@ -14,6 +14,7 @@ use crate::attempt::table::Attempts;
 use crate::dates::Dates;
 use crate::invariants::Violation;
 use crate::level::LEVEL;
+use crate::trust::keys::KeyTable;
 
 use crate::state::State;
 use crate::submission::JobOptions;
@@ -43,7 +44,7 @@ const SECTIONS: [&str; 15] = [
 ];
 /// Optional sections of version 6, written in this order and only if they are not empty. Adding a section needs no new
 /// version: a build that lacks it reads snapshots without it, and names it in the error otherwise.
-const OPTIONAL_SECTIONS: [&str; 5] = ["attempts", "options", "dates", "purposes", "curves"];
+const OPTIONAL_SECTIONS: [&str; 6] = ["attempts", "options", "dates", "purposes", "curves", "keys"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SectionHeader {
@@ -120,6 +121,7 @@ impl State {
             tenants: self.tenants.clone(),
             level: self.level,
             trust: self.trust.clone(),
+            keys: self.keys.clone(),
             preemptions: self.preemptions.clone(),
             archive: self.archive.clone(),
             drains: self.drains.clone(),
@@ -158,6 +160,7 @@ impl State {
             used(&self.dates),
             used(&self.purposes),
             used(&self.curves),
+            used(&self.keys),
         ];
         let later = OPTIONAL_SECTIONS.into_iter().zip(later);
         let later = later.filter_map(|(name, bytes)| Some((name, bytes?)));
@@ -220,6 +223,7 @@ impl State {
             archive: section(&mut headers, &mut rest)?,
             drains: section(&mut headers, &mut rest)?,
             authorities: section(&mut headers, &mut rest)?,
+            keys: KeyTable::default(),
             attempts: Attempts::default(),
             options: JobOptions::default(),
             dates: Dates::default(),
@@ -237,6 +241,7 @@ impl State {
             let header = &mut std::iter::once((header, name));
             match name {
                 "attempts" => state.attempts = section(header, &mut rest)?,
+                "keys" => state.keys = section(header, &mut rest)?,
                 "options" => state.options = section(header, &mut rest)?,
                 "curves" => state.curves = section(header, &mut rest)?,
                 "dates" => state.dates = section(header, &mut rest)?,

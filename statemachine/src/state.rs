@@ -26,6 +26,7 @@ use crate::rotation::table::Authorities;
 use crate::setting::table::Settings;
 use crate::submission::JobOptions;
 use crate::tenants::Tenants;
+use crate::trust::keys::KeyTable;
 use crate::trust::table::Trust;
 
 /// Everything the voters agree on.
@@ -44,6 +45,7 @@ pub struct State {
     pub(crate) tenants: Tenants,
     pub(crate) level: Level,
     pub(crate) trust: Trust,
+    pub(crate) keys: KeyTable,
     pub(crate) preemptions: Preemptions,
     pub(crate) archive: Archive,
     pub(crate) drains: Drains,
@@ -127,6 +129,7 @@ impl State {
             tenants: Tenants::default(),
             level: Level::default(),
             trust: Trust::default(),
+            keys: KeyTable::default(),
             preemptions: Preemptions::default(),
             archive: Archive::default(),
             drains: Drains::default(),

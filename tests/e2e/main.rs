@@ -8,6 +8,7 @@ mod games;
 mod http;
 mod join;
 mod learn;
+mod keys;
 mod leave;
 mod local;
 mod machine;

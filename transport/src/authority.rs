@@ -118,14 +118,25 @@ impl ClusterAuthority {
         params
             .distinguished_name
             .push(DnType::CommonName, format!("riftmesh node {node}"));
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
+        self.sign_params(params, key, lifetime, now)
+    }
+
+    pub(crate) fn sign_params(
+        &self,
+        mut params: CertificateParams,
+        key: &impl PublicKeyData,
+        lifetime: Millis,
+        now: Millis,
+    ) -> Result<Vec<u8>, CredentialError> {
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, now, lifetime);
-        let authority = authority_params(cluster);
+        let authority = authority_params(self.cluster);
         let issuer = Issuer::from_params(&authority, &self.key);
         let certificate = params.signed_by(key, &issuer).map_err(crypto)?;
         Ok(certificate.der().to_vec())

@@ -9,7 +9,9 @@ use rcgen::{
 };
 use riftmesh_base::limits::JOIN_BYTES_MAX;
 use riftmesh_base::{BlobHash, Millis};
-use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{
+    CertificateDer, CertificateSigningRequestDer, PrivateKeyDer, PrivatePkcs8KeyDer,
+};
 
 use crate::authority::crypto;
 use crate::identity::{CredentialError, NodeCredential, read_key};
@@ -39,6 +41,11 @@ impl NodeKey {
 
     pub(crate) fn from_der(der: &PrivatePkcs8KeyDer<'_>) -> Result<Self, CredentialError> {
         KeyPair::try_from(der).map(Self).map_err(crypto)
+    }
+
+    /// Returns the private key for a TLS configuration. The result must be kept secret.
+    pub fn to_der(&self) -> PrivateKeyDer<'static> {
+        PrivateKeyDer::Pkcs8(self.0.serialize_der().into())
     }
 
     pub(crate) fn public(&self) -> &impl PublicKeyData {

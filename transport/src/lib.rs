@@ -18,6 +18,7 @@ pub mod quic;
 mod rejected_peers;
 pub mod relayed;
 mod secret;
+mod server_certificate;
 #[cfg(test)]
 mod suite;
 mod tls;

@@ -1,15 +1,18 @@
 //! Parses the HTTP addresses of nodes from user input.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 /// The port of a node that was started without `--http`.
 const PORT: u16 = 7700;
 /// The default port of a URL.
 const URL_PORT: u16 = 80;
+/// The default port of a URL with TLS.
+const TLS_PORT: u16 = 443;
+const HTTPS: &str = "https://";
 const EXAMPLE: &str = "host:port, such as 127.0.0.1:7700";
 
 /// Parses a list of addresses, separated by commas or whitespace, into `host:port` form. A bare host gets port 7700,
-/// and `http://host:port/` is the same as `host:port`.
+/// and `http://host:port/` is the same as `host:port`. An address that starts with `https://` keeps that prefix.
 ///
 /// # Errors
 /// Names the invalid address and shows the correct form.
@@ -23,11 +26,30 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, String> {
     Ok(addresses)
 }
 
+/// Returns the URL of `path` at a parsed address.
+pub(super) fn url(address: &str, path: &str) -> String {
+    let scheme = if address.starts_with(HTTPS) {
+        ""
+    } else {
+        "http://"
+    };
+    format!("{scheme}{address}{path}")
+}
+
+/// True if nobody on the network can read what is sent to a parsed address.
+pub(super) fn is_private(address: &str) -> bool {
+    let is_loopback = |socket: SocketAddr| socket.ip().to_canonical().is_loopback();
+    address.starts_with(HTTPS)
+        || address.to_ascii_lowercase().starts_with("localhost:")
+        || address.parse().is_ok_and(is_loopback)
+}
+
 fn parse_address(text: &str) -> Result<String, String> {
     let wrong = |right: &str| format!("{text:?} is not the address of a node; write {right}");
-    let (rest, port) = match text.split_once("://") {
-        None => (text, PORT),
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (rest, URL_PORT),
+    let (prefix, rest, port) = match text.split_once("://") {
+        None => ("", text, PORT),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => ("", rest, URL_PORT),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (HTTPS, rest, TLS_PORT),
         Some((scheme, _)) => {
             return Err(format!(
                 "{text:?}: nodes answer HTTP, not {scheme}; write {EXAMPLE}"
@@ -37,6 +59,7 @@ fn parse_address(text: &str) -> Result<String, String> {
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (place, path) = rest.split_at(end);
     let address = host_and_port(place, port).map_err(|right| wrong(&right))?;
+    let address = format!("{prefix}{address}");
     match path {
         "" | "/" => Ok(address),
         _ => Err(wrong(&address)),
@@ -115,6 +138,10 @@ mod tests {
             ("::1", "[::1]:7700"),
             ("a:1, b:2", "a:1 b:2"),
             ("a:1,", "a:1"),
+            (
+                "HTTPS://a/,https://[::1]:2",
+                "https://a:443 https://[::1]:2",
+            ),
             (",a:1\nb:2\n", "a:1 b:2"),
         ];
         for (typed, read) in cases {
@@ -131,7 +158,7 @@ mod tests {
             ("http://127.0.0.1:7900/v1/progress", "write 127.0.0.1:7900"),
             ("7900", "write 127.0.0.1:7900"),
             (":7900", "write 127.0.0.1:7900"),
-            ("https://127.0.0.1:7900", "nodes answer HTTP, not https"),
+            ("ftp://127.0.0.1:7900", "nodes answer HTTP, not ftp"),
             ("", "no node is named"),
             (" , ", "no node is named"),
             ("a:", EXAMPLE),
@@ -148,6 +175,21 @@ mod tests {
         for (typed, said) in cases {
             let refused = parse_addresses(typed).unwrap_err();
             assert!(refused.contains(said), "{typed:?}: {refused}");
+        }
+    }
+
+    #[test]
+    fn only_tls_and_loopback_are_private() {
+        for address in ["https://a:1", "127.0.0.2:1", "[::1]:1", "LOCALHOST:1"] {
+            assert!(is_private(address), "{address}");
+        }
+        for address in [
+            "a:1",
+            "10.0.0.1:1",
+            "localhost.example:1",
+            "127.0.0.1.example:1",
+        ] {
+            assert!(!is_private(address), "{address}");
         }
     }
 }

@@ -1,13 +1,17 @@
-//! The HTTP client. It needs no certificate, and tries nodes in turn under one overall deadline.
+//! The HTTP client. It tries nodes in turn under one overall deadline.
 
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use ureq::tls::{RootCerts, TlsConfig};
 
-use super::{CallFailure, parse_addresses};
+use super::access::from_variable;
+use super::address::{is_private, url};
+use super::{CA_VARIABLE, CallFailure, KEY_VARIABLE, TrustRoots, parse_addresses, read_key};
 use crate::answers::Envelope;
+use crate::keys::ApiKey;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
 
 /// The overall deadline of a call, across all nodes.
@@ -18,6 +22,9 @@ const FILE_DEADLINE: Duration = Duration::from_secs(60);
 const MARK_TIMEOUT: Duration = Duration::from_millis(200);
 /// The connect timeout for each node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The message of rustls for a rejected certificate, which reaches this crate only as an I/O error.
+const BAD_CERTIFICATE: &str = "invalid peer certificate";
 
 /// The error of an HTTP call.
 pub type AskError = CallFailure<String>;
@@ -34,6 +41,8 @@ struct Failures {
     answered: bool,
     /// True if some node responded with 503 Service Unavailable.
     unavailable: bool,
+    /// True if some node responded with 429 Too Many Requests.
+    limited: bool,
 }
 
 impl Failures {
@@ -44,6 +53,7 @@ impl Failures {
     /// Records a response with an error status.
     fn error_status(&mut self, address: &str, status: ureq::http::StatusCode, text: &str) {
         self.answered = true;
+        self.limited |= status == LIMITED;
         self.unavailable |= status == UNAVAILABLE;
         self.note(address, &format!("{status}: {text}"));
     }
@@ -63,6 +73,10 @@ impl Failures {
             (true, _) => {
                 "nodes answered, but none can do this now; if there is no leader, `riftmesh quorum` shows which voters are missing:"
             }
+            (false, true) if self.limited => "the key has reached a limit:",
+            (false, false) if lines.contains(BAD_CERTIFICATE) => {
+                "a node's certificate is not trusted; give --ca the output of `riftmesh cert authority`, and use a name that the certificate lists:"
+            }
             (false, true) => "nodes gave unexpected answers:",
             (false, false) => "no node answered; is the cluster running?",
         };
@@ -73,6 +87,7 @@ impl Failures {
 /// True if the request was definitely not sent.
 fn was_never_sent(error: &ureq::Error) -> bool {
     match error {
+        ureq::Error::Io(io) if io.to_string().starts_with(BAD_CERTIFICATE) => true,
         ureq::Error::Io(io) => matches!(
             io.kind(),
             ErrorKind::ConnectionRefused
@@ -94,27 +109,79 @@ pub struct Asker {
     /// The `host:port` of each node, or the error from parsing the addresses.
     addresses: Result<Vec<String>, String>,
     agent: ureq::Agent,
+    key: Option<ApiKey>,
 }
 
 impl Asker {
     /// Creates a client that tries these addresses in order until one responds. They are parsed by [`parse_addresses`].
     /// If one is invalid, every call is refused with the parse error.
     pub fn new(addresses: &[String]) -> Self {
-        let config = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            // Ignore proxies from the environment. Nodes are on the local network, which a web proxy may not reach, and
-            // the proxy could read every order.
-            .proxy(None)
-            .build();
         Self {
             addresses: parse_addresses(&addresses.join(",")),
-            agent: config.into(),
+            agent: agent(RootCerts::WebPki),
+            key: None,
         }
+    }
+
+    /// Like [`Asker::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
+    ///
+    /// # Errors
+    /// Names the variable whose value is invalid.
+    pub fn from_env(addresses: &[String]) -> Result<Self, String> {
+        let mut asker = Self::new(addresses);
+        asker.key = from_variable(KEY_VARIABLE, read_key)?;
+        Ok(
+            match from_variable(CA_VARIABLE, |path| TrustRoots::read(path.as_ref()))? {
+                Some(roots) => asker.with_roots(&roots),
+                None => asker,
+            },
+        )
+    }
+
+    /// Sends `key` with every request. Calls are then refused unless each address is `https://` or loopback.
+    #[must_use]
+    pub fn with_key(mut self, key: ApiKey) -> Self {
+        self.key = Some(key);
+        self
+    }
+
+    /// Trusts these certificate authorities instead of the public ones.
+    #[must_use]
+    pub fn with_roots(mut self, roots: &TrustRoots) -> Self {
+        self.agent = agent(roots.0.clone());
+        self
+    }
+
+    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+        match &self.key {
+            Some(key) => request.header("authorization", format!("Bearer {}", key.to_text())),
+            None => request,
+        }
+    }
+
+    /// Adds the key and the deadline to a request.
+    fn prepare<B>(
+        &self,
+        request: ureq::RequestBuilder<B>,
+        left: Duration,
+    ) -> ureq::RequestBuilder<B> {
+        let connect = connect_timeout(&request).min(left);
+        let config = self.authorized(request).config().timeout_global(Some(left));
+        config.timeout_connect(Some(connect)).build()
     }
 
     fn addresses(&self) -> Result<&[String], AskError> {
         let addresses = self.addresses.as_deref();
-        addresses.map_err(|wrong| CallFailure::Refused(wrong.clone()))
+        let addresses = addresses.map_err(|wrong| CallFailure::Refused(wrong.clone()))?;
+        match addresses
+            .iter()
+            .find(|address| self.key.is_some() && !is_private(address))
+        {
+            Some(address) => Err(CallFailure::Refused(format!(
+                "the key would travel to {address} unencrypted; write https://{address} if that is a node's --api address"
+            ))),
+            None => Ok(addresses),
+        }
     }
 
     /// Sends `GET path`, such as `/v1/status`, and returns the response.
@@ -135,7 +202,7 @@ impl Asker {
         deadline: Duration,
     ) -> Result<Envelope<T>, AskError> {
         self.try_nodes(
-            |agent, url, left| with_timeout(agent.get(url), left).call(),
+            |agent, url, left| self.prepare(agent.get(url), left).call(),
             path,
             false,
             deadline,
@@ -151,14 +218,14 @@ impl Asker {
         path: &str,
     ) -> Result<(Envelope<T>, Self), AskError> {
         let (envelope, address) = self.first_response(
-            |agent, url, left| with_timeout(agent.get(url), left).call(),
+            |agent, url, left| self.prepare(agent.get(url), left).call(),
             path,
             false,
             DEADLINE,
         )?;
         let pinned = Self {
             addresses: Ok(vec![address.to_owned()]),
-            agent: self.agent.clone(),
+            ..self.clone()
         };
         Ok((envelope, pinned))
     }
@@ -174,7 +241,7 @@ impl Asker {
         body: &impl Serialize,
     ) -> Result<Envelope<T>, AskError> {
         self.try_nodes(
-            |agent, url, left| with_timeout(agent.post(url), left).send_json(body),
+            |agent, url, left| self.prepare(agent.post(url), left).send_json(body),
             path,
             true,
             DEADLINE,
@@ -186,7 +253,7 @@ impl Asker {
     pub fn new_id(&self, order: &Order) -> OrderId {
         // A stale read is enough, because any index that it returns precedes the order.
         let response: Result<Envelope<OrderMark>, _> = self.try_nodes(
-            |agent, url, left| with_timeout(agent.get(url), left).call(),
+            |agent, url, left| self.prepare(agent.get(url), left).call(),
             "/v1/orders?read=stale",
             false,
             MARK_TIMEOUT,
@@ -208,7 +275,7 @@ impl Asker {
         self.try_nodes(
             |agent, url, left| {
                 let request = agent.post(url).content_type("application/octet-stream");
-                with_timeout(request, left).send(bytes)
+                self.prepare(request, left).send(bytes)
             },
             path,
             true,
@@ -233,8 +300,9 @@ impl Asker {
         let addresses = self.addresses()?;
         let mut failures = Failures::default();
         for address in addresses {
-            let request = self.agent.get(format!("http://{address}{path}"));
-            let read = with_timeout(request, FILE_DEADLINE)
+            let request = self.agent.get(url(address, path));
+            let read = self
+                .prepare(request, FILE_DEADLINE)
                 .call()
                 .and_then(|mut response| {
                     let status = response.status();
@@ -245,7 +313,7 @@ impl Asker {
                 Ok((status, bytes)) if status.is_success() => return Ok(bytes),
                 Ok((status, text)) => {
                     let text = String::from_utf8_lossy(&text);
-                    if status.is_client_error() && !text.is_empty() {
+                    if is_refusal(status) && !text.is_empty() {
                         return Err(CallFailure::Refused(text.into_owned()));
                     }
                     failures.error_status(address, status, &text);
@@ -264,8 +332,12 @@ impl Asker {
         let addresses = self.addresses()?;
         let mut failures = Failures::default();
         for address in addresses {
-            let request = self.agent.get(format!("http://{address}{path}"));
-            let request = request.config().timeout_connect(Some(CONNECT_TIMEOUT));
+            let request = self.agent.get(url(address, path));
+            let connect = connect_timeout(&request);
+            let request = self
+                .authorized(request)
+                .config()
+                .timeout_connect(Some(connect));
             match request.build().call() {
                 Ok(response) if response.status().is_success() => {
                     let body = response.into_body();
@@ -273,7 +345,7 @@ impl Asker {
                 }
                 Ok(mut response) => {
                     let text = response.body_mut().read_to_string().unwrap_or_default();
-                    if response.status().is_client_error() && !text.is_empty() {
+                    if is_refusal(response.status()) && !text.is_empty() {
                         return Err(CallFailure::Refused(text));
                     }
                     failures.error_status(address, response.status(), &text);
@@ -318,7 +390,7 @@ impl Asker {
                 failures.note(address, &"not asked, no time left");
                 continue;
             }
-            let mut response = match call(&self.agent, &format!("http://{address}{path}"), left) {
+            let mut response = match call(&self.agent, &url(address, path), left) {
                 Ok(response) => response,
                 Err(error) => {
                     failures.maybe_applied |= changes && !was_never_sent(&error);
@@ -344,7 +416,7 @@ impl Asker {
             }
             // A conflict comes from the log, so it is final whatever earlier nodes did. Any other refusal only
             // describes this node.
-            if status == CONFLICT || (status.is_client_error() && !failures.maybe_applied) {
+            if status == CONFLICT || (is_refusal(status) && !failures.maybe_applied) {
                 return Err(CallFailure::Refused(match text.is_empty() {
                     true => {
                         format!("{address} answered {status}; is it another version of riftmesh?")
@@ -362,7 +434,13 @@ impl Asker {
 /// The only status that guarantees that nothing was done and that another node may succeed.
 const UNAVAILABLE: ureq::http::StatusCode = ureq::http::StatusCode::SERVICE_UNAVAILABLE;
 const CONFLICT: ureq::http::StatusCode = ureq::http::StatusCode::CONFLICT;
+const LIMITED: ureq::http::StatusCode = ureq::http::StatusCode::TOO_MANY_REQUESTS;
 const GONE: ureq::http::StatusCode = ureq::http::StatusCode::GONE;
+
+/// True if a retry will not help.
+fn is_refusal(status: ureq::http::StatusCode) -> bool {
+    status.is_client_error() && status != LIMITED
+}
 
 /// Parses a JSON body. It has no size limit, because the request's deadline bounds it.
 fn read_answer<T: DeserializeOwned>(
@@ -372,11 +450,23 @@ fn read_answer<T: DeserializeOwned>(
     Ok(serde_json::from_slice(&body.read_to_vec()?)?)
 }
 
-fn with_timeout<B>(request: ureq::RequestBuilder<B>, left: Duration) -> ureq::RequestBuilder<B> {
-    let config = request.config().timeout_global(Some(left));
-    config
-        .timeout_connect(Some(CONNECT_TIMEOUT.min(left)))
-        .build()
+fn agent(roots: RootCerts) -> ureq::Agent {
+    let config = ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        // Ignore proxies from the environment. Nodes are on the local network, which a web proxy may not reach, and
+        // the proxy could read every order.
+        .proxy(None)
+        .tls_config(TlsConfig::builder().root_certs(roots).build())
+        .build();
+    config.into()
+}
+
+fn connect_timeout<B>(request: &ureq::RequestBuilder<B>) -> Duration {
+    match request.uri_ref().and_then(|uri| uri.scheme_str()) {
+        // The TLS handshake takes a second round trip.
+        Some("https") => 2 * CONNECT_TIMEOUT,
+        _ => CONNECT_TIMEOUT,
+    }
 }
 
 #[cfg(test)]

@@ -40,11 +40,13 @@
 //! # }
 //! ```
 
+mod access;
 mod address;
 mod http;
 
 use riftmesh_statemachine::reply::Refusal;
 
+pub use access::{CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
 pub use address::parse_addresses;
 pub use http::{AskError, Asker};
 

@@ -1,6 +1,7 @@
 //! The node-to-node client. It calls voters over QUIC, authenticated by this node's certificate.
 
 pub mod factory;
+pub mod keyed;
 mod rounds;
 
 use std::sync::Arc;
@@ -99,6 +100,9 @@ impl NodeClient {
             let left = end.saturating_duration_since(Instant::now());
             let (index, reply) = match self.ask(&request, left, true).await? {
                 Response::Applied { index, reply } => (index, reply),
+                Response::Forbidden { reason } => {
+                    return Err(CallFailure::Refused(Refusal::Invalid(reason)));
+                }
                 other => {
                     return Err(CallFailure::Unknown(format!("unexpected answer {other:?}")));
                 }
@@ -208,8 +212,9 @@ impl NodeClient {
     ) -> Result<Response, CallFailure> {
         let begin = Instant::now();
         let end = begin + deadline;
-        let bytes = Bytes::from(riftmesh_base::encode(request));
         let mut rounds = Rounds::new(request, begin, end);
+        let request = &*keyed::attach(request);
+        let bytes = Bytes::from(riftmesh_base::encode(request));
         let mut attempts = FuturesUnordered::new();
         loop {
             let until = match rounds.next(Instant::now()) {

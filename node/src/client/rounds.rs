@@ -207,6 +207,12 @@ impl Rounds {
             }
             Attempt::Answer(Response::Unknown { reason }) => self.lost(reason),
             Attempt::Answer(Response::Invalid { reason }) => self.refused = Some(reason),
+            // An earlier attempt may have succeeded, and may be what revoked the key.
+            Attempt::Answer(Response::Forbidden { reason })
+                if self.doubt.is_some() || !self.in_flight.is_empty() =>
+            {
+                self.refused = Some(reason)
+            }
             Attempt::Answer(Response::Answer { json }) if !is_confirmed(&json) => {
                 self.unconfirmed.get_or_insert(Response::Answer { json });
             }

@@ -1,6 +1,7 @@
 //! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
 mod monitoring;
+pub mod api;
 mod voter;
 
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
-use riftmesh_base::{ClusterId, NodeId};
+use riftmesh_base::{ClusterId, NodeId, Scope};
 use riftmesh_membership::{
     AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
 };
@@ -43,6 +44,7 @@ use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
+use crate::http::guard::Guard;
 use crate::http::mesh::MeshHandler;
 use crate::http::models::ModelHandler;
 use crate::inspector::{InspectedService, Inspector};
@@ -119,6 +121,7 @@ pub async fn start(
     let Runtimes { consensus, work } = runtimes;
     let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
+    let api = work.spawn(api::bind(config.clone())).await??;
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
     let (node, authority) = (data.node(), identity.authority.clone());
@@ -217,6 +220,8 @@ pub async fn start(
     routes.extend(parts.probes(&http_handlers).await?);
     // Last, so that it describes all routes.
     let routes = http::openapi::described("riftmesh", routes);
+    let (guard, key_routes) = parts.guard(&clients);
+    routes.extend(key_routes);
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
     let publishing = hardware::publish_metadata(
@@ -267,9 +272,16 @@ pub async fn start(
     );
     let failed = parts.failed.clone();
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
+    let mount = |guard: &Guard| {
+        http::route::router(routes.clone(), |spec, handler| guard.wrap(spec, handler))
+    };
+    if let Some(api) = api {
+        parts.serve_api(api, mount(&guard));
+    }
+    let router = mount(&guard.with_anonymous(Scope::Admin));
     let (failed, is_open) = (parts.failed.clone(), parts.config.http_open);
     work.spawn(async move {
-        if let Err(error) = http::serve(listener, routes, http_metrics, is_open).await {
+        if let Err(error) = http::serve(listener, router, http_metrics, is_open).await {
             failed.send_replace(Some(format!("HTTP: {error}")));
         }
     });

@@ -135,6 +135,7 @@ impl CommandHandler {
                 reply: Reply::Refused(refusal),
                 ..
             } => Err(AnswerError::Refused(refusal.to_string())),
+            Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
             Response::Applied { reply, .. } => self.wrap(OrderAnswer {
                 said: reply.to_string(),
                 reply,
@@ -149,6 +150,7 @@ impl CommandHandler {
             expected: request.expected,
         };
         match self.client.ask_leader(request, DEADLINE).await? {
+            Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
             Response::Members {
                 progress,
                 members_index,

@@ -1,8 +1,11 @@
 //! Accepts HTTP connections and closes them. Their number is bounded, so that clients which leak connections do not
 //! harm others.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,23 +15,27 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
-use hyper::Request;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::slow_clients::WriteDeadline;
+use super::tls::ServerTls;
 use crate::open_files;
 
 /// The connection limit, unless the limit on open files requires a lower one.
 const CONNECTIONS_MAX: u64 = 512;
 /// A connection is closed after this time without a complete request. Clients drop idle keep-alive connections sooner.
 const REQUEST_WITHIN: Duration = Duration::from_secs(30);
+/// A connection is closed after this time without a complete TLS handshake.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// The backoff after an accept error that is likely to recur.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -41,12 +48,21 @@ pub fn limit() -> usize {
 /// Serves up to `max` connections until the task is dropped. At the limit, a new connection evicts the least recently
 /// used one.
 pub async fn serve(listener: TcpListener, router: Router, max: usize) {
+    accept(listener, router, max, None).await;
+}
+
+/// Like [`serve`], over TLS. It also closes the connections of clients that stop reading.
+pub async fn serve_tls(listener: TcpListener, router: Router, max: usize, tls: ServerTls) {
+    accept(listener, router, max, Some(tls)).await;
+}
+
+async fn accept(listener: TcpListener, router: Router, max: usize, tls: Option<ServerTls>) {
     let mut connections = Connections::default();
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, from)) => {
                 connections.make_room(max);
-                connections.add(stream, router.clone());
+                connections.add(stream, from.ip(), router.clone(), tls.clone());
             }
             Err(error) if is_connection_error(&error) => {}
             Err(error) => {
@@ -76,6 +92,7 @@ struct Connections {
 }
 
 struct Connection {
+    from: IpAddr,
     usage: Arc<Usage>,
     task: AbortHandle,
 }
@@ -97,13 +114,22 @@ impl Usage {
 }
 
 impl Connections {
-    /// Closes connections until fewer than `max` remain: idle ones first, in least recently used order.
+    /// Closes connections until fewer than `max` remain: idle ones first, among them those of the address that has
+    /// the most, in least recently used order.
     fn make_room(&mut self, max: usize) {
         self.all.retain(|one| !one.task.is_finished());
         while self.all.len() >= max.max(1) {
+            let mut counts = BTreeMap::<IpAddr, usize>::new();
+            for one in &self.all {
+                *counts.entry(one.from).or_default() += 1;
+            }
             let use_of = |one: &Connection| {
                 let answering = one.usage.is_answering.load(Ordering::Relaxed);
-                (answering, one.usage.last.load(Ordering::Relaxed))
+                (
+                    answering,
+                    Reverse(counts[&one.from]),
+                    one.usage.last.load(Ordering::Relaxed),
+                )
             };
             let least = (0..self.all.len()).min_by_key(|at| use_of(&self.all[*at]));
             if let Some(least) = least {
@@ -112,20 +138,54 @@ impl Connections {
         }
     }
 
-    fn add(
-        &mut self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        router: Router,
-    ) {
+    fn add(&mut self, stream: TcpStream, from: IpAddr, router: Router, tls: Option<ServerTls>) {
+        // Otherwise the last TLS record of a response may wait for a delayed ack.
+        if let Err(error) = stream.set_nodelay(true) {
+            tracing::trace!(%error, "cannot set TCP_NODELAY");
+        }
         let usage = Arc::new(Usage {
             clock: Arc::clone(&self.clock),
             last: AtomicU64::new(0),
             is_answering: AtomicBool::new(false),
         });
         usage.touch();
-        let task = tokio::spawn(serve_connection(stream, router, Arc::clone(&usage)));
+        let task = match tls {
+            Some(tls) => tokio::spawn(serve_encrypted(stream, tls, router, Arc::clone(&usage))),
+            None => tokio::spawn(serve_connection(stream, router, Arc::clone(&usage))),
+        };
         let task = task.abort_handle();
-        self.all.push(Connection { usage, task });
+        self.all.push(Connection { from, usage, task });
+    }
+}
+
+/// Completes the TLS handshake and serves the connection. A client that speaks plain HTTP is told so.
+async fn serve_encrypted(stream: TcpStream, tls: ServerTls, router: Router, usage: Arc<Usage>) {
+    let mut first = [0];
+    let Ok(Ok(1)) = timeout(HANDSHAKE_WITHIN, stream.peek(&mut first)).await else {
+        return;
+    };
+    let stream = WriteDeadline::new(stream);
+    // An HTTP method starts with a letter, and a TLS record does not.
+    if first[0].is_ascii_uppercase() {
+        let advice = || async {
+            (
+                StatusCode::BAD_REQUEST,
+                "this port speaks TLS: start the address with https://",
+            )
+        };
+        return serve_connection(stream, Router::new().fallback(advice), usage).await;
+    }
+    let handshake = async {
+        tls.acceptor()
+            .await
+            .ok_or(ErrorKind::NotConnected)?
+            .accept(stream)
+            .await
+    };
+    match timeout(HANDSHAKE_WITHIN, handshake).await {
+        Ok(Ok(stream)) => serve_connection(stream, router, usage).await,
+        Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
+        Err(_) => tracing::debug!("a TLS handshake timed out"),
     }
 }
 
@@ -205,8 +265,6 @@ mod tests {
     use axum::routing::get;
     use futures::{StreamExt as _, stream};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
-    use tokio::time::timeout;
 
     use super::*;
 
@@ -277,6 +335,52 @@ mod tests {
             let mut rest = Vec::new();
             let closed = timeout(2 * REQUEST_WITHIN, idle.read_to_end(&mut rest)).await;
             closed.expect("it is closed").unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_address_with_the_most_connections_loses_one() {
+        let mut connections = Connections::default();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let from = |last| IpAddr::from([127, 0, 0, last]);
+        for last in [1, 2, 2] {
+            let stream = TcpStream::connect(listener.local_addr().unwrap())
+                .await
+                .unwrap();
+            connections.add(stream, from(last), Router::new(), None);
+        }
+        connections.make_room(3);
+        let left: Vec<_> = connections.all.iter().map(|one| one.from).collect();
+        assert_eq!(left, [from(1), from(2)]);
+    }
+
+    #[tokio::test]
+    async fn an_unfinished_handshake_is_closed_while_others_are_answered() {
+        let folder = tempfile::tempdir().unwrap();
+        let credential = folder.path().join("credential");
+        let authority = riftmesh_transport::ClusterAuthority::create(
+            riftmesh_base::ClusterId([1; 16]),
+            riftmesh_base::time::wall_clock(),
+        );
+        authority.unwrap().write(&credential).unwrap();
+        let tls = ServerTls::from_credential(&credential, vec!["localhost".to_owned()]).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve_tls(listener, Router::new(), 4, tls));
+        let silent = TcpStream::connect(address).await.unwrap();
+        let mut half = TcpStream::connect(address).await.unwrap();
+        half.write_all(&[22, 3, 1]).await.unwrap();
+        let mut plain = TcpStream::connect(address).await.unwrap();
+        plain.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        plain.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.ends_with("https://"), "{answer}");
+        tokio::time::pause();
+        for mut slow in [silent, half] {
+            let closed = timeout(3 * HANDSHAKE_WITHIN, slow.read(&mut [0; 8]))
+                .await
+                .unwrap();
+            assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
         }
     }
 }

@@ -69,6 +69,7 @@ impl From<AnswerError> for ApiError {
         let (status, code) = match error {
             AnswerError::NotFound(_) => (StatusCode::NOT_FOUND, "not-found"),
             AnswerError::Invalid(_) => (StatusCode::BAD_REQUEST, "invalid"),
+            AnswerError::Forbidden(_) => (StatusCode::FORBIDDEN, "forbidden"),
             AnswerError::Refused(_) => (StatusCode::CONFLICT, "refused"),
             AnswerError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             AnswerError::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, "outcome-unknown"),

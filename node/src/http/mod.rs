@@ -2,12 +2,15 @@
 //! (`answers::Envelope`).
 
 pub(crate) mod commands;
-mod connections;
+pub mod connections;
 pub mod consistency;
 pub mod error;
 mod event_stream;
 pub mod events;
 mod lists;
+pub mod guard;
+pub(crate) mod keys;
+mod limits;
 pub(crate) mod mesh;
 pub(crate) mod models;
 pub mod openapi;
@@ -18,11 +21,14 @@ pub mod monitoring;
 pub mod pages;
 pub mod route;
 pub mod routes;
+mod slow_clients;
+pub mod tls;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context;
+use axum::Router;
 use axum::extract::Request as HttpRequest;
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
@@ -36,7 +42,6 @@ use tokio::net::TcpListener;
 use self::events::Lines;
 use self::mesh::MeshHandler;
 use self::models::ModelHandler;
-use self::route::Route;
 use super::metrics::HttpMetrics;
 use super::service::{AnswerError, CertificateService, QueryService, to_json};
 
@@ -86,14 +91,9 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
 }
 
 /// Serves until the task is dropped. A loopback listener checks the `Host` header, unless `is_open` is set.
-pub async fn serve(
-    listener: TcpListener,
-    routes: Vec<Route>,
-    metrics: HttpMetrics,
-    is_open: bool,
-) -> std::io::Result<()> {
+pub async fn serve(listener: TcpListener, router: Router, is_open: bool) -> std::io::Result<()> {
     let is_private = !is_open && listener.local_addr()?.ip().is_loopback();
-    let router = route::router(routes, |spec, handler| metrics.measure(spec, handler));
+
     let router = match is_private {
         true => error::with_json_errors(router.layer(middleware::from_fn(reject_foreign_hosts))),
         false => router,

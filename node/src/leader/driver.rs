@@ -161,6 +161,7 @@ impl Scheduler {
             let mut bodies = Vec::new();
             if state.cluster().is_none() {
                 let cluster = self.cluster;
+                bodies.push(crate::trust::founding_setting());
                 bodies.push(Body::FoundCluster { cluster });
                 self.founding = true;
             }

@@ -1,17 +1,32 @@
-//! Node certificates: joining, issuing, renewal, revocation, authority rotation and authorization by role.
+//! Node certificates: joining, issuing, renewal, revocation, authority rotation and authorization by role or key.
 
 mod issuer;
 mod join;
 mod keeper;
+pub mod key_file;
+mod key_ring;
+mod key_source;
 mod permits;
+mod rights;
 mod ring;
 mod rotation;
+mod server_certificate;
+#[cfg(test)]
+pub(crate) mod test_keys;
 mod watch;
 
-pub use issuer::Issuer;
-pub use join::{obtain, present};
-pub use keeper::{CertificateKeeper, Expiries};
-pub use permits::permit;
-pub use ring::AuthorityRing;
-pub use rotation::{authority_state, poll_authorities, watch_authorities};
-pub use watch::{poll_revocations, watch_revocations};
+pub(crate) use issuer::Issuer;
+pub(crate) use join::{obtain, present};
+pub(crate) use keeper::{CertificateKeeper, Expiries};
+pub(crate) use key_ring::KeyRefusal;
+pub use key_ring::KeyRing;
+pub(crate) use key_source::{KeySource, keys_response};
+pub(crate) use permits::permit;
+pub use rights::workers_may_order;
+pub(crate) use rights::{
+    check_access_setting, founding_setting, is_order, permit_key, permit_token_worker,
+};
+pub(crate) use ring::AuthorityRing;
+pub(crate) use rotation::{authority_state, poll_authorities, watch_authorities};
+pub(crate) use server_certificate::certify_server;
+pub(crate) use watch::{poll_revocations, watch_revocations};

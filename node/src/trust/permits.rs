@@ -1,5 +1,5 @@
 //! Authorizes requests by the role in the caller's certificate. Workers are less trusted: they may run jobs, read, and
-//! forward orders about jobs and models, but not manage nodes or certificates.
+//! forward orders about jobs and models, but not manage nodes or certificates. `rights` narrows this further.
 
 use riftmesh_base::{NodeId, Role, SessionId};
 use riftmesh_statemachine::command::{Body, Command};
@@ -9,8 +9,15 @@ use riftmesh_statemachine::trust::TrustVerb;
 use crate::client::Caller;
 use crate::protocol::Request;
 
-/// Setting prefixes reserved for voters, because they control Raft membership and blob deletion on other nodes.
-const VOTER_ONLY_SETTINGS: [&str; 2] = ["autopilot.", "blobs."];
+/// Setting prefixes reserved for voters, because they control other nodes, access or alerts.
+const VOTER_ONLY_SETTINGS: [&str; 6] = [
+    "autopilot.",
+    "blobs.",
+    "health.",
+    "keys.",
+    "notify.",
+    "workers.",
+];
 
 /// Checks that `caller` may send `request`. `owner` maps a session to its node.
 ///
@@ -41,8 +48,10 @@ pub fn permit(
         | Request::Level
         | Request::Renew { .. }
         | Request::Revoked
+        | Request::Keys
+        | Request::ServerCertificate { .. }
         | Request::Authorities => true,
-        Request::Members { .. } | Request::AuthorityKey { .. } | Request::Inspect(_) => false,
+        Request::Members { .. } | Request::AuthorityKey { .. } | Request::Inspect(_) | Request::Keyed { .. } => false,
     };
     if allowed {
         return Ok(());
@@ -52,17 +61,20 @@ pub fn permit(
             body: Body::WriteSetting(write),
             ..
         }) => format!(
-            "worker {worker} may not order `{write}`: that setting affects other nodes; ask a voter's machine"
+            "worker {worker} may not order `set {}`: that setting affects other nodes; ask a voter's machine, or give an admin key",
+            write.key
         ),
         Request::Propose(command) => format!(
-            "worker {worker} may not order `{}`; ask a voter's machine",
+            "worker {worker} may not order `{}`; ask a voter's machine, or give an admin key",
             command.body
         ),
         Request::AuthorityKey { .. } => {
             format!("worker {worker} may not hold the cluster's authority")
         }
         Request::Members { .. } => {
-            format!("worker {worker} may not change the voters; ask a voter's machine")
+            format!(
+                "worker {worker} may not change the voters; ask a voter's machine, or give an admin key"
+            )
         }
         _ => format!("worker {worker} may not act for another node"),
     })

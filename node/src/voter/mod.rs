@@ -2,6 +2,7 @@
 
 mod admission;
 pub mod archive;
+mod authorize;
 pub mod autopilot;
 pub mod replication;
 #[cfg(test)]
@@ -31,7 +32,7 @@ use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located, Request, Response, WORK_WAIT_MAX};
 use super::queries::QueryHandler;
-use super::trust::{Issuer, authority_state, permit};
+use super::trust::{Issuer, authority_state, keys_response};
 use crate::leader::promotion::lineage;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
@@ -89,17 +90,6 @@ impl VoterService {
                 reason: "this node certifies itself".to_owned(),
             },
         }
-    }
-
-    /// Authorizes a request. Logs and counts denials.
-    fn check(&self, caller: Caller, request: &Request) -> Result<(), String> {
-        let owner = |session| self.raft.read(|_, state| state.session_node(session));
-        permit(&caller, request, owner).inspect_err(|reason| {
-            if let Some(issuer) = self.issuer.get() {
-                issuer.refusals.note("not-permitted");
-            }
-            tracing::warn!(reason, "refused");
-        })
     }
 
     /// Returns the tracker of worker keep-alives.
@@ -359,9 +349,10 @@ impl VoterService {
 impl LocalService for VoterService {
     fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
         Box::pin(async move {
-            if let Err(reason) = self.check(caller, &request) {
-                return Response::Invalid { reason };
-            }
+            let request = match self.authorize(caller, request).await {
+                Ok(request) => request,
+                Err(denial) => return denial,
+            };
             if let Request::Locate { blobs, .. } | Request::Referenced { blobs } = &request
                 && blobs.len() > LOCATE_BLOBS_MAX
             {
@@ -408,6 +399,16 @@ impl LocalService for VoterService {
                     at: self.raft.read(|_, state| state.level()),
                 },
                 Request::Renew { request } => self.renew(caller, &request).await,
+                Request::Keyed { .. } => Response::Invalid {
+                    reason: "a request has at most one key".to_owned(),
+                },
+                Request::Keys => keys_response(&self.raft, self.node_of(caller))
+                    .await
+                    .unwrap_or_else(|| self.not_leader()),
+                Request::ServerCertificate { request } => match (caller, self.issuer.get()) {
+                    (Caller::Peer(peer), Some(issuer)) => issuer.server_certificate(peer, &request),
+                    _ => self.not_leader(),
+                },
                 Request::Authorities => self.authorities().await,
                 Request::AuthorityKey { authority } => match self.issuer.get() {
                     Some(issuer) => issuer.key_of(authority),

@@ -64,6 +64,7 @@ fn config(i: u64) -> NodeConfig {
         pause_tolerance: Millis::from_secs(16),
         http: address(i),
         http_open: false,
+        api: None,
         role: Role::Voter,
         seeds: ALL.map(address).to_vec().into(),
         bootstrap_expect: Some(3),

@@ -108,6 +108,7 @@ impl JobChild {
             .args(&program.arguments)
             // Do not leak the join token to jobs.
             .env_remove(JOIN_VARIABLE)
+            .env_remove(riftmesh_api::client::KEY_VARIABLE)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

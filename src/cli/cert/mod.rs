@@ -1,5 +1,6 @@
 //! `cert`: manages node certificates and the certificate authority.
 
+mod authority;
 mod list;
 mod renew;
 mod revoke;
@@ -23,6 +24,15 @@ Example:
   riftmesh cert show --json
 Exit codes: 0 shown, 3 no node answered")]
     Show {
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Print the public certificate of the cluster's authority, which clients of --api must trust
+    #[command(after_help = "\
+Example:
+  riftmesh cert authority > ca.pem     for --ca, `curl --cacert` or a browser
+Exit codes: 0 shown, 3 no node answered")]
+    Authority {
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -67,6 +77,7 @@ Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
     match command {
         CertCommand::Show { ask } => show::run(&ask),
+        CertCommand::Authority { ask } => authority::run(&ask),
         CertCommand::List { ask } => list::run(&ask),
         CertCommand::Renew { ask } => renew::run(&ask),
         CertCommand::Revoke { node, reason, ask } => revoke::run(node, reason, &ask),

@@ -1,7 +1,6 @@
 //! `cert renew`: renews a node's certificate ahead of schedule.
 
 use riftmesh_api::answers::{CertificateAnswer, Envelope};
-use riftmesh_api::client::Asker;
 
 use super::show::print_own;
 use crate::cli::Exit;
@@ -11,11 +10,11 @@ use crate::output::{json, print_freshness};
 
 /// Runs `cert renew`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let renewed: Envelope<CertificateAnswer> =
-        match Asker::new(&ask.addr).post("/v1/certificate/renew", &()) {
-            Ok(envelope) => envelope,
-            Err(error) => return Ok(report_failure(&error)),
-        };
+    let renewed: Envelope<CertificateAnswer> = match ask.asker().post("/v1/certificate/renew", &())
+    {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
     if ask.json {
         json(&renewed)?;
     } else {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use riftmesh_api::answers::{AuthorityAnswer, CertificateAnswer, Envelope};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::AskError;
 use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_statemachine::rotation::RotationPhase;
@@ -52,7 +52,7 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
 }
 
 fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let end = Instant::now() + args.wait;
     let fetch = || asker.get::<AuthorityAnswer>("/v1/authority");
     let before = fetch()?;

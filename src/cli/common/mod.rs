@@ -1,5 +1,6 @@
 //! Helpers shared between command families.
 
+pub mod access;
 pub mod address;
 pub mod dates;
 pub mod files;

@@ -1,7 +1,7 @@
 //! Resolves a node name or id given on the command line.
 
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::AskError;
 use riftmesh_base::{NodeId, Role};
 
 use super::query::AskArgs;
@@ -92,7 +92,7 @@ pub fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, St
 }
 
 pub fn fetch_members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
-    Asker::new(&ask.addr).get("/v1/members")
+    ask.asker().get("/v1/members")
 }
 
 /// Fetches the member whose name or id prefix is `wanted`.

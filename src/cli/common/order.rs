@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use serde::Serialize;
 
@@ -53,7 +53,7 @@ pub fn order(
     order: Order,
     words: impl FnOnce(&OrderAnswer) -> String,
 ) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let id = args.repeat.unwrap_or_else(|| asker.new_id(&order));
     ensure!(
         id.is_of(&order),
@@ -92,7 +92,7 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 /// # Errors
 /// See [`CallFailure`].
 pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
-    let asker = Asker::new(&ask.addr);
+    let asker = ask.asker();
     asker.order(asker.new_id(&order), &order)
 }
 

@@ -6,6 +6,7 @@ use riftmesh_api::client::Asker;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::access::AccessArgs;
 use super::address::{AddressParser, LOCAL_NODES};
 use super::order::report_failure;
 use crate::cli::Exit;
@@ -20,6 +21,15 @@ pub struct AskArgs {
     /// Print the answer as JSON
     #[arg(long)]
     pub json: bool,
+    #[command(flatten)]
+    pub access: AccessArgs,
+}
+
+impl AskArgs {
+    /// Returns a client for the nodes at `--addr`.
+    pub fn asker(&self) -> Asker {
+        self.access.asker(&self.addr)
+    }
 }
 
 /// Fetches `path`, prints the response as JSON or with `print`, and returns the exit code chosen by `exit`.
@@ -29,7 +39,7 @@ pub fn ask_and_print<T: DeserializeOwned + Serialize>(
     print: impl FnOnce(&T),
     exit: impl FnOnce(&T) -> Exit,
 ) -> anyhow::Result<Exit> {
-    let envelope: Envelope<T> = match Asker::new(&args.addr).get(path) {
+    let envelope: Envelope<T> = match args.asker().get(path) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -1,7 +1,6 @@
 //! `config get`: shows one setting or all settings.
 
 use riftmesh_api::answers::{Envelope, SettingAnswer};
-use riftmesh_api::client::Asker;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
@@ -11,7 +10,7 @@ use crate::output::{eprint_line, json, print_line, source, table};
 
 /// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.
 pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope: Envelope<Vec<SettingAnswer>> = match Asker::new(&ask.addr).get("/v1/settings") {
+    let envelope: Envelope<Vec<SettingAnswer>> = match ask.asker().get("/v1/settings") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

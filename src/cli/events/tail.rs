@@ -3,7 +3,6 @@
 use std::io::BufRead;
 
 use riftmesh_api::answers::EventLine;
-use riftmesh_api::client::Asker;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
@@ -19,7 +18,7 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
         Some(after) => format!("/v1/events?after={after}"),
         None => "/v1/events".to_owned(),
     };
-    let lines = match Asker::new(&ask.addr).stream(&path) {
+    let lines = match ask.asker().stream(&path) {
         Ok(lines) => lines,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, JobAnswer};
-use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
+use riftmesh_api::client::AskError;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 
@@ -106,7 +106,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
 
 /// Fetches pages until the limit is reached or no jobs are left.
 fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, AskError> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let limit = args.id.map_or(args.limit, |_| 1);
     let (mut jobs, mut from) = (Vec::new(), args.from);
     loop {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::filter::{ListedJob, meets};
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
+use riftmesh_api::client::AskError;
 use serde::de::IgnoredAny;
 
 use super::KindArg;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::AskError;
 use riftmesh_api::orders::{Order, OrderAnswer, check_jobs};
 use riftmesh_api::payload::Payload;
 use riftmesh_base::duration::parse_duration;
@@ -23,6 +23,7 @@ use serde::de::{DeserializeOwned, IntoDeserializer, value};
 use serde::{Deserialize, Deserializer};
 
 use crate::cli::Exit;
+use crate::cli::common::access::only_as_api_key;
 use crate::cli::common::json_text::{parse, parse_part, parts};
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
 use crate::cli::common::query::AskArgs;
@@ -48,6 +49,7 @@ Exit codes: 0 submitted, 1 refused or a file that cannot be read, 3 no node answ
 
 /// Options of `job submit`.
 #[derive(Debug, Args)]
+#[command(mut_arg("api_key", only_as_api_key))]
 pub struct SubmitArgs {
     /// JSON file of jobs; `-` reads from stdin
     #[arg(long, value_name = "FILE")]
@@ -232,7 +234,8 @@ impl JobText {
 }
 
 /// Runs `job submit`.
-pub fn run(args: SubmitArgs) -> anyhow::Result<Exit> {
+pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
+    args.order.ask.access.take_key(&mut args.job.key)?;
     let texts = match &args.file {
         Some(path) => parse_jobs(&read_file(path)?).with_context(|| path.display().to_string())?,
         None => vec![args.job],
@@ -271,7 +274,7 @@ fn ids(answer: &OrderAnswer) -> String {
 }
 
 fn cluster_time(ask: &AskArgs) -> Result<Millis, AskError> {
-    let queue = Asker::new(&ask.addr).get::<QueueView>("/v1/queue")?;
+    let queue = ask.asker().get::<QueueView>("/v1/queue")?;
     Ok(queue.answer.now + queue.answer.idle)
 }
 

@@ -23,7 +23,7 @@ type Seen = BTreeMap<JobId, String>;
 /// Runs `job watch`.
 pub fn run(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
-    let asker = Asker::new(&ask.addr);
+    let asker = ask.asker();
     let (mut seen, mut done) = (Seen::new(), BTreeMap::new());
     loop {
         match fetch_jobs(&asker, ids, &done) {

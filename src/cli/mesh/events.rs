@@ -21,7 +21,7 @@ pub fn run(
     count: Option<u64>,
     ask: &AskArgs,
 ) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&ask.addr);
+    let asker = ask.asker();
     // Filter by id, because a node's first events are recorded before its name is known.
     let id = node.map(|wanted| resolve_id(&asker, wanted));
     let path = format!("/v1/mesh/events?follow={follow}");

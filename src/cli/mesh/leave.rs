@@ -16,7 +16,7 @@ struct Leaving(NodeId);
 
 /// Runs `mesh leave`.
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = match leave(&Asker::new(&ask.addr), force) {
+    let envelope = match leave(&ask.asker(), force) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 use riftmesh_api::answers::{PingAnswer, PingRequest};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::AskError;
 use riftmesh_base::NodeId;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_transport::PeerTraffic;
@@ -112,7 +112,7 @@ fn format_traffic(traffic: &PeerTraffic) -> String {
 }
 
 fn ping(args: &PingArgs) -> Result<Exit, AskError> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let members = asker.get("/v1/members")?.answer;
     let node = find(&args.node, members).map_err(AskError::Refused)?.node;
     let request = PingRequest {

@@ -2,7 +2,6 @@
 
 use anyhow::ensure;
 use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
 use riftmesh_base::BlobHash;
 
@@ -30,7 +29,7 @@ pub fn decide(
         ask.repeat.is_none() || !is_alias,
         "`{wanted}` may be another model by now: with --repeat, name it by its hash"
     );
-    let asker = Asker::new(&ask.ask.addr);
+    let asker = ask.ask.asker();
     let found = model_path(&asker, wanted)
         .and_then(|place| asker.get::<ModelAnswer>(&place))
         .and_then(|model| Ok((model, asker.get::<Vec<ModelAnswer>>("/v1/models")?)));

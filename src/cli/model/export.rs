@@ -35,7 +35,7 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
             path.display()
         );
     }
-    let (found, parcel) = match fetch(&Asker::new(&ask.addr), wanted) {
+    let (found, parcel) = match fetch(&ask.asker(), wanted) {
         Ok(fetched) => fetched,
         Err(error) => return Ok(report_failure(&error)),
     };

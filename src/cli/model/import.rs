@@ -4,7 +4,6 @@ use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_api::answers::ModelEnteredAnswer;
-use riftmesh_api::client::Asker;
 use riftmesh_api::model_bundle::pack;
 use riftmesh_base::text::to_utf8;
 
@@ -22,7 +21,10 @@ pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result
         std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
     };
     let parcel = pack(&to_utf8(read(&files.manifest)?), &read(&files.weights)?);
-    match Asker::new(&ask.addr).upload::<ModelEnteredAnswer>("/v1/models", &parcel) {
+    match ask
+        .asker()
+        .upload::<ModelEnteredAnswer>("/v1/models", &parcel)
+    {
         Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
             print_line(&format_result(&envelope.answer));

@@ -1,7 +1,6 @@
 //! `model lineage`: lists a model's ancestors.
 
 use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::client::Asker;
 
 use super::list::print_models;
 use super::resolve::model_path;
@@ -11,7 +10,7 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 
 /// Runs `model lineage`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    match model_path(&Asker::new(&ask.addr), model) {
+    match model_path(&ask.asker(), model) {
         Ok(place) => ask_and_print(
             ask,
             &format!("{place}/lineage"),

@@ -1,7 +1,6 @@
 //! `model show`: prints the details of one model.
 
 use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::client::Asker;
 
 use super::list::state;
 use super::resolve::model_path;
@@ -13,7 +12,7 @@ use crate::output::print_line;
 
 /// Runs `model show`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    match model_path(&Asker::new(&ask.addr), model) {
+    match model_path(&ask.asker(), model) {
         Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
         Err(error) => Ok(report_failure(&error)),
     }

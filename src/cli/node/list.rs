@@ -2,7 +2,6 @@
 
 use clap::Args;
 use riftmesh_api::answers::MemberAnswer;
-use riftmesh_api::client::Asker;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
@@ -30,7 +29,7 @@ pub struct ListArgs {
 
 /// Runs `node list`.
 pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match fetch_filtered_members(&Asker::new(&args.ask.addr), &args.filter) {
+    let mut envelope = match fetch_filtered_members(&args.ask.asker(), &args.filter) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -1,5 +1,6 @@
 //! `node`: runs a node, and lists, drains and retires nodes.
 
+mod api_args;
 pub mod config_file;
 mod drain;
 mod gpus;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer, RaftAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::AskError;
 use riftmesh_api::orders::{Order, OrderAnswer};
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, Role};
@@ -84,7 +84,7 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
 
 /// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
 fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
-    let raft: RaftAnswer = Asker::new(&ask.addr).get("/v1/raft")?.answer;
+    let raft: RaftAnswer = ask.asker().get("/v1/raft")?.answer;
     let members = &raft.status.members;
     if members.iter().any(|known| known.node == member.node) {
         let name = &member.name;

@@ -16,6 +16,7 @@ use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 
 use super::gpus::{find_devices, memory_mib, parse_cuda};
+use super::api_args::ApiArgs;
 use super::run_values::{
     LogEngineArg, RedactedToken, parse_http, parse_label, parse_name, parse_silence,
     parse_tolerance, parse_zone,
@@ -83,6 +84,8 @@ pub struct RunArgs {
     /// Also answer health checks at this address, and nothing else: /readyz, and /healthz under any other path
     #[arg(long, value_name = "ADDRESS:PORT")]
     health: Option<SocketAddr>,
+    #[command(flatten)]
+    api: ApiArgs,
     /// Role of the node. Default: voter with --credential, worker without
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
@@ -167,7 +170,7 @@ impl RunArgs {
         anyhow::ensure!(!self.seeds.is_empty(), no_seeds);
         anyhow::ensure!(
             self.http_open || self.http.ip().to_canonical().is_loopback(),
-            "--http {} can be reached by other machines, and has no authentication: keep it on 127.0.0.1, or add \
+            "--http {} can be reached by other machines, and has no authentication: use --api for them, or add \
              --http-open if a firewall or a proxy guards it",
             self.http
         );
@@ -210,6 +213,7 @@ impl RunArgs {
             health: self.health,
             http: self.http,
             http_open: self.http_open,
+            api: self.api.check()?,
             role,
             seeds: self.seeds.into_iter().collect(),
             bootstrap_expect: self.bootstrap_expect,

@@ -37,7 +37,7 @@ pub fn change(
     args: &ChangeArgs,
     order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let (order, seen) = match prepare(&asker, &args.node, order) {
         Ok(prepared) => prepared,
         Err(error) => return Ok(report_failure(&error)),

@@ -1,7 +1,6 @@
 //! `raft snapshot`: takes a snapshot on one voter.
 
 use riftmesh_api::answers::SnapshotAnswer;
-use riftmesh_api::client::Asker;
 
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
@@ -10,7 +9,7 @@ use crate::output::{json, print_line};
 
 /// Runs `raft snapshot`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    match Asker::new(&ask.addr).post::<SnapshotAnswer>("/v1/raft/snapshot", &()) {
+    match ask.asker().post::<SnapshotAnswer>("/v1/raft/snapshot", &()) {
         Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
             let index = envelope.answer.index;

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use riftmesh_api::client::Asker;
 use riftmesh_raft::MemberOrder;
 
 use super::change::{prepare, send_until_done};
@@ -12,7 +11,7 @@ use crate::cli::common::query::AskArgs;
 
 /// Runs `raft transfer-leader`.
 pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&ask.addr);
+    let asker = ask.asker();
     let to = node.map(|wanted| {
         prepare(&asker, wanted, |found| {
             Ok(MemberOrder::MoveLeader {

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use riftmesh_api::client::Asker;
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
 use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable;
@@ -19,7 +18,10 @@ pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
         "{} exists; a backup is not overwritten",
         file.display()
     );
-    let bytes = match Asker::new(&ask.addr).download("/v1/raft/snapshot", FILE_BYTES_MAX as u64) {
+    let bytes = match ask
+        .asker()
+        .download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)
+    {
         Ok(bytes) => bytes,
         Err(error) => return Ok(report_failure(&error)),
     };

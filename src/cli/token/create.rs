@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::ValueEnum;
 use riftmesh_api::answers::CertificateAnswer;
-use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JoinTokenId, Millis, Role};
@@ -45,7 +44,7 @@ struct Created<'a> {
 
 /// Creates a token. The secret is generated here and only written to stdout; the cluster receives its hash.
 pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let known = match Asker::new(&ask.addr).get::<CertificateAnswer>("/v1/certificate") {
+    let known = match ask.asker().get::<CertificateAnswer>("/v1/certificate") {
         Ok(envelope) => envelope.answer,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::job::{JobKind, JobPhase, Player};
 use crate::rotation::RotationPhase;
 use crate::trust::JoinFault;
+use crate::trust::keys::KeyFault;
 
 pub use quantity::Quantity;
 
@@ -204,6 +205,7 @@ pub enum Cause {
     MatchAgainstSelf {
         player: Player,
     },
+    Key(KeyFault),
 }
 
 /// A part of the state that holds a limited number of items.

@@ -22,6 +22,7 @@ impl From<Cause> for Refusal {
                 retry_after,
             },
             Cause::LockLost { name } => Self::LockLost { name },
+            Cause::Key(fault) => Conflict(fault.to_string()),
             Cause::NotWelcome(fault) => Self::NotWelcome(fault),
             Cause::Full { table, max } => Self::Full {
                 what: capacity(&table),

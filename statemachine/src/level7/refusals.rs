@@ -13,6 +13,8 @@ pub(crate) fn refusal(cause: Cause) -> Refusal {
         | Cause::LockHeld { .. }
         | Cause::LockLost { .. }
         | Cause::NotWelcome(_) => cause.into(),
+        // This cause cannot arise at level 7.
+        Cause::Key(_) => cause.into(),
         Cause::Full { table, max } => Refusal::Full {
             what: capacity(&table),
             max,

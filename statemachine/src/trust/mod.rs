@@ -1,4 +1,4 @@
-//! Join tokens, the certificates issued for them, and revocations.
+//! Join tokens, the certificates issued for them, revocations, and API keys.
 //!
 //! The certificate authority's key stays in a file on the voters. Only the bookkeeping is replicated, so that a token
 //! with N uses admits at most N nodes however many voters issue certificates.
@@ -6,17 +6,20 @@
 //! Certificates expire in real time, while cluster time stops without a leader. So all times here are wall-clock
 //! milliseconds since the Unix epoch, stamped by the voter that proposes the command.
 
+pub mod keys;
+pub mod rate;
 pub(crate) mod table;
 
 use std::fmt::{Display, Formatter, Result};
 
-use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
+use riftmesh_base::{ApiKeyId, BlobHash, JoinTokenId, Millis, NodeId, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::keys::KeyVerb;
 use crate::rotation::{RotationEvent, RotationVerb};
 
-/// An operation on join tokens or certificates. Only voters may propose it.
+/// An operation on join tokens, certificates or API keys. Only voters may propose it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustVerb {
@@ -50,6 +53,8 @@ pub enum TrustVerb {
     },
     /// Replaces the authority, step by step.
     Rotate(RotationVerb),
+    /// Creates, revokes or rotates an API key. From level 8 on.
+    Key(KeyVerb),
 }
 
 /// The parameters of a new join token.
@@ -187,7 +192,7 @@ impl JoinFault {
     }
 }
 
-/// A change to join tokens, certificates or the certificate authority.
+/// A change to join tokens, API keys, certificates or the certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustEvent {
@@ -220,6 +225,23 @@ pub enum TrustEvent {
     },
     /// The authority is being replaced.
     Rotation(RotationEvent),
+    /// An API key was made.
+    KeyCreated {
+        /// The key's id.
+        id: ApiKeyId,
+    },
+    /// An API key was revoked.
+    KeyRevoked {
+        /// The key's id.
+        id: ApiKeyId,
+    },
+    /// An API key was replaced.
+    KeyRotated {
+        /// The key that ends.
+        old: ApiKeyId,
+        /// Its successor.
+        new: ApiKeyId,
+    },
 }
 
 impl Display for TrustVerb {
@@ -239,6 +261,7 @@ impl Display for TrustVerb {
                 write!(f, "revoke {node}: {reason}")
             }
             Self::Rotate(verb) => verb.fmt(f),
+            Self::Key(verb) => verb.fmt(f),
         }
     }
 }
@@ -252,6 +275,9 @@ impl Display for TrustEvent {
             Self::CertificateRenewed { node } => write!(f, "the certificate of {node} is renewed"),
             Self::NodeRevoked { node } => write!(f, "{node} is revoked"),
             Self::Rotation(event) => event.fmt(f),
+            Self::KeyCreated { id } => write!(f, "key {id} is created"),
+            Self::KeyRevoked { id } => write!(f, "key {id} is revoked"),
+            Self::KeyRotated { old, new } => write!(f, "key {old} is replaced by {new}"),
         }
     }
 }

@@ -108,6 +108,7 @@ impl State {
                 self.revoke_node(context, *node, reason, *at)
             }
             TrustVerb::Rotate(verb) => self.rotate(context, verb),
+            TrustVerb::Key(verb) => self.change_keys(context, verb),
         }
     }
 
@@ -284,6 +285,11 @@ impl State {
         self.trust.tokens().map(TokenRecord::view).collect()
     }
 
+    /// Returns true if the node's certificate came with a join token, rather than from the credential.
+    pub fn joined_with_token(&self, node: NodeId) -> bool {
+        self.trust.is_certified(node)
+    }
+
     /// Returns the certificates issued to nodes that joined with a token, by node.
     pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
         self.trust.certificates()
@@ -296,7 +302,7 @@ impl State {
 }
 
 /// Compares in constant time, which `blake3::Hash` guarantees.
-fn same_secret(one: BlobHash, other: BlobHash) -> bool {
+pub(super) fn same_secret(one: BlobHash, other: BlobHash) -> bool {
     blake3::Hash::from_bytes(one.0) == blake3::Hash::from_bytes(other.0)
 }
 

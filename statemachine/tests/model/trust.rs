@@ -61,7 +61,7 @@ impl PlainTrust {
                     (false, Some(_)) => Ok(Answer::Done),
                 }
             }
-            TrustVerb::RevokeCertificate { .. } => return None,
+            TrustVerb::RevokeCertificate { .. } | TrustVerb::Key(_) => return None,
             TrustVerb::Rotate(verb) => {
                 let known: BTreeSet<_> = roster.iter().chain(self.keys.keys()).copied().collect();
                 let expected = known.difference(&self.revoked).copied().collect();

@@ -1,0 +1,86 @@
+//! The key that a client shows and the certificate authorities that it trusts.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use ureq::tls::{PemItem, RootCerts, parse_pem};
+
+use crate::keys::ApiKey;
+
+/// The environment variable that holds an API key, or `@FILE`.
+pub const KEY_VARIABLE: &str = "RIFTMESH_KEY";
+/// The environment variable that names a PEM file of trusted certificate authorities.
+pub const CA_VARIABLE: &str = "RIFTMESH_CA";
+/// The size limit for a file of keys or certificates. A system's whole bundle has a fifth of it.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The certificate authorities that a client trusts instead of the public ones.
+#[derive(Debug, Clone)]
+pub struct TrustRoots(pub(super) RootCerts);
+
+impl TrustRoots {
+    /// Reads the certificates in a PEM file.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or holds no certificate.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let mut certificates = Vec::new();
+        for item in parse_pem(read_ascii(path)?.as_bytes()) {
+            let item = item.map_err(|error| format!("{}: {error}", path.display()))?;
+            if let PemItem::Certificate(certificate) = item {
+                certificates.push(certificate);
+            }
+        }
+        if certificates.is_empty() {
+            return Err(format!(
+                "{} holds no PEM certificate; `riftmesh cert authority` prints the cluster's",
+                path.display()
+            ));
+        }
+        Ok(Self(certificates.into()))
+    }
+}
+
+/// Parses a key, or reads it from a file if `text` is `@FILE`.
+///
+/// # Errors
+/// Fails if the file is unreadable or the key is malformed. The message never contains the key.
+pub fn read_key(text: &str) -> Result<ApiKey, String> {
+    match text.trim().strip_prefix('@') {
+        Some(path) => read_ascii(Path::new(path))?
+            .parse()
+            .map_err(|error| format!("{path}: {error}")),
+        None => text.parse().map_err(|error| format!("{error}, or @FILE")),
+    }
+}
+
+/// Reads the ASCII characters of a file. This drops a byte order mark, and decodes the UTF-16 that PowerShell writes.
+fn read_ascii(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(format!(
+            "{} is longer than {FILE_BYTES_MAX} bytes",
+            path.display()
+        ));
+    }
+    let ascii = bytes.into_iter().filter(|byte| (1..128).contains(byte));
+    Ok(ascii.map(char::from).collect())
+}
+
+/// Parses an environment variable. A blank one counts as unset.
+pub(super) fn from_variable<T>(
+    name: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let value = std::env::var_os(name).unwrap_or_default();
+    match value.to_string_lossy().trim() {
+        "" => Ok(None),
+        text => parse(text)
+            .map(Some)
+            .map_err(|error| format!("{name}: {error}")),
+    }
+}

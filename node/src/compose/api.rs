@@ -1,0 +1,103 @@
+//! Starts the key checks and the `--api` listener.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use axum::Router;
+use tokio::net::TcpListener;
+
+use super::Parts;
+use crate::NodeConfig;
+use crate::client::factory::ClientFactory;
+use crate::http::connections;
+use crate::http::guard::Guard;
+use crate::http::keys::{self, KeyHandler};
+use crate::http::route::Route;
+use crate::http::tls::{ServerTls, local_names};
+use crate::trust::KeySource;
+
+/// The settings of the HTTPS listener that always asks for a key.
+#[derive(Debug, Clone)]
+pub struct ApiConfig {
+    /// The listen address.
+    pub address: SocketAddr,
+    /// The PEM files of a certificate chain and its key. `None` uses the cluster's authority.
+    pub files: Option<(PathBuf, PathBuf)>,
+    /// Further host names and addresses for a certificate from the cluster's authority.
+    pub names: Vec<String>,
+}
+
+/// The `--api` listener before it serves.
+pub(super) struct BoundApi {
+    listener: TcpListener,
+    own_certificate: Option<ServerTls>,
+    names: Vec<String>,
+}
+
+/// Binds the listener, if the node has one. It is called early, so that a mistake does not use up a join token.
+pub(super) async fn bind(config: NodeConfig) -> anyhow::Result<Option<BoundApi>> {
+    let Some(ApiConfig {
+        address,
+        files,
+        mut names,
+    }) = config.api
+    else {
+        return Ok(None);
+    };
+    ensure!(
+        config.credential.is_some() || names.is_empty(),
+        "--api-name needs --credential: a worker is certified only for the address from which it reaches the voters; for other names give --api-cert"
+    );
+    let own = files.map(|(certificate, key)| ServerTls::from_files(&certificate, &key));
+    let own_certificate = own.transpose().context("--api-cert")?;
+    let listener = TcpListener::bind(address).await.with_context(|| {
+        format!("cannot serve HTTPS at {address}; stop what uses it or give another --api")
+    })?;
+    names.extend(local_names(address.ip()));
+    tracing::info!(%address, "listening for HTTPS");
+    Ok(Some(BoundApi {
+        listener,
+        own_certificate,
+        names,
+    }))
+}
+
+impl Parts {
+    /// Returns the guard that the node's listeners share, and the routes about keys.
+    pub(super) fn guard(&self, clients: &ClientFactory) -> (Guard, Vec<Route>) {
+        let _on_work = self.work.enter();
+        let source = KeySource {
+            client: Arc::new(clients.make()),
+            raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
+        };
+        let ring = source.clone().ring(self.config.api.is_some());
+        let handler = Arc::new(KeyHandler {
+            node: self.node,
+            name: self.config.name.clone(),
+            source,
+            keeper: Arc::clone(&self.keeper),
+        });
+        (
+            Guard::counting_in(ring, self.keeper.refusals()),
+            keys::routes(&handler),
+        )
+    }
+
+    /// Serves `router` on the `--api` listener.
+    pub(super) fn serve_api(&self, mut api: BoundApi, router: Router) {
+        let _on_work = self.work.enter();
+        let advertised = self.reach.advertised.iter();
+        api.names
+            .extend(advertised.map(|address| address.ip().to_string()));
+        let issued = || ServerTls::from_keeper(Arc::clone(&self.keeper), api.names);
+        let tls = api.own_certificate.unwrap_or_else(issued);
+        self.work.spawn(connections::serve_tls(
+            api.listener,
+            router,
+            connections::limit(),
+            tls,
+        ));
+    }
+}

@@ -1,0 +1,106 @@
+//! A node's routes about API keys. Keys are changed by orders.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::keys::{KeyList, WhoAmI};
+use riftmesh_base::{NodeId, Scope};
+use riftmesh_statemachine::trust::keys::KeyRecord;
+
+use super::route::{Access, Route};
+use crate::service::AnswerError;
+use crate::trust::{CertificateKeeper, KeySource};
+
+/// The state of this module's routes.
+pub struct KeyHandler {
+    pub node: NodeId,
+    pub name: String,
+    pub source: KeySource,
+    pub keeper: Arc<CertificateKeeper>,
+}
+
+type Handler = State<Arc<KeyHandler>>;
+type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
+
+impl KeyHandler {
+    fn wrap<T>(&self, answer: T) -> Json<Envelope<T>> {
+        Json(Envelope::without_state(
+            self.node,
+            &self.name,
+            ReadMode::Linearizable,
+            answer,
+        ))
+    }
+}
+
+/// Returns the routes of this module.
+pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
+    let state = || Arc::clone(handler);
+    vec![
+        Route::get(
+            "/v1/whoami",
+            Access::Public,
+            "Returns the caller's rights.",
+            whoami,
+            state(),
+        )
+        .answers::<WhoAmI>(),
+        Route::get(
+            "/v1/keys",
+            Scope::Admin,
+            "Lists the API keys.",
+            list,
+            state(),
+        )
+        .answers::<Envelope<Vec<KeyRecord>>>(),
+        Route::get(
+            "/v1/keys/hashes",
+            Scope::Read,
+            "Lists the API keys without names, for servers that check them.",
+            hashes,
+            state(),
+        )
+        .answers::<Envelope<KeyList>>(),
+        Route::get(
+            "/v1/authority/certificates",
+            Scope::Read,
+            "Returns the PEM certificates that HTTPS clients must trust.",
+            authorities,
+            state(),
+        )
+        .answers::<Envelope<String>>(),
+    ]
+}
+
+async fn whoami(State(handler): Handler, Extension(mut caller): Extension<WhoAmI>) -> Json<WhoAmI> {
+    // Without a key, an order has the rights of this node, which only the voters know.
+    let acts_as_worker =
+        caller.key.is_none() && caller.scope.is_some() && handler.source.raft.is_none();
+    if acts_as_worker
+        && handler
+            .source
+            .current()
+            .await
+            .is_ok_and(|(_, needs_key)| needs_key)
+    {
+        caller.scope = Some(Scope::Read);
+    }
+    Json(caller)
+}
+
+async fn list(State(handler): Handler) -> Answer<Vec<KeyRecord>> {
+    let (list, _) = handler.source.current().await?;
+    Ok(handler.wrap(list.keys))
+}
+
+async fn hashes(State(handler): Handler) -> Answer<KeyList> {
+    let (mut list, _) = handler.source.current().await?;
+    list.keys.iter_mut().for_each(|key| key.name.clear());
+    Ok(handler.wrap(list))
+}
+
+async fn authorities(State(handler): Handler) -> Json<Envelope<String>> {
+    handler.wrap(handler.keeper.authorities_pem().await)
+}

@@ -1,0 +1,85 @@
+//! A JSON file of key records, for a server without a cluster.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::path::Path;
+
+use anyhow::Context;
+use riftmesh_statemachine::trust::keys::{KeyRecord, KeyTable, KeyVerb};
+use tempfile::NamedTempFile;
+
+/// Several times the size of a full table.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Reads the keys in a file. A blank file has none.
+///
+/// # Errors
+/// Fails if the file is unreadable or malformed.
+pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
+    let mut text = String::new();
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
+        .with_context(|| format!("cannot read the keys in {}", path.display()))?;
+    match text.trim_start_matches('\u{feff}').trim_end() {
+        "" => Ok(Vec::new()),
+        json => serde_json::from_str(json).with_context(|| {
+            format!(
+                "{} was not written by `riftmesh key create --file`",
+                path.display()
+            )
+        }),
+    }
+}
+
+/// Applies a change atomically. A missing file is created.
+///
+/// # Errors
+/// Fails if the change is refused, or the file cannot be read or replaced.
+pub fn change(path: &Path, verb: &KeyVerb) -> anyhow::Result<()> {
+    let unwritable = || format!("cannot write {}", path.display());
+    let folder = path
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty());
+    let folder = folder.unwrap_or(Path::new("."));
+    // Without the lock, a concurrent change could undo a revocation. It is on the folder because the file is replaced.
+    let lock = File::open(folder).with_context(unwritable)?;
+    lock.lock().with_context(unwritable)?;
+    let mut next = NamedTempFile::new_in(folder).with_context(unwritable)?;
+    let mut table = KeyTable::default();
+    if path.exists() {
+        table = read(path)?.into();
+        next.as_file()
+            .set_permissions(path.metadata()?.permissions())?;
+    }
+    table.apply(verb)?;
+    writeln!(next, "{}", serde_json::to_string_pretty(&table)?).with_context(unwritable)?;
+    next.as_file().sync_all().with_context(unwritable)?;
+    next.persist(path).with_context(unwritable)?;
+    lock.sync_all().with_context(unwritable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::trust::{KeyRing, test_keys};
+    use riftmesh_base::Scope;
+
+    #[tokio::test]
+    async fn a_ring_follows_concurrent_changes_of_its_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = &folder.path().join("keys.json");
+        assert!(KeyRing::of_file(path).is_err());
+        std::fs::write(path, "\u{feff}\r\n").unwrap();
+        let ring = KeyRing::of_file(path).unwrap();
+        let keys = [Scope::Play; 4].map(test_keys::key);
+        std::thread::scope(|threads| {
+            for (_, record) in &keys {
+                threads.spawn(|| change(path, &KeyVerb::Create(record.clone())).unwrap());
+            }
+        });
+        for (key, record) in keys {
+            assert_eq!(ring.verify(&key, Scope::Play).await, Ok(record));
+        }
+    }
+}

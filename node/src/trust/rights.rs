@@ -1,0 +1,307 @@
+//! The leader's rules for commands that come with an API key, or from a worker that joined with a token.
+
+use riftmesh_base::{FencingToken, JobId, NodeId, Scope};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::rotation::RotationVerb;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::terms::{JobRequest, KeyScope};
+use riftmesh_statemachine::trust::TrustVerb;
+use riftmesh_statemachine::trust::keys::KeyRecord;
+
+use crate::protocol::KeyedRequest;
+
+const MAY_ORDER: &str = "workers.may-order";
+const STRICT: &str = "keys.strict";
+
+/// True if workers that joined with a token may give orders without a key, as they could in the first release.
+pub fn workers_may_order(state: &State) -> bool {
+    state
+        .setting(MAY_ORDER)
+        .is_none_or(|setting| setting.value == "true")
+}
+
+/// True if a server that cannot confirm its keys must refuse all of them.
+pub fn keys_are_strict(state: &State) -> bool {
+    state
+        .setting(STRICT)
+        .is_some_and(|setting| setting.value != "false")
+}
+
+/// Returns the command with which a new cluster takes the right to give orders from its workers.
+pub fn founding_setting() -> Body {
+    Body::WriteSetting(SettingWrite {
+        key: MAY_ORDER.to_owned(),
+        value: Some("false".to_owned()),
+        expected: Expected::Absent,
+        author: "riftmesh".to_owned(),
+        guard: None,
+    })
+}
+
+/// Validates a write to one of this module's settings. Other settings pass.
+///
+/// # Errors
+/// Fails if the value is not a boolean.
+pub fn check_access_setting(write: &SettingWrite) -> Result<(), String> {
+    match (write.key.as_str(), write.value.as_deref()) {
+        (_, None | Some("true" | "false")) => Ok(()),
+        (key @ (MAY_ORDER | STRICT), _) => Err(format!("setting {key}: expected true or false")),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the job and fencing token of a worker's report.
+fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
+    match body {
+        Body::Progress { job, token, .. }
+        | Body::Complete { job, token, .. }
+        | Body::Fail { job, token, .. }
+        | Body::Release { job, token, .. }
+        | Body::Checkpoint { job, token, .. }
+        | Body::TimedOut { job, token } => Some((*job, *token)),
+        _ => None,
+    }
+}
+
+/// True unless a worker needs the command to be a member and run jobs.
+pub fn is_order(body: &Body) -> bool {
+    let is_about_itself = matches!(
+        body,
+        Body::AdmitNode(_)
+            | Body::OpenSession { .. }
+            | Body::ExpireSession { .. }
+            | Body::Claim { .. }
+            | Body::AddHolder { .. }
+            | Body::Trust(TrustVerb::Rotate(RotationVerb::Adopt { .. }))
+    );
+    !is_about_itself && report_of(body).is_none()
+}
+
+/// True if `node` needs a key to give orders. A worker with the credential does not: it could pose as a voter anyway.
+pub fn needs_key(node: NodeId, state: &State) -> bool {
+    state.joined_with_token(node) && !workers_may_order(state)
+}
+
+/// Checks that a worker that [`needs_key`] only does its own jobs.
+///
+/// # Errors
+/// Returns the reason for a denial.
+pub fn permit_token_worker(worker: NodeId, body: &Body, state: &State) -> Result<(), String> {
+    if !needs_key(worker, state) {
+        return Ok(());
+    }
+    if is_order(body) {
+        return Err(format!(
+            "worker {worker} may not order this without a key: give --key, or ask a voter's machine; `riftmesh key create` there makes a key"
+        ));
+    }
+    let Some((job, token)) = report_of(body) else {
+        return Ok(());
+    };
+    // Fencing tokens are no secret: every reader sees the current ones, and the next ones can be guessed.
+    let lease = state.job_record(job).and_then(|job| job.state.lease());
+    let is_foreign = lease.is_some_and(|lease| lease.token == token && lease.node != worker);
+    if is_foreign || token.index() > state.applied() {
+        return Err(format!("worker {worker} does not hold job {job}"));
+    }
+    Ok(())
+}
+
+/// Checks that `key` may make `request`, and gives submitted jobs the key's tenant.
+///
+/// # Errors
+/// Returns the reason for a denial.
+pub fn permit_key(
+    key: &KeyRecord,
+    request: &mut KeyedRequest,
+    state: &State,
+) -> Result<(), String> {
+    let tenant = key.tenant.as_deref().unwrap_or_default();
+    let body = match request {
+        KeyedRequest::Propose(command) => Some(&mut command.body),
+        KeyedRequest::Members { .. } => None,
+    };
+    match (key.scope, body) {
+        (Scope::Admin, _) => Ok(()),
+        (Scope::Submit, Some(Body::Submit(submission))) => {
+            let mut jobs = submission.jobs.iter_mut();
+            jobs.try_for_each(|job| assign_tenant(&mut job.request, tenant))
+        }
+        (
+            Scope::Submit,
+            Some(Body::Cancel { job, .. } | Body::Requeue { job, .. } | Body::TakeBack { job, .. }),
+        ) => check_owner(*job, tenant, state),
+        (scope, _) => Err(format!(
+            "key {} has the scope {scope}, which does not allow this order; use an admin key",
+            key.id
+        )),
+    }
+}
+
+fn assign_tenant(job: &mut JobRequest, tenant: &str) -> Result<(), String> {
+    if !job.terms.tenant.is_empty() && job.terms.tenant != tenant {
+        return Err(format!(
+            "this key submits jobs only for {}; leave the tenant out",
+            describe(tenant)
+        ));
+    }
+    tenant.clone_into(&mut job.terms.tenant);
+    // In a wider scope, a unique key could suppress the jobs of other tenants or of the scheduler.
+    if let Some(unique) = &mut job.spec.unique_key {
+        if job.terms.scope == KeyScope::Configuration {
+            *unique = format!("{}/{unique}", job.spec.configuration);
+        }
+        job.terms.scope = KeyScope::Tenant;
+    }
+    Ok(())
+}
+
+/// An unknown job is denied too, because another tenant's job could get its id before the command is applied.
+fn check_owner(job: JobId, tenant: &str, state: &State) -> Result<(), String> {
+    if state
+        .job_record(job)
+        .is_none_or(|job| job.terms.tenant != tenant)
+    {
+        return Err(format!(
+            "this key is for {}, which has no job {job}",
+            describe(tenant)
+        ));
+    }
+    if state
+        .scheduled_jobs()
+        .any(|(scheduled, _)| scheduled.id == job)
+    {
+        return Err(format!(
+            "job {job} belongs to the learning loop; use an admin key"
+        ));
+    }
+    Ok(())
+}
+
+fn describe(tenant: &str) -> String {
+    match tenant {
+        "" => "the default tenant".to_owned(),
+        _ => format!("tenant `{tenant}`"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use riftmesh_base::LogIndex;
+    use riftmesh_statemachine::command::Command;
+    use riftmesh_statemachine::job::{JobKind, JobSpec};
+    use riftmesh_statemachine::script::Script;
+    use riftmesh_statemachine::terms::Terms;
+
+    use crate::trust::test_keys;
+
+    /// Nodes 5 and 6 joined with a token. Node 6 runs job 1 of tenant `a`, and job 2 of tenant `b` waits.
+    fn cluster() -> Script {
+        let mut script = Script::new();
+        for line in [
+            "found ; admit n1 voter ; token 1 secret=aa uses=9 until=900s",
+            "join 1 n5 secret=aa key=c5 wall=1s ; join 1 n6 secret=aa key=c6 wall=1s",
+            "admit n6 worker ; open n6 ; submit self-play hex8_2p tenant=a ; claim s1 1",
+            "submit self-play hex8_2p tenant=b",
+        ] {
+            let said = script.line(line).unwrap().join("\n");
+            assert!(!said.contains("refused"), "{said}");
+        }
+        script
+    }
+
+    fn as_tenant_a(scope: Scope, body: Body) -> Result<Body, String> {
+        let key = KeyRecord {
+            tenant: Some("a".to_owned()),
+            ..test_keys::key(scope).1
+        };
+        let mut request = KeyedRequest::Propose(Command { origin: None, body });
+        permit_key(&key, &mut request, cluster().state())?;
+        let KeyedRequest::Propose(command) = request else {
+            panic!("{request:?}")
+        };
+        Ok(command.body)
+    }
+
+    #[test]
+    fn token_workers_give_orders_until_the_setting_ends_it() {
+        let mut script = cluster();
+        let may_cancel = |script: &Script, node| {
+            permit_token_worker(NodeId(node), &Body::cancel(JobId(1)), script.state()).is_ok()
+        };
+        assert!(may_cancel(&script, 5));
+        script.line("set workers.may-order to false").unwrap();
+        assert!(!may_cancel(&script, 5));
+        assert!(may_cancel(&script, 7), "it holds the credential");
+    }
+
+    #[test]
+    fn token_workers_report_only_on_their_own_jobs() {
+        let mut script = cluster();
+        script.line("set workers.may-order to false").unwrap();
+        let (state, job) = (script.state(), JobId(1));
+        let may_report = |node, token| {
+            permit_token_worker(NodeId(node), &Body::TimedOut { job, token }, state).is_ok()
+        };
+        let held = state.job_record(job).unwrap().state.lease().unwrap().token;
+        assert!(may_report(6, held));
+        assert!(!may_report(5, held));
+        assert!(!may_report(
+            5,
+            FencingToken::new(LogIndex(state.applied().0 + 1), 0)
+        ));
+        assert!(
+            may_report(5, FencingToken(1)),
+            "a former holder must hear that it is fenced"
+        );
+    }
+
+    #[test]
+    fn a_submit_key_changes_only_its_tenants_jobs() {
+        for order in [Body::cancel, Body::requeue, Body::take_back] {
+            let allowed =
+                |job| Scope::ALL.map(|scope| as_tenant_a(scope, order(JobId(job))).is_ok());
+            assert_eq!(allowed(1), [false, false, true, true]);
+            assert_eq!(allowed(2), [false, false, false, true]);
+            assert_eq!(allowed(3), [false, false, false, true]);
+        }
+    }
+
+    #[test]
+    fn jobs_and_their_unique_keys_get_the_keys_tenant() {
+        let submit = |tenant: &str, scope| {
+            let mut spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
+            spec.unique_key = Some("nightly".to_owned());
+            let terms = Terms {
+                tenant: tenant.to_owned(),
+                scope,
+                ..Terms::default()
+            };
+            Body::submit_with(vec![JobRequest { spec, terms }], false)
+        };
+        let sent = |tenant| as_tenant_a(Scope::Submit, submit(tenant, KeyScope::default()));
+        assert_eq!(sent(""), Ok(submit("a", KeyScope::Tenant)));
+        assert_eq!(sent("a"), sent(""));
+        assert!(sent("b").unwrap_err().contains("only for tenant `a`"));
+    }
+
+    #[test]
+    fn the_learning_loops_jobs_are_not_the_default_tenants() {
+        let mut script = cluster();
+        script
+            .line("submit self-play hex8_2p ; submit self-play hex8_2p key=selfplay/hex8_2p/1")
+            .unwrap();
+        for level in 2..=8 {
+            script.line(&format!("upgrade {level} n1")).unwrap();
+        }
+        assert_eq!(check_owner(JobId(3), "", script.state()), Ok(()));
+        assert!(
+            check_owner(JobId(4), "", script.state())
+                .unwrap_err()
+                .contains("learning loop")
+        );
+    }
+}

@@ -1,0 +1,81 @@
+//! Obtains the certificate of a node's HTTPS listener from the cluster's authority.
+
+use anyhow::bail;
+use riftmesh_base::BlobHash;
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
+use riftmesh_base::time::wall_clock;
+use riftmesh_transport::{ClusterAuthority, CredentialError, KeyRequest, Peer};
+
+use super::keeper::Renewal;
+use super::{CertificateKeeper, Issuer};
+use crate::client::deadlines;
+use crate::protocol::{Request, Response};
+
+/// Issues a DER certificate for the key in a signing request.
+///
+/// # Errors
+/// Fails if the request or a name is malformed.
+pub fn certify_server(
+    authority: &ClusterAuthority,
+    request: &[u8],
+    names: &[String],
+) -> Result<Vec<u8>, CredentialError> {
+    authority.certify_server(
+        &KeyRequest::read(request)?,
+        names,
+        CERTIFICATE_LIFETIME,
+        wall_clock(),
+    )
+}
+
+impl Issuer {
+    /// Certifies a worker's listener for the address from which it connects. If the worker could choose its names, it
+    /// could pose as a voter and collect keys.
+    pub fn server_certificate(&self, from: Peer, request: &[u8]) -> Response {
+        let names = [from.address.ip().to_string()];
+        match certify_server(&self.ring.present(), request, &names) {
+            Ok(certificate) => Response::Renewed { certificate },
+            Err(error) => Response::Invalid {
+                reason: error.to_string(),
+            },
+        }
+    }
+}
+
+impl CertificateKeeper {
+    /// Returns a DER certificate for a signing request. `names` count only on a node that holds the authority.
+    ///
+    /// # Errors
+    /// Fails if the node needs a voter and none issues the certificate.
+    pub async fn server_certificate(
+        &self,
+        request: Vec<u8>,
+        names: &[String],
+    ) -> anyhow::Result<Vec<u8>> {
+        let client = match &self.renewal {
+            Renewal::Own(ring) => return Ok(certify_server(&ring.present(), &request, names)?),
+            Renewal::Voters(client) => client,
+        };
+        match client
+            .ask_any(Request::ServerCertificate { request }, deadlines::QUERY)
+            .await?
+        {
+            Response::Renewed { certificate } => Ok(certificate),
+            other => bail!("unexpected answer {other:?}"),
+        }
+    }
+
+    /// Returns a value that changes whenever the node's certificate is renewed or its authorities change.
+    pub async fn version(&self) -> BlobHash {
+        let credential = self.credential.lock().await;
+        BlobHash::of(&riftmesh_base::encode(&(
+            credential.expires(),
+            credential.authorities(),
+        )))
+    }
+
+    /// Returns the public certificates of the trusted authorities as PEM.
+    pub async fn authorities_pem(&self) -> String {
+        self.credential.lock().await.authorities_pem()
+    }
+}

@@ -1,0 +1,109 @@
+//! `key create`: creates an API key. The secret is generated here; the cluster receives its hash.
+
+use std::num::NonZeroU32;
+
+use clap::Args;
+use riftmesh_api::client::AskError;
+use riftmesh_api::keys::ApiKey;
+use riftmesh_base::duration::parse_duration;
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, Scope};
+use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
+use riftmesh_statemachine::trust::rate::RequestRate;
+use serde::Serialize;
+
+use super::list::expiry;
+use super::store::KeyStore;
+use crate::cli::Exit;
+use crate::output::{eprint_line, json, print_line};
+
+/// Options of `key create`.
+#[derive(Debug, Args)]
+pub struct NewKeyArgs {
+    /// What the key may do: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
+    #[arg(long)]
+    scope: Scope,
+    /// Tenant of the key's jobs; the key cannot change other tenants' jobs
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Most requests at each server, such as 120/m or 10/s [default: no limit]
+    #[arg(long)]
+    rate: Option<RequestRate>,
+    /// Most search simulations in one request for a move [default: the server's limit]
+    #[arg(long)]
+    simulations: Option<NonZeroU32>,
+    /// Time until the key expires, such as 12h or 90d [default: never]
+    #[arg(long, value_parser = parse_lifetime)]
+    expires: Option<Millis>,
+    /// Name by which to list, revoke and rotate the key
+    #[arg(long)]
+    name: Option<String>,
+    #[command(flatten)]
+    store: KeyStore,
+}
+
+/// The `--json` output for a new key.
+#[derive(Serialize)]
+struct Created<'a> {
+    key: String,
+    #[serde(flatten)]
+    record: &'a KeyRecord,
+}
+
+/// Parses a duration that may also be given in days.
+pub fn parse_lifetime(text: &str) -> Result<Millis, &'static str> {
+    let duration = match text.strip_suffix('d') {
+        Some(days) => parse_duration(&format!("{days}h")).map(|hours| hours * 24),
+        None => parse_duration(text),
+    };
+    duration
+        .map(Millis::from)
+        .map_err(|_| "expected a positive number and s, m, h or d, such as 90d")
+}
+
+/// Runs `key create`.
+pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
+    let (key, created) = (ApiKey::generate(), wall_clock());
+    let record = KeyRecord {
+        id: key.id(),
+        hash: key.hash(),
+        name: args.name.unwrap_or_default(),
+        scope: args.scope,
+        tenant: args.tenant,
+        rate: args.rate,
+        simulations: args.simulations,
+        created,
+        expires: args.expires.map(|lifetime| created + lifetime),
+        revoked: false,
+    };
+    store_and_print(&args.store, KeyVerb::Create(record.clone()), &key, &record)
+}
+
+/// Applies `verb`, which adds `key`, and prints the key. It is printed after an unknown outcome too, because it may
+/// have replaced the caller's only key.
+pub fn store_and_print(
+    store: &KeyStore,
+    verb: KeyVerb,
+    key: &ApiKey,
+    record: &KeyRecord,
+) -> anyhow::Result<Exit> {
+    let outcome = match store.change(verb) {
+        Err(error) if !matches!(error.downcast_ref(), Some(AskError::Unknown(_))) => {
+            return Err(error);
+        }
+        outcome => outcome,
+    };
+    let key = key.to_text();
+    if store.ask.json {
+        json(&Created { key, record })?;
+        return outcome.map(|()| Exit::Ok);
+    }
+    print_line(&key);
+    outcome?;
+    let expires = expiry(record, record.created);
+    eprint_line(&format!(
+        "{} key {}, expires {expires}; it is shown only once",
+        record.scope, record.id
+    ));
+    Ok(Exit::Ok)
+}

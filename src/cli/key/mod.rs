@@ -1,0 +1,65 @@
+//! `key`: manages API keys.
+
+mod create;
+mod list;
+mod revoke;
+mod rotate;
+mod store;
+
+use clap::Subcommand;
+use riftmesh_api::client::AskError;
+
+use self::create::NewKeyArgs;
+use self::rotate::RotateKeyArgs;
+use self::store::KeyStore;
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+
+/// The `key` family.
+#[derive(Debug, Subcommand)]
+pub enum KeyCommand {
+    /// Create an API key. It is printed only once
+    #[command(after_help = "\
+Examples:
+  riftmesh key create --scope read --name grafana > grafana.key
+  riftmesh key create --scope submit --tenant lab --rate 120/m --expires 90d
+  riftmesh key create --scope play --simulations 200 --file keys.json
+Then, from any machine:
+  riftmesh status --addr https://node-a:7743 --ca ca.pem --key @grafana.key
+Exit codes: 0 created, 1 refused, 3 no node answered, 4 outcome unknown")]
+    Create(NewKeyArgs),
+    /// List API keys; secrets are never shown
+    #[command(after_help = "\
+Example:
+  riftmesh key list --json
+Exit codes: 0 shown, 1 refused, 3 no node answered")]
+    List(KeyStore),
+    /// Revoke an API key and end its open streams
+    #[command(after_help = "\
+Example:
+  riftmesh key revoke grafana
+Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
+    Revoke {
+        /// Id or name, as shown by `key list`
+        id: String,
+        #[command(flatten)]
+        store: KeyStore,
+    },
+    /// Replace an API key by a new one with the same rights and lifetime
+    #[command(after_help = "\
+Example:
+  riftmesh key rotate grafana --grace 1h > new.key
+Exit codes: 0 replaced, 1 refused, 3 no node answered, 4 outcome unknown")]
+    Rotate(RotateKeyArgs),
+}
+
+/// Runs a `key` command.
+pub fn run(command: KeyCommand) -> anyhow::Result<Exit> {
+    let outcome = match command {
+        KeyCommand::Create(args) => create::run(args),
+        KeyCommand::List(store) => list::run(&store),
+        KeyCommand::Revoke { id, store } => revoke::run(&id, &store),
+        KeyCommand::Rotate(args) => rotate::run(&args),
+    };
+    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
+}

@@ -1,0 +1,165 @@
+//! API keys in the replicated state: their rules, level and encoding.
+
+use riftmesh_base::{ApiKeyId, BlobHash, LogIndex, Millis, Scope, decode, encode};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::{Batch, Body, Command};
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::trust::TrustVerb;
+use riftmesh_statemachine::trust::keys::{KEYS_MAX, KeyFault, KeyRecord, KeyTable, KeyVerb};
+
+const HASH: BlobHash = BlobHash([0xaa; 32]);
+const FIRST: ApiKeyId = ApiKeyId(1);
+
+fn key(id: u64) -> KeyRecord {
+    KeyRecord {
+        id: ApiKeyId(id),
+        hash: HASH,
+        name: "n".to_owned(),
+        scope: Scope::Submit,
+        tenant: Some("t".to_owned()),
+        rate: "9/m".parse().ok(),
+        simulations: 8.try_into().ok(),
+        created: Millis(10),
+        expires: Some(Millis(100)),
+        revoked: false,
+    }
+}
+
+fn rotate(new: u64, grace: Option<u64>) -> KeyVerb {
+    KeyVerb::Rotate {
+        old: FIRST,
+        new: key(new),
+        grace: grace.map(Millis),
+    }
+}
+
+#[test]
+fn a_revoked_key_never_returns() {
+    let mut table = KeyTable::from(vec![key(1)]);
+    table.apply(&rotate(2, None)).unwrap();
+    assert_eq!(table.apply(&rotate(2, None)), Ok(None));
+    assert_eq!(table.apply(&KeyVerb::Revoke(FIRST)), Ok(None));
+    assert_eq!(
+        table.apply(&rotate(3, Some(5))),
+        Err(KeyFault::Revoked(FIRST))
+    );
+    assert_eq!(
+        table.apply(&KeyVerb::Create(key(1))),
+        Err(KeyFault::IdTaken(FIRST))
+    );
+    assert_eq!(
+        table.verify(FIRST, HASH, Millis(0)),
+        Err(KeyFault::Revoked(FIRST))
+    );
+    assert_eq!(
+        table.verify(FIRST, BlobHash([0; 32]), Millis(0)),
+        Err(KeyFault::Unknown(FIRST))
+    );
+}
+
+#[test]
+fn a_grace_period_never_extends_a_key() {
+    for (grace, end) in [(5, 15), (u64::MAX, 100)] {
+        let mut table = KeyTable::from(vec![key(1)]);
+        table.apply(&rotate(2, Some(grace))).unwrap();
+        assert!(table.verify(FIRST, HASH, Millis(end - 1)).is_ok());
+        assert_eq!(
+            table.verify(FIRST, HASH, Millis(end)),
+            Err(KeyFault::Expired(FIRST))
+        );
+    }
+}
+
+#[test]
+fn a_refused_rotation_changes_nothing_and_ended_keys_make_room() {
+    let full = KeyTable::from((1..).map(key).take(KEYS_MAX).collect::<Vec<_>>());
+    let mut table = full.clone();
+    for (new, fault) in [
+        (key(0), KeyFault::Full),
+        (
+            KeyRecord {
+                name: "a\nb".to_owned(),
+                ..key(0)
+            },
+            KeyFault::InvalidName,
+        ),
+        (
+            KeyRecord {
+                tenant: Some(String::new()),
+                ..key(0)
+            },
+            KeyFault::InvalidTenant,
+        ),
+        (
+            KeyRecord {
+                scope: Scope::Admin,
+                ..key(0)
+            },
+            KeyFault::AdminWithTenant,
+        ),
+    ] {
+        assert_eq!(
+            table.apply(&KeyVerb::Rotate {
+                old: FIRST,
+                new,
+                grace: None
+            }),
+            Err(fault)
+        );
+    }
+    assert_eq!(table, full);
+    table.apply(&KeyVerb::Revoke(FIRST)).unwrap();
+    table.apply(&KeyVerb::Create(key(0))).unwrap();
+    assert_eq!(
+        table.verify(FIRST, HASH, Millis(0)),
+        Err(KeyFault::Unknown(FIRST))
+    );
+}
+
+#[test]
+fn keys_need_level_8_and_survive_a_snapshot() {
+    let mut script = Script::new();
+    script.line("found ; admit n1 voter").unwrap();
+    for level in 2..=8 {
+        script.line(&format!("upgrade {level} n1")).unwrap();
+        let mut state = script.state().clone();
+        let body = Body::Trust(TrustVerb::Key(KeyVerb::Create(key(1))));
+        let (replies, _) = state.apply(
+            LogIndex(99),
+            &Batch::new(Millis(0), vec![Command { origin: None, body }]),
+        );
+        assert_eq!(replies == [Reply::Done], level == 8);
+        let restored = State::restore(&state.freeze().snapshot()).unwrap();
+        assert_eq!(
+            restored.api_keys().verify(FIRST, HASH, Millis(0)).is_ok(),
+            level == 8
+        );
+    }
+}
+
+#[test]
+fn golden_bytes() {
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    };
+    let record = format!("02{HASH}016e0201017401093c01080a016400");
+    assert_eq!(
+        hex(&encode(&KeyTable::from(vec![key(2)]))),
+        format!("01{record}")
+    );
+    for (verb, golden) in [
+        (KeyVerb::Create(key(2)), format!("0600{record}")),
+        (KeyVerb::Revoke(FIRST), "060101".to_owned()),
+        (rotate(2, Some(5)), format!("060201{record}0105")),
+    ] {
+        let verb = TrustVerb::Key(verb);
+        let bytes = encode(&verb);
+        assert_eq!(hex(&bytes), golden);
+        assert_eq!(decode(&bytes), Ok(verb));
+        assert!((0..bytes.len()).all(|end| decode::<TrustVerb>(&bytes[..end]).is_err()));
+    }
+}
