@@ -15,5 +15,5 @@ pub mod keys;
 pub mod model_bundle;
 pub mod orders;
 pub mod payload;
-pub mod trace;
 pub mod play;
+pub mod trace;

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
-use riftmesh_api::client::Asker;
 use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_node::job::exec::lower_priority;
 use riftmesh_node::logging::LogSettings;
@@ -124,7 +123,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
         calls: 0.into(),
     });
     if paths.len() < args.models.len() {
-        ChampionFollower::new(Asker::new(&args.ask.addr), models, Arc::clone(&state)).start()?;
+        ChampionFollower::new(args.ask.asker(), models, Arc::clone(&state)).start()?;
     } else {
         state.models.send_replace(Some(Arc::new(models)));
     }

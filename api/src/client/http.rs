@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::time::{Duration, Instant};
 
+use riftmesh_base::TraceId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::tls::{RootCerts, TlsConfig};
@@ -13,6 +14,7 @@ use super::{CA_VARIABLE, CallFailure, KEY_VARIABLE, TrustRoots, parse_addresses,
 use crate::answers::Envelope;
 use crate::keys::ApiKey;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
+use crate::trace::{inherited_or_new, traceparent};
 
 /// The overall deadline of a call, across all nodes.
 const DEADLINE: Duration = Duration::from_millis(1_900);
@@ -110,6 +112,7 @@ pub struct Asker {
     addresses: Result<Vec<String>, String>,
     agent: ureq::Agent,
     key: Option<ApiKey>,
+    trace: TraceId,
 }
 
 impl Asker {
@@ -120,6 +123,7 @@ impl Asker {
             addresses: parse_addresses(&addresses.join(",")),
             agent: agent(RootCerts::WebPki),
             key: None,
+            trace: inherited_or_new(),
         }
     }
 
@@ -152,21 +156,30 @@ impl Asker {
         self
     }
 
-    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+    /// Returns the trace id under which nodes log this client's requests.
+    pub fn trace(&self) -> TraceId {
+        self.trace
+    }
+
+    fn with_headers<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+        let request = request.header("traceparent", traceparent(self.trace));
         match &self.key {
             Some(key) => request.header("authorization", format!("Bearer {}", key.to_text())),
             None => request,
         }
     }
 
-    /// Adds the key and the deadline to a request.
+    /// Adds the headers and the deadline to a request.
     fn prepare<B>(
         &self,
         request: ureq::RequestBuilder<B>,
         left: Duration,
     ) -> ureq::RequestBuilder<B> {
         let connect = connect_timeout(&request).min(left);
-        let config = self.authorized(request).config().timeout_global(Some(left));
+        let config = self
+            .with_headers(request)
+            .config()
+            .timeout_global(Some(left));
         config.timeout_connect(Some(connect)).build()
     }
 
@@ -335,7 +348,7 @@ impl Asker {
             let request = self.agent.get(url(address, path));
             let connect = connect_timeout(&request);
             let request = self
-                .authorized(request)
+                .with_headers(request)
                 .config()
                 .timeout_connect(Some(connect));
             match request.build().call() {

@@ -218,10 +218,11 @@ pub async fn start(
     routes.extend(http::monitoring::routes(&parts.inspector));
     let http_metrics = parts.inspector.metrics.http.clone();
     routes.extend(parts.probes(&http_handlers).await?);
-    // Last, so that it describes all routes.
-    let routes = http::openapi::described("riftmesh", routes);
     let (guard, key_routes) = parts.guard(&clients);
     routes.extend(key_routes);
+    // Last, so that it describes all routes.
+    let routes = http::openapi::described("riftmesh", routes);
+
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
     let publishing = hardware::publish_metadata(

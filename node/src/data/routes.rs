@@ -12,7 +12,7 @@ use riftmesh_api::data::{
     CurveAnswer, DataQuery, DataSummary, GameFile, PUSH_BYTES_MAX, PushAnswer, RatingsAnswer,
     SegmentList,
 };
-use riftmesh_base::Scope::{Read, Submit};
+use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::game_validation::GameValidator;
 use riftmesh_learning::segment::Segment;
@@ -96,7 +96,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
         .answers_with(FILE),
         Route::post(
             "/v1/data",
-            Submit,
+            Admin,
             "Checks a segment against the rules and imports it.",
             import,
             importer,

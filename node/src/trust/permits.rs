@@ -95,9 +95,9 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         Body::AdmitNode(record) => record.id == worker && record.role == Role::Worker,
         Body::OpenSession { node, .. }
         | Body::AddHolder { node, .. } => *node == worker,
-        // A worker may import only a model that it holds itself.
+        // A worker may import only games and models that it holds itself.
         Body::Data { verb, .. } => verb.holder() == Some(worker),
-Body::RegisterModel { model, .. } => model.holder == worker,
+        Body::RegisterModel { model, .. } => model.holder == worker,
         Body::WriteSetting(write) => {
             let mut reserved = VOTER_ONLY_SETTINGS.into_iter();
             !reserved.any(|prefix| write.key.starts_with(prefix))

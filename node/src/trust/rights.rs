@@ -3,6 +3,7 @@
 use riftmesh_base::{FencingToken, JobId, NodeId, Scope};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::terms::{JobRequest, KeyScope};
@@ -64,7 +65,7 @@ fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
     }
 }
 
-/// True unless a worker needs the command to be a member and run jobs.
+/// True unless a worker needs the command to be a member, run jobs and keep their files.
 pub fn is_order(body: &Body) -> bool {
     let is_about_itself = matches!(
         body,
@@ -73,6 +74,10 @@ pub fn is_order(body: &Body) -> bool {
             | Body::ExpireSession { .. }
             | Body::Claim { .. }
             | Body::AddHolder { .. }
+            | Body::Data {
+                verb: DataVerb::Merge(_),
+                ..
+            }
             | Body::Trust(TrustVerb::Rotate(RotationVerb::Adopt { .. }))
     );
     !is_about_itself && report_of(body).is_none()

@@ -66,7 +66,7 @@ struct Download<'a> {
 
 /// Runs `data pull`.
 pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
-    let asker = Asker::new(&args.ask.addr);
+    let asker = args.ask.asker();
     let mut download = Download {
         args,
         asker,

@@ -56,7 +56,7 @@ struct RefusedFile {
 
 /// Runs `data push`.
 pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
-    let (files, asker) = (segments(&args.segments)?, Asker::new(&args.ask.addr));
+    let (files, asker) = (segments(&args.segments)?, args.ask.asker());
     let bar = progress_bar(files.len() as u64, "files")?;
     let mut pushed = Pushed::default();
     for file in files {

@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, JobAnswer};
-use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_api::client::AskError;
+use riftmesh_api::history::{HISTORY_JOBS_MAX, HistoryAnswer, HistoryPlace};
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::Envelope;
+use riftmesh_api::client::AskError;
 use riftmesh_api::filter::{ListedJob, meets};
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
-use riftmesh_api::client::AskError;
 use serde::de::IgnoredAny;
 
 use super::KindArg;
@@ -139,7 +139,7 @@ fn fetch_page(
     parameters: &str,
 ) -> Result<Envelope<Vec<ListedJob>>, AskError> {
     let path = format!("/v1/jobs?limit={limit}{parameters}");
-    let asker = Asker::new(&ask.addr);
+    let asker = ask.asker();
     if limit <= SHORT_LIST_MAX {
         return asker.get(&path);
     }

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use riftmesh_api::client::Asker;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::NetShape;
@@ -19,6 +18,7 @@ use super::LocalArgs;
 use super::cluster_matches::{ClusterMatchSettings, ClusterMatches};
 use super::engine_match::EngineMatch;
 use super::runner::LocalRunner;
+use crate::cli::common::access::AccessArgs;
 use crate::cli::common::address::{AddressParser, LOCAL_NODES};
 use crate::cli::common::journal::{Entry, Journal};
 use crate::cli::common::player::PlayerArg;
@@ -41,6 +41,8 @@ pub struct GamesArgs {
     /// HTTP addresses of the cluster's nodes, for --cluster
     #[arg(long, env = "RIFTMESH_ADDR", value_parser = AddressParser, default_value = LOCAL_NODES)]
     addr: Vec<String>,
+    #[command(flatten)]
+    access: AccessArgs,
     #[command(flatten)]
     pub local: LocalArgs,
 }
@@ -114,7 +116,7 @@ impl<'a> MatchContext<'a> {
                 seed: runner.seed(),
                 shape: args.shape,
             };
-            ClusterMatches::submit(Asker::new(&args.addr), settings, pairs)
+            ClusterMatches::submit(args.access.asker(&args.addr), settings, pairs)
         });
         Ok(Self {
             runner,
@@ -172,7 +174,6 @@ impl<'a> MatchContext<'a> {
         }
         Ok(played)
     }
-
 
     /// Returns the match's job, the win rate of equal players and the score. Games of other programs are not a job.
     fn play_here(

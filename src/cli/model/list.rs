@@ -1,7 +1,6 @@
 //! `model list`: lists the models in the registry.
 
 use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::client::Asker;
 use riftmesh_base::ConfigurationName;
 use riftmesh_statemachine::models::ModelState;
 
@@ -13,7 +12,7 @@ use crate::output::{json, print_freshness, table};
 
 /// Runs `model list`.
 pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut models = match Asker::new(&ask.addr).get::<Vec<ModelAnswer>>("/v1/models") {
+    let mut models = match ask.asker().get::<Vec<ModelAnswer>>("/v1/models") {
         Ok(models) => models,
         Err(error) => return Ok(report_failure(&error)),
     };

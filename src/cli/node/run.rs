@@ -15,8 +15,8 @@ use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 
-use super::gpus::{find_devices, memory_mib, parse_cuda};
 use super::api_args::ApiArgs;
+use super::gpus::{find_devices, memory_mib, parse_cuda};
 use super::run_values::{
     LogEngineArg, RedactedToken, parse_http, parse_label, parse_name, parse_silence,
     parse_tolerance, parse_zone,

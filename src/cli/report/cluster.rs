@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use riftmesh_api::client::Asker;
 use riftmesh_api::data::{CurveAnswer, CurvePointAnswer};
 use riftmesh_rules::VictoryRule;
 use serde::Serialize;
@@ -29,7 +28,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         .as_ref()
         .map(|name| format!("?configuration={name}"));
     let path = format!("/v1/curves{}", filter.unwrap_or_default());
-    let mut configurations: Vec<CurveAnswer> = Asker::new(&args.ask.addr).get(&path)?.answer;
+    let mut configurations: Vec<CurveAnswer> = args.ask.asker().get(&path)?.answer;
     configurations.retain(|curve| !curve.points.is_empty());
     anyhow::ensure!(
         !configurations.is_empty(),
