@@ -10,9 +10,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
+use riftmesh_base::Scope;
 use riftmesh_learning::{Backend, DeviceChoice};
+use riftmesh_node::http::connections;
+use riftmesh_node::http::guard::Guard;
+use riftmesh_node::http::tls::ServerTls;
 use riftmesh_node::job::exec::lower_priority;
 use riftmesh_node::logging::LogSettings;
+use riftmesh_node::metrics::HttpMetrics;
+use riftmesh_node::trust::KeyRing;
 use riftmesh_search::parse_budget;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::net::TcpListener;
@@ -28,6 +34,8 @@ use crate::serve::http;
 use crate::serve::pool::{ANSWER_DEADLINE, SearchPool};
 use crate::serve::state::ServeState;
 
+/// The model that stands for a cluster's champions.
+const CHAMPION: &str = "champion";
 /// The time for the last answers to be written before the process ends.
 const FLUSH_TIME: Duration = Duration::from_millis(250);
 
@@ -50,6 +58,18 @@ pub struct ServeArgs {
     /// Let anyone who can reach --listen play without a key, under any host name
     #[arg(long)]
     open: bool,
+    /// Address for HTTPS, where requests need a key
+    #[arg(long, value_name = "ADDR", requires_all = ["api_cert", "api_cert_key"])]
+    api: Option<SocketAddr>,
+    /// Certificate chain for --api, in PEM; reloaded when it changes
+    #[arg(long, value_name = "FILE", requires = "api")]
+    api_cert: Option<PathBuf>,
+    /// Private key of that certificate, in PEM
+    #[arg(long, value_name = "FILE", requires = "api")]
+    api_cert_key: Option<PathBuf>,
+    /// Keys from `riftmesh key create --file` [default: with `champion`, the cluster's keys]
+    #[arg(long, value_name = "FILE")]
+    keys: Option<PathBuf>,
     /// Threads that search [default: one per core]
     #[arg(long, value_parser = value_parser!(u16).range(1..=1_024))]
     threads: Option<u16>,
@@ -69,6 +89,18 @@ pub struct ServeArgs {
     ask: AskArgs,
 }
 
+impl ServeArgs {
+    fn follows_cluster(&self) -> bool {
+        self.models.iter().any(|path| path.as_os_str() == CHAMPION)
+    }
+}
+
+/// The URLs of the listeners.
+struct Listeners {
+    url: String,
+    api_url: Option<String>,
+}
+
 /// Runs `serve` until it is interrupted.
 pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
     LogSettings::from_environment()?.start();
@@ -85,8 +117,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
         .enable_all()
         .build()?;
     let state = start(args, threads)?;
-    let url = runtime.block_on(listen(args, &state))?;
-    announce(args, &state, &url);
+    let listeners = runtime.block_on(listen(args, &state))?;
+    announce(args, &state, &listeners);
     interrupts.recv()?;
     let is_drained = drain(&state, &interrupts);
     runtime.shutdown_background();
@@ -110,7 +142,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
     let paths: Vec<_> = args
         .models
         .iter()
-        .filter(|path| path.as_os_str() != "champion")
+        .filter(|path| path.as_os_str() != CHAMPION)
         .cloned()
         .collect();
     let models = load_models(&paths)?;
@@ -122,7 +154,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
         is_stale: false.into(),
         calls: 0.into(),
     });
-    if paths.len() < args.models.len() {
+    if args.follows_cluster() {
         ChampionFollower::new(args.ask.asker(), models, Arc::clone(&state)).start()?;
     } else {
         state.models.send_replace(Some(Arc::new(models)));
@@ -130,20 +162,51 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
     Ok(state)
 }
 
-async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<String> {
+async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Listeners> {
     ensure!(
         args.open || args.listen.ip().is_loopback(),
-        "--listen {} asks for no key: add --open to allow that",
+        "--listen {} would let anyone play without a key: add --open to allow that, or use --api",
         args.listen
     );
+    let (guard, metrics) = (Guard::new(keys(args)?), HttpMetrics::default());
+    let mut api_url = None;
+    if let (Some(address), Some(certificate), Some(key)) =
+        (args.api, &args.api_cert, &args.api_cert_key)
+    {
+        let (tls, listener) = (
+            ServerTls::from_files(certificate, key)?,
+            bind(address, "--api").await?,
+        );
+        api_url = Some(format!("https://{}", listener.local_addr()?));
+        tokio::spawn(connections::serve_tls(
+            listener,
+            http::router(state, &metrics, &guard),
+            connections::limit(),
+            tls,
+        ));
+    }
     let listener = bind(args.listen, "--listen").await?;
     let url = format!("http://{}", listener.local_addr()?);
-    tokio::spawn(riftmesh_node::http::serve(
-        listener,
-        http::routes(state),
-        args.open,
-    ));
-    Ok(url)
+    let router = http::router(state, &metrics, &guard.with_anonymous(Scope::Admin));
+    tokio::spawn(riftmesh_node::http::serve(listener, router, args.open));
+    Ok(Listeners { url, api_url })
+}
+
+fn keys(args: &ServeArgs) -> anyhow::Result<KeyRing> {
+    match &args.keys {
+        Some(file) => KeyRing::of_file(file),
+        // A node checks keys before it forwards a request.
+        None if args.follows_cluster() && !args.node_child => {
+            Ok(KeyRing::of_cluster(args.ask.asker()))
+        }
+        None => {
+            ensure!(
+                args.api.is_none(),
+                "--api needs keys: make one with `riftmesh key create --file FILE` and add --keys FILE"
+            );
+            Ok(KeyRing::empty())
+        }
+    }
 }
 
 async fn bind(address: SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
@@ -152,13 +215,18 @@ async fn bind(address: SocketAddr, option: &str) -> anyhow::Result<TcpListener> 
     })
 }
 
-fn announce(args: &ServeArgs, state: &ServeState, url: &str) {
+fn announce(args: &ServeArgs, state: &ServeState, Listeners { url, api_url }: &Listeners) {
     let models = state.ready_models().unwrap_or_default();
     if args.ask.json {
         let players: Vec<_> = models.labels().collect();
-        return print_line(&serde_json::json!({ "url": url, "players": players }).to_string());
+        return print_line(
+            &serde_json::json!({ "url": url, "api_url": api_url, "players": players }).to_string(),
+        );
     }
     print_line(&format!("serving at {url}; play at {url}/play"));
+    if let Some(url) = api_url {
+        print_line(&format!("serving with keys at {url}"));
+    }
     for model in models.labels() {
         if let Some(hash) = model.hash {
             print_line(&format!(

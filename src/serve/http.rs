@@ -2,14 +2,21 @@
 
 use std::sync::Arc;
 
-use riftmesh_node::http::play;
-use riftmesh_node::http::route::{Access, Route};
+use axum::Router;
+use axum::extract::State;
+use axum::response::Redirect;
+use axum::routing::get;
+use riftmesh_base::Scope;
+use riftmesh_node::http::guard::{Guard, whoami_route};
+use riftmesh_node::http::route::{self, Access, Route};
+use riftmesh_node::http::{openapi, pages, play};
+use riftmesh_node::metrics::HttpMetrics;
 
 use super::state::{ServeCall, ServeState};
-use super::{moves, ringrift};
+use super::{metrics, moves, ringrift};
 
-/// Returns all routes.
-pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
+/// Returns the routes of a listener, behind its `guard`.
+pub fn router(state: &Arc<ServeState>, http: &HttpMetrics, guard: &Guard) -> Router {
     let mut routes = play::routes_with(
         moves::choose_move,
         moves::predict,
@@ -17,7 +24,9 @@ pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
         Arc::clone(state),
     );
     routes.extend(ringrift::routes(state));
+    routes.extend(pages::play_routes());
     routes.extend([
+        whoami_route(),
         Route::get(
             "/healthz",
             Access::Public,
@@ -34,6 +43,20 @@ pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
             Arc::clone(state),
         )
         .answers_with("text/plain"),
+        Route::get(
+            "/metrics",
+            Scope::Read,
+            "Returns Prometheus metrics.",
+            async |State((state, http, guard)): State<(Arc<ServeState>, HttpMetrics, Guard)>| {
+                metrics::gather(&state, &http, &guard)
+            },
+            (Arc::clone(state), http.clone(), guard.clone()),
+        )
+        .answers_with("text/plain"),
     ]);
-    routes
+    let routes = openapi::described("riftmesh serve", routes);
+    route::router(routes, |spec, handler| {
+        http.measure(spec, guard.wrap(spec, handler))
+    })
+    .route("/", get(async || Redirect::temporary("play")))
 }

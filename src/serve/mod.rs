@@ -3,6 +3,7 @@
 mod body;
 pub mod champions;
 pub mod http;
+mod metrics;
 mod moves;
 pub mod pool;
 mod ringrift;

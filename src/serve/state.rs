@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::ServedModel;
 use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, Effort};
 use riftmesh_node::http::error::ApiError;
@@ -75,7 +76,11 @@ impl FromRequestParts<Arc<ServeState>> for ServeCall {
             .headers
             .get(SIMULATIONS_HEADER)
             .and_then(|value| value.to_str().ok()?.parse().ok());
-        let limits = [forwarded].into_iter().flatten();
+        let of_key = request
+            .extensions
+            .get::<WhoAmI>()
+            .and_then(|caller| caller.simulations);
+        let limits = [forwarded, of_key].into_iter().flatten();
         let models = state.ready_models()?;
         state.calls.fetch_add(1, Ordering::Relaxed);
         Ok(Self {

@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::{MoveAnswer, MoveRequest, PlayersAnswer, PredictAnswer, PredictRequest};
 use riftmesh_base::Scope;
 use serde::Deserialize;
@@ -163,6 +164,13 @@ fn call(agent: &ureq::Agent, url: &str, request: &Parts, body: &[u8]) -> anyhow:
         if let Some(value) = request.headers.get(&name) {
             onward = onward.header(name, value);
         }
+    }
+    if let Some(limit) = request
+        .extensions
+        .get::<WhoAmI>()
+        .and_then(|caller| caller.simulations)
+    {
+        onward = onward.header(SIMULATIONS_HEADER, limit);
     }
     let mut answer = match request.method {
         Method::POST => agent.run(onward.body(body)?)?,
