@@ -274,7 +274,7 @@ pub async fn start(
     let failed = parts.failed.clone();
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
     let mount = |guard: &Guard| {
-        http::route::router(routes.clone(), |spec, handler| guard.wrap(spec, handler))
+        http::route::router(routes.clone(), |spec, handler| http_metrics.measure(spec, guard.wrap(spec, handler)))
     };
     if let Some(api) = api {
         parts.serve_api(api, mount(&guard));

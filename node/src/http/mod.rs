@@ -42,7 +42,6 @@ use tokio::net::TcpListener;
 use self::events::Lines;
 use self::mesh::MeshHandler;
 use self::models::ModelHandler;
-use super::metrics::HttpMetrics;
 use super::service::{AnswerError, CertificateService, QueryService, to_json};
 
 /// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.

@@ -130,7 +130,7 @@ fn follow(
 /// Chooses a voter, because cursors are valid at only one, and the first cursor.
 fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(Asker, Option<u64>), AskError> {
     let path = format!("{PATH}?limit=0");
-    let (first, voter) = Asker::new(&ask.addr).get_and_pin::<StoredEventPage>(&path)?;
+    let (first, voter) = ask.asker().get_and_pin::<StoredEventPage>(&path)?;
     if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
         && since < kept
     {

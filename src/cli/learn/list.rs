@@ -1,7 +1,7 @@
 //! `learn list`: the configurations and their shares.
 
 use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{AskError};
 
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
@@ -10,7 +10,7 @@ use crate::output::{json, print_freshness, print_line, wrapped};
 
 /// Fetches the progress of the configurations on the list.
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressAnswer>>, AskError> {
-    let mut envelope: Envelope<Vec<ProgressAnswer>> = Asker::new(&ask.addr).get("/v1/progress")?;
+    let mut envelope: Envelope<Vec<ProgressAnswer>> = ask.asker().get("/v1/progress")?;
     let is_listed = |learning: &LearningAnswer| learning.state != LearningState::Removed;
     envelope
         .answer

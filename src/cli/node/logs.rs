@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use riftmesh_api::client::Asker;
 use riftmesh_api::diagnosis::{LOG_LINES_MAX, NodeLogs};
 use riftmesh_base::text::printable;
 
@@ -37,7 +36,7 @@ pub struct LogsArgs {
 pub fn run(args: &LogsArgs) -> anyhow::Result<Exit> {
     let (node, ask) = (percent_encode(&args.target.node), &args.target.ask);
     let path = format!("/v1/nodes/{node}/logs?lines={}", args.lines);
-    match Asker::new(&ask.addr).get_within::<NodeLogs>(&path, DEADLINE) {
+    match ask.asker().get_within::<NodeLogs>(&path, DEADLINE) {
         Err(error) => return Ok(report_failure(&error)),
         Ok(logs) if ask.json => json(&logs)?,
         Ok(logs) => {
