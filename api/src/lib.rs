@@ -17,3 +17,4 @@ pub mod orders;
 pub mod payload;
 pub mod play;
 pub mod trace;
+pub mod problem;

@@ -16,6 +16,7 @@ mod event_history;
 pub mod exit_evidence;
 mod gossip;
 pub mod hardware;
+mod health;
 pub mod hosts;
 pub mod http;
 mod inspector;

@@ -15,6 +15,7 @@ use riftmesh_transport::TokenSecret;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
+use crate::health::Vitals;
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_api::keys::{ApiKey, KeyList};
@@ -116,6 +117,8 @@ pub enum KeyedRequest {
         order: MemberOrder,
         expected: Option<LogIndex>,
     },
+    /// Asks for a node's clock and disk. Answered by any node, except that the first release rejects it as malformed.
+    Vitals,
 }
 
 /// The trusted certificate authorities and the state of their rotation.
@@ -273,6 +276,8 @@ pub enum Response {
         /// True if the caller needs a key to give orders.
         needs_key: bool,
     },
+    /// The answer to [`Request::Vitals`].
+    Vitals(Vitals),
 }
 
 /// The only version of [`JoinRequest`] so far.

@@ -20,7 +20,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "A running cluster",
         &[
-            "leader", "quorum", "members", "node", "mesh", "events", "diagnose",
+            "leader", "quorum", "members", "node", "mesh", "events", "diagnose", "silence",
         ],
     ),
     (

@@ -34,6 +34,7 @@ mod recover;
 mod report;
 mod rules;
 mod serve;
+mod silence;
 mod snapshot;
 mod status;
 mod token;
@@ -74,7 +75,10 @@ enum Command {
     Cluster(cluster::ClusterCommand),
     /// Show the cluster's health, jobs and training progress
     #[command(after_help = status::STATUS_EXAMPLES)]
-    Status(AskArgs),
+    Status(status::StatusArgs),
+    /// Silence known problems for a while
+    #[command(subcommand)]
+    Silence(silence::SilenceCommand),
     /// Show the current leader and whether a quorum confirms it
     #[command(after_help = leader::LEADER_EXAMPLES)]
     Leader(AskArgs),
@@ -222,6 +226,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Node(command) => node::run(command),
         Command::Cluster(command) => cluster::run(&command),
         Command::Status(args) => status::run(&args),
+        Command::Silence(command) => silence::run(command),
         Command::Leader(args) => leader::run(&args),
         Command::Quorum(args) => quorum::run(&args),
         Command::Members(args) => members::run(&args),

@@ -1,51 +1,121 @@
 //! `status`: shows the cluster's health, jobs and training progress.
 
-use riftmesh_api::answers::{Health, MemberAnswer, ProgressAnswer, StatusAnswer};
-use riftmesh_base::Role;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use riftmesh_api::answers::{Envelope, Health, ProgressAnswer, StatusAnswer};
+use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_base::Millis;
+use riftmesh_base::duration::parse_duration;
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::problems::problem_lines;
 use crate::output::status::{leader_line, quorum_line, rating};
-use crate::output::{Colour, count, paint, print_line};
+use crate::output::{Colour, count, eprint_line, json, paint, print_freshness, print_line};
 
 /// The examples in `status --help`.
 pub const STATUS_EXAMPLES: &str = "\
 Examples:
   riftmesh status
   riftmesh status --addr 127.0.0.1:7701              as another node sees it
+  riftmesh status --wait healthy --timeout 10m       between two restarts
   riftmesh status --json
-Exit codes: 0 healthy, 1 degraded: it says what is missing, 2 no quorum, 3 no node answered";
+Notes and silenced problems leave the cluster healthy.
+Exit codes: 0 healthy or as awaited, 1 degraded, 2 no quorum, 3 no node answered";
 
-/// Runs `status`.
-pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
-    let print = |status: &StatusAnswer| print_status(status, departed_workers(args, status));
-    ask_and_print(args, "/v1/status", print, |status: &StatusAnswer| {
-        status.health.into()
-    })
+/// The pause between two queries of `--wait`.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// The options of `status`.
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// Ask again until the cluster is healthy, or has a quorum
+    #[arg(long, value_name = "STATE")]
+    wait: Option<Awaited>,
+    /// Stop waiting after this time, and exit with the code of the last state
+    #[arg(long, requires = "wait", value_parser = parse_duration, default_value = "5m")]
+    timeout: Duration,
+    /// Show every problem, not only the first three of each kind
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    ask: AskArgs,
 }
 
-/// Counts the workers that left gracefully, which `status.members` includes. A voter that left still counts as a
-/// member, because the quorum depends on it.
-fn departed_workers(args: &AskArgs, status: &StatusAnswer) -> usize {
-    let absent = status.members.saturating_sub(status.members_up);
-    match status.health {
-        // Any other absent member would have degraded the cluster.
-        Health::Healthy => absent,
-        Health::Degraded if absent > 0 => {
-            let members = args
-                .asker()
-                .get::<Vec<MemberAnswer>>("/v1/members?read=stale");
-            let members = members.map(|envelope| envelope.answer).unwrap_or_default();
-            let has_left =
-                |member: &&MemberAnswer| member.state == "left" && member.role != Some(Role::Voter);
-            members.iter().filter(has_left).count().min(absent)
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Awaited {
+    Healthy,
+    Quorum,
+}
+
+impl StatusArgs {
+    fn accepts(&self, health: Health) -> bool {
+        match self.wait {
+            Some(Awaited::Quorum) => health != Health::NoQuorum,
+            Some(Awaited::Healthy) | None => health == Health::Healthy,
         }
-        // Without a quorum, a second query could double the wait.
-        Health::Degraded | Health::NoQuorum => 0,
     }
 }
 
-fn print_status(status: &StatusAnswer, departed: usize) {
+/// Runs `status`.
+pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
+    let envelope = match fetch(args) {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    if args.ask.json {
+        json(&envelope)?;
+    } else {
+        print_status(&envelope.answer, args.all);
+        print_freshness(&envelope);
+    }
+    let health = envelope.answer.health;
+    Ok(if args.accepts(health) {
+        Exit::Ok
+    } else {
+        health.into()
+    })
+}
+
+/// Asks once, or with `--wait` until the answer is the awaited one or the time is up.
+fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
+    let (asker, began, mut shown) = (Asker::new(&args.ask.addr), Instant::now(), String::new());
+    loop {
+        let outcome = asker.get::<StatusAnswer>("/v1/status");
+        let obstacle = match &outcome {
+            _ if args.wait.is_none() => return outcome,
+            Err(CallFailure::Refused(_)) => return outcome,
+            Ok(envelope) if args.accepts(envelope.answer.health) => return outcome,
+            Ok(envelope) => obstacle(&envelope.answer),
+            Err(_) => "no node answers".to_owned(),
+        };
+        let left = args.timeout.saturating_sub(began.elapsed());
+        if left.is_zero() {
+            eprint_line(&format!("gave up after {}", Millis::from(args.timeout)));
+            return outcome;
+        }
+        if obstacle != shown {
+            eprint_line(&format!("waiting, {} left: {obstacle}", Millis::from(left)));
+            shown = obstacle;
+        }
+        std::thread::park_timeout(POLL_EVERY.min(left));
+    }
+}
+
+fn obstacle(status: &StatusAnswer) -> String {
+    let worst = status
+        .problem_details
+        .iter()
+        .find(|problem| problem.needs_attention());
+    worst.map_or_else(
+        || status.health.to_string(),
+        |problem| format!("{} {}", problem.code, problem.subject),
+    )
+}
+
+fn print_status(status: &StatusAnswer, all: bool) {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
         Health::Degraded => Colour::Yellow,
@@ -56,15 +126,21 @@ fn print_status(status: &StatusAnswer, departed: usize) {
         "cluster {cluster}: {}",
         paint(colour, &status.health.to_string())
     ));
-    for problem in &status.problems {
-        print_line(&format!("  {}", paint(Colour::Yellow, problem)));
+    for line in problem_lines(&status.problem_details, all) {
+        print_line(&line);
+    }
+    // A node of an older build sends only sentences.
+    if status.problem_details.is_empty() {
+        for problem in &status.problems {
+            print_line(&format!("  {}", paint(Colour::Yellow, problem)));
+        }
     }
     print_line(&leader_line(&status.leader));
     print_line(&quorum_line(&status.quorum));
     print_line(&format!(
         "members {} of {} up, {} with {}",
         status.members_up,
-        status.members - departed,
+        status.members,
         count(status.sessions, "worker session"),
         count(status.slots as usize, "slot")
     ));

@@ -1,5 +1,6 @@
 //! Terminal output. Data goes to stdout and messages to stderr; colour is used only on a terminal.
 
+pub mod problems;
 pub mod status;
 
 use std::borrow::Cow;

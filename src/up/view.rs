@@ -301,6 +301,8 @@ mod tests {
                 Health::NoQuorum
             },
             problems: Vec::new(),
+            problem_details: Vec::new(),
+            silences: Vec::new(),
             cluster: None,
             leader: LeaderAnswer {
                 node: None,

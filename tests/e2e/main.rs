@@ -5,6 +5,7 @@
 mod cluster;
 mod exec;
 mod games;
+mod health;
 mod http;
 mod join;
 mod learn;

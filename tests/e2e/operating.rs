@@ -102,7 +102,7 @@ fn a_worker_is_drained_leaves_and_is_retired() {
     cluster.wait("status does not list the worker as a problem", || {
         let status = cluster.ask("/v1/status")?;
         let problems = status["problems"].to_string();
-        (!problems.contains("is left")).then_some(())
+        (!problems.contains("has left")).then_some(())
     });
     let voter = cluster.voters[0].riftmesh(&["node", "retire", "v1", "--reason", "old"]);
     assert_eq!(voter.status.code(), Some(1), "{voter:?}");

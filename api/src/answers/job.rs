@@ -65,6 +65,12 @@ pub struct WorkAnswer {
     pub trouble: Option<String>,
     /// The remaining cooldown after that problem, in cluster time. At zero, the node gets one job as a trial.
     pub rests_for_ms: Option<u64>,
+    /// The number of its recent jobs that took over three times as long per game or step as is usual in the cluster.
+    #[serde(default)]
+    pub slow: u64,
+    /// The leader's reason, if the node is drained for a fault.
+    #[serde(default)]
+    pub drained_for: Option<String>,
 }
 
 /// A setting and when it was written.

@@ -18,6 +18,7 @@ use super::data::DataQuery;
 use super::events::EventPageQuery;
 use super::filter::{JobListQuery, ListFilter};
 use super::history::HistoryQuery;
+use super::problem::{Problem, SilenceAnswer};
 
 pub use job::{AttemptAnswer, JobAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer};
 pub use learning::{
@@ -181,7 +182,7 @@ impl std::fmt::Display for ReadMode {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// Quorum confirmed, all voters up.
+    /// Quorum confirmed, and no problem needs attention.
     Healthy,
     /// Quorum confirmed, but there are problems.
     Degraded,
@@ -204,8 +205,14 @@ impl std::fmt::Display for Health {
 pub struct StatusAnswer {
     /// The overall health.
     pub health: Health,
-    /// A description of each problem. Empty if the cluster is healthy.
+    /// The summary of each problem that needs attention. Empty if the cluster is healthy.
     pub problems: Vec<String>,
+    /// All problems, including notes and silenced ones, worst first.
+    #[serde(default)]
+    pub problem_details: Vec<Problem>,
+    /// The silences that have not ended.
+    #[serde(default)]
+    pub silences: Vec<SilenceAnswer>,
     /// The cluster's id, none before it is founded.
     pub cluster: Option<String>,
     /// The current leader.

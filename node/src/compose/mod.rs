@@ -42,6 +42,7 @@ use crate::data::merger::SegmentMerger;
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
+use crate::health::{self, VitalsService};
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
 use crate::http::guard::Guard;
@@ -215,6 +216,11 @@ pub async fn start(
     routes.extend(crate::data::routes::routes(&http_handlers));
     routes.extend(http::pages::routes());
     routes.extend(http::play::routes(listener.local_addr()?));
+    routes.extend(health::routes(
+        node,
+        &parts.config.name,
+        parts.authority.clone(),
+    ));
     routes.extend(http::monitoring::routes(&parts.inspector));
     let http_metrics = parts.inspector.metrics.http.clone();
     routes.extend(parts.probes(&http_handlers).await?);
@@ -353,7 +359,11 @@ pub(super) struct Started {
 
 impl Parts {
     fn worker(&self) -> Started {
-        self.serve(None, Arc::new(NonVoterService), None);
+        self.serve(
+            None,
+            self.with_vitals(Arc::new(NonVoterService), None),
+            None,
+        );
         let clients = self.clients(None);
         let (client, quic) = (clients.make(), Arc::clone(&self.quic));
         let revoked = poll_revocations(client, quic, self.stopping.clone());
@@ -391,6 +401,19 @@ impl Parts {
             stopping: self.stopping.clone(),
         };
         http::probes::start(parts, self.config.health, &self.work).await
+    }
+
+    fn with_vitals(
+        &self,
+        service: Arc<dyn LocalService>,
+        raft: Option<RaftNode>,
+    ) -> Arc<dyn LocalService> {
+        VitalsService::wrap(
+            service,
+            self.data.path().to_owned(),
+            raft,
+            self.keeper.expires(),
+        )
     }
 
     /// Starts serving requests from peers.

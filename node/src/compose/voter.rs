@@ -14,6 +14,7 @@ use crate::bootstrap::{self, Introductions};
 use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
 use crate::data::recorder::CurveRecorder;
+use crate::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::leader::Scheduler;
 use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
@@ -68,21 +69,18 @@ impl Parts {
                 introduction,
             ))
         };
-        let clients = self.clients(Some((service.clone(), raft.clone())));
+        let local = self.with_vitals(service.clone(), Some(raft.clone()));
+        let clients = self.clients(Some((Arc::clone(&local), raft.clone())));
         self.keeper.set_rotation_client(clients.make());
         answers.client.get_or_init(|| Arc::new(clients.make()));
         let issuer = self.issuer(&raft, &clients);
         if let Some(issuer) = &issuer {
             service.set_issuer(Arc::clone(issuer));
         }
-        self.serve(Some(raft.clone()), service.clone(), issuer);
+        self.serve(Some(raft.clone()), local, issuer);
         self.watch_consensus(&raft, &known);
         let mut tasks = self.voter_tasks(&raft, &service, &clients);
-        let stalls = answers.stalls().run(raft.clone(), self.stopping.clone());
-        tasks.push(self.work.spawn(async move {
-            stalls.await;
-            Ok(())
-        }));
+        tasks.push(self.watch_health(answers.health(), &clients));
         let recorder = CurveRecorder {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
@@ -188,6 +186,23 @@ impl Parts {
             self.work.spawn(archive),
             self.work.spawn(self.admit(clients)),
         ]
+    }
+
+    fn watch_health(&self, monitor: Arc<HealthMonitor>, clients: &ClientFactory) -> Task {
+        let (name, ring) = (self.config.name.clone(), self.authority.clone());
+        let notifier = Notifier::new(
+            name,
+            Arc::clone(&monitor),
+            clients.make(),
+            ring,
+            self.data.path(),
+        );
+        let driver = HealthDriver {
+            monitor,
+            client: clients.make(),
+            loops: self.config.loops.clone(),
+        };
+        self.work.spawn(driver.run(notifier, self.stopping.clone()))
     }
 
     fn autopilot(&self, raft: &RaftNode, report: Arc<watch::Sender<AutopilotReport>>) -> Task {

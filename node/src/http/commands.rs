@@ -117,6 +117,7 @@ impl CommandHandler {
                 Levels::default()
             }
             Order::WriteSetting(write) => {
+                crate::health::check_setting(write).map_err(AnswerError::Invalid)?;
                 let value = write.value.as_deref();
                 let checked = value.map_or(Ok(()), |value| keys::check(&write.key, value));
                 checked.map_err(AnswerError::Invalid)?;

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 /// One in this many games is replayed.
 const ONE_IN: u64 = 100;
 
+/// The start of the error of an attempt whose replay differed. The leader looks for it, so it must not be reworded.
+pub(crate) const REPLAY_DIFFERS: &str = "replayed games differ";
+
 /// The result of replaying a sample of games.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReplayCheck {
@@ -20,6 +23,14 @@ pub struct ReplayCheck {
     pub games: u32,
     /// The number of games that differed from the original.
     pub differed: u32,
+}
+
+impl ReplayCheck {
+    /// Returns the error that fails the attempt, so that its games are not accepted, if any game differed.
+    pub(crate) fn error(self) -> Option<String> {
+        (self.differed > 0)
+            .then(|| format!("{REPLAY_DIFFERS} ({} of {})", self.differed, self.games))
+    }
 }
 
 /// The games to replay, with the hashes of the originals.

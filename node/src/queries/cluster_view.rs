@@ -3,28 +3,21 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::consensus::MemberStatus;
-use riftmesh_base::limits::{CERTIFICATE_LIFETIME, SESSION_TTL};
 use riftmesh_base::text::printable;
-use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
-use riftmesh_raft::{AutopilotReport, RaftStatus};
-use riftmesh_statemachine::attempt::NodeCooldown;
+use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
-use riftmesh_statemachine::roster::Role;
 
 use super::facts::StateFacts;
-use super::stalls::StalledJob;
 use super::{name_of, progress};
 use crate::blobs::BlobAccess;
 use crate::gossip::{MemberMetadata, MeshMember, MeshState};
+use crate::health::HealthReport;
 use riftmesh_api::answers::{
     Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
     VoterAnswer,
 };
-
-/// Warn below this remaining validity, because renewal was due at half of the lifetime.
-const EXPIRY_WARNING: Millis = Millis(CERTIFICATE_LIFETIME.0 / 4);
 
 /// Replaces the addresses in the Raft membership with those from gossip, because a member may have moved.
 pub fn locate(members: &mut [MemberStatus], mesh: &[MeshMember]) {
@@ -211,27 +204,22 @@ pub struct ClusterView<'a> {
     pub confirmed: bool,
     pub mesh: &'a [MeshMember],
     pub blobs: &'a BlobAccess,
-    pub autopilot: &'a AutopilotReport,
-    pub stalled: &'a [StalledJob],
-    /// The members' published metadata.
-    pub bodies: BTreeMap<NodeId, MemberMetadata>,
+    pub report: HealthReport,
 }
 
 impl ClusterView<'_> {
     /// Answers the `status` query.
-    pub fn status(mut self) -> StatusAnswer {
+    pub fn status(self) -> StatusAnswer {
         let (facts, status) = (self.facts, self.status);
         let quorum = quorum(&facts.roster, status, self.confirmed, self.mesh);
         let mut members = members(&facts.roster, self.mesh, facts.now);
-        add_metadata(&mut members, std::mem::take(&mut self.bodies));
-        let mut problems = problems(&quorum, &members, status);
-        problems.extend(self.idle_problems(&members));
-        problems.extend(expiring(&facts.expiries, &members, wall_clock()));
-        problems.extend(facts.authority.clone());
-        let learning = facts.learning.iter();
-        problems.extend(learning.map(|problem| format!("learning is paused: {problem}")));
-        let autopilot = self.autopilot.problem.iter();
-        problems.extend(autopilot.map(|problem| format!("voters: {problem}")));
+        members.retain(|member| !self.report.forgotten.contains(&member.node));
+        let urgent = self
+            .report
+            .problems
+            .iter()
+            .filter(|problem| problem.needs_attention());
+        let problems: Vec<_> = urgent.map(|problem| problem.summary.clone()).collect();
         let health = match (self.confirmed, problems.is_empty()) {
             (false, _) => Health::NoQuorum,
             (true, false) => Health::Degraded,
@@ -240,6 +228,8 @@ impl ClusterView<'_> {
         StatusAnswer {
             health,
             problems,
+            problem_details: self.report.problems,
+            silences: self.report.silences,
             cluster: facts.summary.cluster.map(|cluster| cluster.to_string()),
             leader: leader(&facts.roster, status, self.confirmed),
             quorum,
@@ -254,67 +244,6 @@ impl ClusterView<'_> {
             progress: progress::all(facts, self.blobs),
         }
     }
-
-    /// Returns the problems that keep jobs from running or progressing.
-    fn idle_problems(&self, members: &[MemberAnswer]) -> Vec<String> {
-        let facts = self.facts;
-        let mut problems = Vec::new();
-        let gone = [MeshState::Down, MeshState::Left].map(MeshState::name);
-        let rests = |member: &MemberAnswer| {
-            let mut resting = facts.resting.iter();
-            let is_kept_idle =
-                |rest: &NodeCooldown| rest.node == member.node && rest.left > Millis(0);
-            member.resting.is_some() || resting.any(is_kept_idle)
-        };
-        let works = |member: &&MemberAnswer| {
-            let is_there = !gone.contains(&member.state.as_str());
-            member.session.is_some() && is_there && !member.draining && !rests(member)
-        };
-        let at_work = members.iter().filter(works).count();
-        if facts.summary.cluster.is_some() {
-            match (facts.summary.sessions, at_work) {
-                (0, _) => problems.push("no worker has a session: nothing runs".to_owned()),
-                (sessions, 0) => problems.push(format!(
-                    "none of the {sessions} workers takes jobs: each is gone, in cooldown or being drained"
-                )),
-                _ => {}
-            }
-        }
-        if let Some(stranded) = facts.stranded.as_ref().filter(|_| at_work > 0) {
-            problems.push(format!(
-                "{} ready job(s) fit no worker; `riftmesh job show {}` says what is needed",
-                stranded.jobs, stranded.first
-            ));
-        }
-        for dead in &facts.dead {
-            problems.push(format!(
-                "{} {} job(s) of {} died, and none has completed since; `riftmesh job show {}` says why",
-                dead.jobs, dead.kind, dead.configuration, dead.newest
-            ));
-        }
-        for rest in &facts.resting {
-            let name = name_of(&facts.roster, rest.node).unwrap_or_else(|| rest.node.to_string());
-            problems.push(match rest.left {
-                Millis(0) => format!("{name} gets one job at a time: {}", rest.reason),
-                left => format!("{name} gets no work for {left}: {}", rest.reason),
-            });
-        }
-        for member in members.iter().filter(|member| member.session.is_some()) {
-            let resting = member.resting.iter();
-            problems.extend(resting.map(|why| format!("{} takes no jobs: {why}", member.name)));
-        }
-        if let Some(worst) = self.stalled.first() {
-            let node = name_of(&facts.roster, worst.node);
-            problems.push(format!(
-                "{} job(s) stalled; the first is {} on {}, without progress for {}",
-                self.stalled.len(),
-                worst.job,
-                node.unwrap_or_else(|| worst.node.to_string()),
-                Millis::from(worst.since)
-            ));
-        }
-        problems
-    }
 }
 
 fn counts(summary: &StateSummary) -> JobCounts {
@@ -326,45 +255,4 @@ fn counts(summary: &StateSummary) -> JobCounts {
         done: of(JobPhase::Done),
         dead: of(JobPhase::Dead),
     }
-}
-
-/// Returns warnings for certificates whose renewal is overdue.
-fn expiring(expiries: &[(NodeId, Millis)], members: &[MemberAnswer], now: Millis) -> Vec<String> {
-    let late = expiries.iter().filter_map(|(node, expires)| {
-        let member = members.iter().find(|member| member.node == *node)?;
-        let left = expires.since(now);
-        (left < EXPIRY_WARNING).then(|| {
-            let name = &member.name;
-            if left == Millis(0) {
-                format!("the certificate of {name} ({node}) has expired: it needs a new join token")
-            } else {
-                format!("the certificate of {name} ({node}) expires in {left} and was not renewed")
-            }
-        })
-    });
-    late.collect()
-}
-
-fn problems(quorum: &QuorumAnswer, members: &[MemberAnswer], status: &RaftStatus) -> Vec<String> {
-    let mut problems = Vec::new();
-    if !quorum.confirmed {
-        problems.push(format!(
-            "no quorum could be confirmed: nothing is granted or promoted, and running jobs are given up after {SESSION_TTL} of it"
-        ));
-    }
-    if let Some(reason) = &status.dead {
-        problems.push(format!("consensus has died on this node: {reason}"));
-    }
-    // A worker that left gracefully is not a problem. A voter is, because it counts towards the quorum.
-    let missed = |member: &&MemberAnswer| {
-        let left = member.state == MeshState::Left.name() && member.role != Some(Role::Voter);
-        member.state != MeshState::Up.name() && !left
-    };
-    for member in members.iter().filter(missed) {
-        problems.push(format!(
-            "{} ({}) is {}",
-            member.name, member.node, member.state
-        ));
-    }
-    problems
 }

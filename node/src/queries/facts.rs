@@ -3,19 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use riftmesh_base::time::wall_clock;
-use riftmesh_base::{ConfigurationName, Millis, NodeId};
+use riftmesh_base::{ConfigurationName, Millis};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{
-    ConfigurationView, DeadJobs, JobFilter, RatingVersion, Ratings, RosterRow, StateSummary,
+    ConfigurationView, JobFilter, RatingVersion, Ratings, RosterRow, StateSummary,
 };
-use riftmesh_statemachine::waiting::UnschedulableJobs;
-
-use crate::leader::tuning::Tuning;
-use crate::trust::Expiries;
 
 /// The parts of the state that status and progress queries need.
 pub struct StateFacts {
@@ -31,42 +25,19 @@ pub struct StateFacts {
     pub running: Vec<Arc<StoredJob>>,
     /// The newest completed evaluation jobs.
     pub matches: Vec<Arc<StoredJob>>,
-    /// Dead jobs with no later success of the same kind.
-    pub dead: Vec<DeadJobs>,
-    /// Ready jobs that no worker could run.
-    pub stranded: Option<UnschedulableJobs>,
-    /// Nodes in cooldown after failed or lost jobs.
-    pub resting: Vec<NodeCooldown>,
-    /// Certificate expiry times, including this node's.
-    pub expiries: Vec<(NodeId, Millis)>,
-    /// A warning if the certificate authority expires soon.
-    pub authority: Option<String>,
-    /// The error of an invalid setting that has paused learning.
-    pub learning: Option<String>,
 }
 
 impl StateFacts {
     /// Copies the facts. Slow if the ratings have to be refitted.
-    pub fn gather(raft: &RaftNode, ratings: &RatingCache, expires: Expiries) -> Self {
-        let own = (raft.node(), expires.certificate);
+    pub fn gather(raft: &RaftNode, ratings: &RatingCache) -> Self {
         let time_since_entry = Millis::from(raft.time_since_entry());
-        let mut facts = raft.read(|_, state| {
-            let expiries = state.certificates();
-            let expiries = expiries.map(|known| (known.node, known.expires));
-            Self {
-                summary: state.summary(),
-                now: state.now() + time_since_entry,
-                roster: state.roster(),
-                configurations: Vec::new(),
-                running: newest(state, JobPhase::Leased, None, 64),
-                matches: newest(state, JobPhase::Done, Some(JobKind::Evaluate), 16),
-                dead: state.dead_jobs(),
-                stranded: state.stranded(),
-                resting: state.node_cooldowns(),
-                expiries: expiries.chain([own]).collect(),
-                authority: expires.authority_warning(wall_clock()),
-                learning: Tuning::of(state).err(),
-            }
+        let mut facts = raft.read(|_, state| Self {
+            summary: state.summary(),
+            now: state.now() + time_since_entry,
+            roster: state.roster(),
+            configurations: Vec::new(),
+            running: newest(state, JobPhase::Leased, None, 64),
+            matches: newest(state, JobPhase::Done, Some(JobKind::Evaluate), 16),
         });
         facts.configurations = ratings.configurations(raft);
         facts
@@ -141,7 +112,7 @@ impl RatingCache {
 mod tests {
     use std::time::Duration;
 
-    use riftmesh_base::{BlobHash, Seed, SystemClock};
+    use riftmesh_base::{BlobHash, NodeId, Seed, SystemClock};
     use riftmesh_raft::{RaftSettings, RaftStore, RaftTimings};
     use riftmesh_statemachine::job::{JobSpec, MatchRecord, Player};
     use riftmesh_statemachine::{Body, Command};

@@ -14,6 +14,7 @@ use super::job_page::{JobPage, plain_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::protocol::{Request, Response};
+use crate::health::no_voter_answers;
 use crate::service::{AnswerError, QueryService, to_json, unconfirmed};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
@@ -121,7 +122,9 @@ impl QueryForwarder {
             }
             Query::Status => self.wrap(StatusAnswer {
                 health: Health::NoQuorum,
-                problems: vec![format!("no voter answers this node: {why}")],
+                problems: vec![no_voter_answers(why).summary],
+                problem_details: vec![no_voter_answers(why)],
+                silences: Vec::new(),
                 cluster: None,
                 leader,
                 quorum: quorum(&members),

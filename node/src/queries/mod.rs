@@ -13,7 +13,6 @@ pub mod job_page;
 pub mod progress;
 mod records;
 mod sources;
-mod stalls;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -30,11 +29,11 @@ use tokio::task::spawn_blocking;
 use self::coalescer::Coalescer;
 use self::facts::RatingCache;
 use self::sources::Sources;
-pub use self::stalls::StallWatch;
 use super::blobs::BlobAccess;
 use super::client::NodeClient;
 use super::gossip::SharedMesh;
 use super::protocol::{Request, Response};
+use super::health::HealthMonitor;
 use super::trust::Expiries;
 use crate::service::{AnswerError, unconfirmed};
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
@@ -72,15 +71,16 @@ impl QueryHandler {
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
     ) -> Self {
+        let health =
+            HealthMonitor::new(raft.clone(), Arc::clone(&mesh), expires, autopilot.clone());
         let sources = Sources {
             name,
             raft,
             mesh,
             blobs,
-            expires,
             autopilot,
             ratings: Arc::new(RatingCache::default()),
-            stalls: Arc::new(StallWatch::default()),
+            health: Arc::new(health),
         };
         Self {
             sources,
@@ -90,9 +90,9 @@ impl QueryHandler {
         }
     }
 
-    /// Returns the stall detector, which the caller must [run](StallWatch::run).
-    pub fn stalls(&self) -> Arc<StallWatch> {
-        Arc::clone(&self.sources.stalls)
+    /// Returns the monitor of problems, which the caller must drive.
+    pub fn health(&self) -> Arc<HealthMonitor> {
+        Arc::clone(&self.sources.health)
     }
 
     /// Answers a query from another node, as a JSON envelope.

@@ -65,13 +65,15 @@ pub fn change(state: &State, change: &SettingChange) -> SettingChangeAnswer {
 }
 
 /// Returns a node's job statistics.
-pub fn work(state: &State, node: NodeId) -> Option<WorkAnswer> {
+pub fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
     let record = state.node_record(node)?;
     Some(WorkAnswer {
         done: record.done,
         failed: record.failed,
         lost: record.lost,
         returned: record.returned,
+        slow,
+        drained_for: crate::health::drain_reason(state, node),
         trouble: record.describe_failures(),
         rests_for_ms: state.node_cooldown(node).map(|rest| rest.left.0),
     })

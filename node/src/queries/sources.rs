@@ -14,13 +14,12 @@ use tokio::sync::watch;
 
 use super::facts::{RatingCache, StateFacts};
 use super::job_page::JobPage;
-use super::stalls::StallWatch;
 use super::{cluster_view, event_page, job_page, name_of, progress, records, unavailable};
 use crate::blobs::BlobAccess;
 use crate::data::{self, naming::named};
 use crate::gossip::{MeshMember, SharedMesh};
+use crate::health::HealthMonitor;
 use crate::service::{AnswerError, to_json};
-use crate::trust::Expiries;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, MemberAnswer, ModelAnswer, Query,
     RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
@@ -35,12 +34,10 @@ pub struct Sources {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
     pub blobs: Arc<BlobAccess>,
-    /// The expiry times of this node's certificate and its authority.
-    pub expires: watch::Receiver<Expiries>,
     /// The status of the local autopilot.
     pub autopilot: watch::Receiver<AutopilotReport>,
     pub ratings: Arc<RatingCache>,
-    pub stalls: Arc<StallWatch>,
+    pub health: Arc<HealthMonitor>,
 }
 
 impl Sources {
@@ -58,16 +55,13 @@ impl Sources {
         }
         match query {
             Query::Status => {
-                let autopilot = self.autopilot.borrow().clone();
                 let view = cluster_view::ClusterView {
                     facts: &self.facts(),
                     status: &status,
                     confirmed,
                     mesh: &self.seen(),
                     blobs: &self.blobs,
-                    autopilot: &autopilot,
-                    stalled: &self.stalls.stalled(),
-                    bodies: self.mesh.bodies(),
+                    report: self.health.report(confirmed),
                 };
                 self.wrap(
                     &status,
@@ -156,9 +150,14 @@ impl Sources {
         let (roster, now) = self.raft.read(|_, state| (state.roster(), state.now()));
         let now = now + Millis::from(self.raft.time_since_entry());
         let mut members = cluster_view::members(&roster, &self.seen(), now);
+        let slow = self.health.slow_jobs();
         self.raft.read(|_, state| {
             for member in &mut members {
-                member.work = records::work(state, member.node);
+                member.work = records::work(
+                    state,
+                    member.node,
+                    slow.get(&member.node).copied().unwrap_or(0),
+                );
             }
         });
         cluster_view::add_metadata(&mut members, self.mesh.bodies());
@@ -268,7 +267,7 @@ impl Sources {
     }
 
     fn facts(&self) -> StateFacts {
-        StateFacts::gather(&self.raft, &self.ratings, *self.expires.borrow())
+        StateFacts::gather(&self.raft, &self.ratings)
     }
 
     /// Returns the queue view. Ages include the time since the last entry, in which cluster time stands still.

@@ -46,6 +46,7 @@ pub fn permit(
         | Request::JobPage(_)
         | Request::Introduce
         | Request::Level
+        | Request::Vitals
         | Request::Renew { .. }
         | Request::Revoked
         | Request::Keys

@@ -33,6 +33,7 @@ pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result
         ) => check_lock(name),
         Body::WriteSetting(write) => {
             crate::trust::check_access_setting(write)?;
+            crate::health::check_setting(write)?;
             let guard = write.guard.as_ref();
             guard.map_or(Ok(()), |guard| check_lock(&guard.name))
         }

@@ -21,6 +21,7 @@ use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
 use crate::job::wire::Assignment;
+use crate::job::wire::JobOutput;
 
 /// The time left for reporting a job's result once the session starts to close.
 pub const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -133,6 +134,11 @@ impl GrantRunner {
         Ok(match end {
             ChildEnd::Done(made) => {
                 report(&granted.grant, &made);
+                if let JobOutput::Segment { again, .. } = &made
+                    && let Some(error) = again.error()
+                {
+                    return Ok(GrantEnd::Fail { error, retry: true });
+                }
                 let output = self.store(assignment, made).await?;
                 self.device.worked();
                 GrantEnd::Outputs(vec![output])

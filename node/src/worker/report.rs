@@ -218,9 +218,7 @@ pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
 pub fn report(grant: &Grant, made: &JobOutput) {
     let job = grant.job;
     match made {
-        JobOutput::Segment {
-            evaluator, again, ..
-        } => {
+        JobOutput::Segment { evaluator, .. } => {
             if let Some(device) = evaluator {
                 tracing::info!(
                     %job,
@@ -231,12 +229,6 @@ pub fn report(grant: &Grant, made: &JobOutput) {
                     queue_wait_ms = device.queue_wait_ms,
                     busy = device.busy,
                     "device utilization"
-                );
-            }
-            if again.differed > 0 {
-                tracing::error!(
-                    %job, games = again.games, differed = again.differed,
-                    "games that were played again came out differently: do not trust this machine"
                 );
             }
         }

@@ -1,6 +1,7 @@
 //! `config get`: shows one setting or all settings.
 
 use riftmesh_api::answers::{Envelope, SettingAnswer};
+use riftmesh_api::problem::WEBHOOK_SETTING;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
@@ -48,11 +49,20 @@ fn print_settings(settings: &[SettingAnswer]) {
             let setting = &reported.record;
             vec![
                 setting.key.clone(),
-                setting.value.clone(),
+                shown(&setting.key, &setting.value).to_owned(),
                 setting.revision.to_string(),
                 setting.author.clone(),
                 format_date(reported.changed_date.as_deref(), setting.changed),
             ]
         }),
     );
+}
+
+/// Returns a value as tables show it.
+pub fn shown<'a>(key: &str, value: &'a str) -> &'a str {
+    if key == WEBHOOK_SETTING {
+        "(secret)"
+    } else {
+        value
+    }
 }

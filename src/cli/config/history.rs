@@ -2,6 +2,7 @@
 
 use riftmesh_api::answers::SettingChangeAnswer;
 
+use super::get::shown;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
@@ -23,7 +24,10 @@ fn print_changes(changes: &[SettingChangeAnswer]) {
         &["REVISION", "KEY", "VALUE", "BY", "AT"],
         changes.iter().map(|reported| {
             let change = &reported.change;
-            let value = change.value.as_deref().unwrap_or("(deleted)");
+            let value = change
+                .value
+                .as_deref()
+                .map_or("(deleted)", |value| shown(&change.key, value));
             vec![
                 change.revision.to_string(),
                 change.key.clone(),

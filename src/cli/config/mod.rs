@@ -3,6 +3,7 @@
 mod get;
 mod history;
 mod set;
+mod webhook;
 
 use clap::Subcommand;
 
@@ -31,7 +32,7 @@ Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
     Set {
         /// Name of the setting: printable ASCII without spaces
         key: String,
-        /// New value: any text
+        /// New value: any text. For notify.webhook, @FILE with the address, or @- for stdin
         value: String,
         #[command(flatten)]
         write: WriteArgs,

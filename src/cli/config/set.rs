@@ -2,16 +2,19 @@
 
 use clap::Args;
 use riftmesh_api::orders::Order;
+use riftmesh_api::problem::WEBHOOK_SETTING;
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
+use super::webhook;
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order, outcome_text};
+use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
 
 pub const SET_EXAMPLES: &str = "\
 Examples:
   riftmesh config set autopilot.replace-after 10m --by ana
   riftmesh config set window open --if-revision 4    only if nobody has changed it since
+  riftmesh config set notify.webhook @webhook.txt    be told of problems
   riftmesh config unset window
 Exit codes: 0 done, 1 refused: a condition does not hold, 3 no node answered, 4 outcome unknown";
 
@@ -53,6 +56,15 @@ pub fn run(
         (Some(revision), _) => Expected::Revision(revision),
         (None, true) => Expected::Absent,
         (None, false) => Expected::Any,
+    };
+    let value = match value {
+        Some(source) if key == WEBHOOK_SETTING => {
+            match webhook::seal(webhook::read(&source)?, &ask.ask) {
+                Ok(sealed) => Some(sealed),
+                Err(error) => return Ok(report_failure(&error)),
+            }
+        }
+        plain => plain,
     };
     let write = SettingWrite {
         key,

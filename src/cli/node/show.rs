@@ -96,6 +96,9 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         ("labels", labels),
     ];
     let record = member.work.as_ref();
+    if let Some(reason) = record.and_then(|work| work.drained_for.clone()) {
+        lines.push(("drained for", reason));
+    }
     if let Some(trouble) = record.and_then(|work| work.trouble.clone()) {
         lines.push(("trouble", trouble));
     }
@@ -128,11 +131,12 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
 /// Formats the outcome counts of a node's jobs.
 fn outcomes(work: &WorkAnswer) -> String {
     format!(
-        "{} done, {} failed, {} lost, {} returned",
+        "{} done, {} failed, {} lost, {} returned; {} slow lately",
         count(work.done as usize, "job"),
         work.failed,
         work.lost,
-        work.returned
+        work.returned,
+        work.slow
     )
 }
 

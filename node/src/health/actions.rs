@@ -1,0 +1,98 @@
+//! Decides what the leader does by itself: drains faulty nodes, and forgets absent workers and ended silences.
+
+use riftmesh_base::{Millis, Role};
+use riftmesh_statemachine::command::Body;
+
+use super::facts::{HealthFacts, NodeFacts};
+use super::memory::HealthMemory;
+use super::settings::leader_write;
+
+/// At most one in this many workers is drained by the leader.
+const DRAINED_ONE_IN: usize = 5;
+/// The number of drain records that are kept, because the table of settings is bounded.
+const RECORDS_MAX: usize = 256;
+
+/// Returns commands to propose in order, stopping at the first that fails.
+pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
+    let mut bodies = drain_one(facts, memory).map_or_else(Vec::new, Vec::from);
+    bodies.extend(tidy_drains(facts));
+    // As in a full roster, the record of a drained worker or of one without a join token must stay.
+    let forgotten = facts.nodes.iter().filter(|node| {
+        let may_go = node.role == Role::Worker && node.certificate.is_some() && !node.draining;
+        may_go && node.session.is_none() && memory.is_forgotten(facts, node)
+    });
+    bodies.extend(forgotten.map(|node| Body::ForgetNode { node: node.id }));
+    for (silence, record) in &facts.settings.silences {
+        if record.changed + Millis(silence.for_ms) <= facts.now {
+            bodies.push(leader_write(
+                record.key.clone(),
+                None,
+                Some(record.revision),
+            ));
+        }
+    }
+    bodies
+}
+
+/// Returns the reason why the leader may not drain another node, if there is one.
+pub fn drain_obstacle(facts: &HealthFacts) -> Option<&'static str> {
+    let fleet = || facts.nodes.iter().filter(|node| node.session.is_some());
+    let drained = fleet()
+        .filter(|node| facts.open_drain(node).is_some())
+        .count();
+    if !facts.settings.drain {
+        Some("health.drain is false")
+    } else if drained >= fleet().count() / DRAINED_ONE_IN {
+        Some("the leader drains at most a fifth of the workers")
+    } else {
+        None
+    }
+}
+
+/// A faulty node that is already draining comes first and always gets its record: an operator drained it, or a leader
+/// died between the two commands.
+fn drain_one(facts: &HealthFacts, memory: &HealthMemory) -> Option<[Body; 2]> {
+    let has_room = drain_obstacle(facts).is_none();
+    let is_due = |node: &&NodeFacts| {
+        facts.open_drain(node).is_none() && (node.draining || (has_room && node.session.is_some()))
+    };
+    let due = facts.nodes.iter().filter(is_due);
+    let faulty = due.filter_map(|node| Some((node, memory.evidence.faults.get(&node.id)?)));
+    let (node, fault) = faulty.min_by_key(|(node, fault)| (!node.draining, fault.code))?;
+    let record = facts
+        .settings
+        .drained
+        .get(&node.id)
+        .cloned()
+        .unwrap_or_default();
+    Some([
+        Body::DrainNode {
+            node: node.id,
+            grace: Some(Millis(0)),
+        },
+        record.open(node.id, &fault.reason, facts.now),
+    ])
+}
+
+fn tidy_drains(facts: &HealthFacts) -> Vec<Body> {
+    let records = &facts.settings.drained;
+    let is_draining = |id| {
+        facts
+            .nodes
+            .iter()
+            .any(|node| node.id == id && node.draining)
+    };
+    let ended = records
+        .iter()
+        .filter(|(node, record)| record.is_open() && !is_draining(**node));
+    let mut bodies: Vec<_> = ended
+        .map(|(node, record)| record.clone().close(*node, facts.now))
+        .collect();
+    if records.len() > RECORDS_MAX {
+        let oldest = records
+            .iter()
+            .min_by_key(|(_, record)| (record.is_open(), record.changed));
+        bodies.extend(oldest.map(|(node, record)| record.delete(*node)));
+    }
+    bodies
+}

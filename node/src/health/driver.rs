@@ -1,0 +1,100 @@
+//! The periodic tasks of a voter's monitor. Each has its own loop, so that a slow node or webhook delays no other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::{HealthMonitor, Notifier, vitals};
+use crate::client::{NodeClient, deadlines};
+use crate::leader::Leadership;
+use crate::leader::settings::LoopSettings;
+
+/// The interval between checks.
+pub const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The interval between comparisons of the nodes, and between rounds of asking for their vitals.
+const REVIEW_EVERY: Duration = Duration::from_secs(5);
+/// The number of nodes that are asked at once.
+const ASKED_AT_ONCE: usize = 16;
+/// The pause after each request, which limits a voter of a large cluster to 64 requests a second.
+const ASK_PAUSE: Duration = Duration::from_millis(250);
+
+/// Keeps a [`HealthMonitor`] up to date and acts on it.
+pub struct HealthDriver {
+    pub monitor: Arc<HealthMonitor>,
+    pub client: NodeClient,
+    pub loops: Vec<LoopSettings>,
+}
+
+impl HealthDriver {
+    /// Runs until `stopping` becomes true.
+    ///
+    /// # Errors
+    /// Fails if the runtime shuts down during a check.
+    pub async fn run(
+        self,
+        notifier: Notifier,
+        mut stopping: watch::Receiver<bool>,
+    ) -> anyhow::Result<()> {
+        self.monitor.loops.get_or_init(|| self.loops.clone());
+        tokio::select! {
+            outcome = self.check() => outcome,
+            outcome = self.review() => outcome,
+            () = self.ask_for_vitals() => Ok(()),
+            () = notifier.run() => Ok(()),
+            // An error means that the node was dropped, which also counts as a stop.
+            _ = stopping.wait_for(|stop| *stop) => Ok(()),
+        }
+    }
+
+    async fn check(&self) -> anyhow::Result<()> {
+        loop {
+            let monitor = Arc::clone(&self.monitor);
+            spawn_blocking(move || monitor.check()).await?;
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    async fn review(&self) -> anyhow::Result<()> {
+        let mut leadership = Leadership::new(self.monitor.raft.clone());
+        loop {
+            sleep(REVIEW_EVERY).await;
+            let (term, monitor) = (leadership.term().await, Arc::clone(&self.monitor));
+            for body in spawn_blocking(move || monitor.review()).await? {
+                if term.is_none() || leadership.term().await != term {
+                    break;
+                }
+                tracing::info!(command = %body, "acting on the health check");
+                if let Err(error) = self.client.propose(body, deadlines::COMMAND).await {
+                    tracing::warn!(%error, "cannot act on the health check");
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn ask_for_vitals(&self) {
+        loop {
+            let mut members = self.monitor.mesh.members();
+            members.retain(|member| !member.state.is_gone());
+            // A missed answer keeps the last reading, so that one lost packet does not end a problem.
+            self.monitor
+                .memory()
+                .vitals
+                .retain(|node, _| members.iter().any(|member| member.node == *node));
+            let round = futures::stream::iter(members).for_each_concurrent(
+                ASKED_AT_ONCE,
+                |member| async move {
+                    if let Some(reading) = vitals::ask(&self.client, &member).await {
+                        self.monitor.memory().vitals.insert(member.node, reading);
+                    }
+                    sleep(ASK_PAUSE).await;
+                },
+            );
+            tokio::join!(round, sleep(REVIEW_EVERY));
+        }
+    }
+}

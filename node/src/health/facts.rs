@@ -1,0 +1,237 @@
+//! The input of the rules: a copy of parts of the state, and what a voter knows besides.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use riftmesh_base::text::printable;
+use riftmesh_base::{ConfigurationName, JobId, Millis, NodeId, Role};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::attempt::NodeCooldown;
+use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
+use riftmesh_statemachine::models::RejectReason;
+use riftmesh_statemachine::query::{DeadJobs, JobCount, JobFilter, SessionView};
+use riftmesh_statemachine::waiting::UnschedulableJobs;
+
+use super::drains::DrainRecord;
+use super::settings::HealthSettings;
+use crate::gossip::MeshState;
+
+/// What a voter knows apart from the replicated state.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// The time since this voter started.
+    pub uptime: Millis,
+    /// The wall clock.
+    pub date: Millis,
+    pub time_since_entry: Millis,
+    pub has_quorum: bool,
+    /// The Raft term, if it has a leader.
+    pub term: Option<u64>,
+    /// The error that stopped Raft on this voter.
+    pub raft_error: Option<String>,
+    /// What autopilot is waiting for.
+    pub autopilot: Option<String>,
+    /// A warning if the certificate authority expires soon.
+    pub authority: Option<String>,
+    pub gossip: BTreeMap<NodeId, GossipFacts>,
+    /// The configurations that should learn now, each with true if it has the rows for a training.
+    pub learning: Vec<(ConfigurationName, bool)>,
+    /// The configurations that an invalid setting has stopped, with the error.
+    pub stopped: Vec<(String, String)>,
+}
+
+/// What gossip says of a node.
+#[derive(Debug, Clone, Default)]
+pub struct GossipFacts {
+    /// `None` if gossip does not know the node.
+    pub state: Option<MeshState>,
+    /// The node's own reason for taking no jobs.
+    pub cooldown: Option<String>,
+    /// The utilization of its busiest GPU.
+    pub gpu_percent: Option<u8>,
+}
+
+/// A node of the roster.
+#[derive(Debug, Clone)]
+pub struct NodeFacts {
+    pub id: NodeId,
+    pub name: String,
+    pub role: Role,
+    pub draining: bool,
+    pub session: Option<SessionView>,
+    /// The number of jobs that it has completed.
+    pub done: u64,
+    pub cooldown: Option<NodeCooldown>,
+    /// The expiry of its certificate, if it joined with a token.
+    pub certificate: Option<Millis>,
+    pub gossip: GossipFacts,
+}
+
+impl NodeFacts {
+    /// True if the node is up or merely suspected.
+    pub fn is_present(&self) -> bool {
+        self.gossip.state.is_some_and(|state| !state.is_gone())
+    }
+
+    pub fn takes_jobs(&self) -> bool {
+        let is_gone = self.gossip.state.is_some_and(MeshState::is_gone);
+        let waits = self
+            .cooldown
+            .as_ref()
+            .is_some_and(|cooldown| cooldown.left > Millis(0));
+        self.session.is_some()
+            && !is_gone
+            && !self.draining
+            && !waits
+            && self.gossip.cooldown.is_none()
+    }
+}
+
+/// The progress of a configuration that should learn.
+#[derive(Debug, Clone)]
+pub struct LoopProgress {
+    pub name: ConfigurationName,
+    pub is_training_due: bool,
+    pub games: u64,
+    /// The newest completed job.
+    pub last_done: Option<JobId>,
+    /// The number of the newest model.
+    pub last_model: Option<u32>,
+    /// The number of candidates that lost their matches since the last promotion.
+    pub rejections: usize,
+}
+
+/// Everything that the rules know about one moment.
+#[derive(Debug, Clone)]
+pub struct HealthFacts {
+    pub around: Surroundings,
+    /// Cluster time, including the time since the last entry.
+    pub now: Millis,
+    /// The cluster's id, once it is founded.
+    pub cluster: Option<String>,
+    pub settings: HealthSettings,
+    pub nodes: Vec<NodeFacts>,
+    pub running: Vec<Arc<StoredJob>>,
+    pub counts: Vec<JobCount>,
+    /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
+    pub dead: Vec<(DeadJobs, Millis)>,
+    pub unschedulable: Option<UnschedulableJobs>,
+    pub loops: Vec<LoopProgress>,
+}
+
+impl HealthFacts {
+    pub fn gather(state: &State, around: Surroundings) -> Self {
+        let dead = state.dead_jobs().into_iter().filter_map(|dead| {
+            let died = state.job_record(dead.newest)?.changed;
+            Some((dead, died))
+        });
+        let leased = JobFilter {
+            phase: Some(JobPhase::Leased),
+            limit: usize::MAX,
+            ..JobFilter::default()
+        };
+        Self {
+            now: state.now() + around.time_since_entry,
+            cluster: state.cluster().map(|cluster| cluster.to_string()),
+            settings: HealthSettings::of(state),
+            nodes: nodes(state, &around),
+            running: state.shared_jobs(&leased),
+            counts: state.job_counts(),
+            dead: dead.collect(),
+            unschedulable: state.stranded(),
+            loops: around
+                .learning
+                .iter()
+                .map(|(name, due)| progress(state, name, *due))
+                .collect(),
+            around,
+        }
+    }
+
+    /// Counts the jobs of the matching groups.
+    pub fn jobs(&self, matches: impl Fn(&JobCount) -> bool) -> u64 {
+        self.counts
+            .iter()
+            .filter(|count| matches(count))
+            .map(|count| count.jobs)
+            .sum()
+    }
+
+    /// Counts the ready jobs of the matching kinds.
+    pub fn ready(&self, matches: impl Fn(JobKind) -> bool) -> u64 {
+        self.jobs(|count| count.phase == JobPhase::Ready && matches(count.kind))
+    }
+
+    /// Returns the used and offered slots of the nodes that take jobs.
+    pub fn slots(&self) -> (u64, u64) {
+        let working = self.nodes.iter().filter(|node| node.takes_jobs());
+        working
+            .filter_map(|node| node.session.as_ref())
+            .fold((0, 0), |(used, all), session| {
+                (
+                    used + u64::from(session.slots_used),
+                    all + u64::from(session.record.slots),
+                )
+            })
+    }
+
+    /// Returns the node's record, if the leader has drained it.
+    pub fn open_drain(&self, node: &NodeFacts) -> Option<&DrainRecord> {
+        self.settings
+            .drained
+            .get(&node.id)
+            .filter(|record| record.is_open())
+    }
+}
+
+fn nodes(state: &State, around: &Surroundings) -> Vec<NodeFacts> {
+    let expiries: BTreeMap<_, _> = state
+        .certificates()
+        .map(|known| (known.node, known.expires))
+        .collect();
+    let nodes = state.nodes().map(|entry| {
+        let id = entry.record.id;
+        NodeFacts {
+            id,
+            name: printable(&entry.record.name).into_owned(),
+            role: entry.record.role,
+            draining: entry.draining,
+            session: entry.session.and_then(|session| state.session(session)),
+            done: state.node_record(id).map_or(0, |record| record.done),
+            cooldown: state.node_cooldown(id),
+            certificate: expiries.get(&id).copied(),
+            gossip: around.gossip.get(&id).cloned().unwrap_or_default(),
+        }
+    });
+    nodes.collect()
+}
+
+fn progress(state: &State, name: &ConfigurationName, is_training_due: bool) -> LoopProgress {
+    let done = JobFilter {
+        phase: Some(JobPhase::Done),
+        configuration: Some(name.clone()),
+        limit: 1,
+        ..JobFilter::default()
+    };
+    let champion = state
+        .champion(name)
+        .and_then(|hash| state.model(name, hash));
+    let later = state
+        .models(name)
+        .filter(|model| champion.is_none_or(|champion| model.number > champion.number));
+    LoopProgress {
+        name: name.clone(),
+        is_training_due,
+        games: state.ledger(name).games,
+        last_done: state.jobs(&done).first().map(|job| job.id),
+        last_model: state.models(name).map(|model| model.number).max(),
+        rejections: later
+            .filter(|model| {
+                matches!(
+                    model.rejected_for(),
+                    Some(RejectReason::FailedTest | RejectReason::Regressed)
+                )
+            })
+            .count(),
+    }
+}

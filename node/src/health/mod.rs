@@ -1,0 +1,33 @@
+//! Finds the cluster's problems, tells a webhook of them, and drains faulty nodes.
+//!
+//! Every voter applies the same rules to its own view once a second, so a new leader already knows how old each problem
+//! is. Only the leader acts. What must outlive a leader (silences, drains, what was told) is kept in settings.
+
+mod actions;
+mod drains;
+mod driver;
+mod evidence;
+mod facts;
+mod memory;
+mod message;
+mod monitor;
+mod notifier;
+mod rules;
+mod seal;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod told;
+mod tracker;
+mod trends;
+mod vitals;
+mod webhook;
+
+pub use self::drains::{ExcludedGames, drain_reason};
+pub use self::driver::HealthDriver;
+pub use self::monitor::{HealthMonitor, HealthReport};
+pub use self::notifier::Notifier;
+pub use self::rules::no_voter_answers;
+pub use self::seal::routes;
+pub use self::settings::check_setting;
+pub use self::vitals::{Vitals, VitalsService};

@@ -1,0 +1,168 @@
+//! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use riftmesh_api::problem::{Problem, SilenceAnswer};
+use riftmesh_base::NodeId;
+use riftmesh_base::time::wall_clock;
+use riftmesh_raft::{AutopilotReport, RaftNode};
+use riftmesh_statemachine::command::Body;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::evidence::RecentAttempts;
+use super::facts::{GossipFacts, HealthFacts, Surroundings};
+use super::memory::HealthMemory;
+use super::{actions, vitals};
+use crate::gossip::SharedMesh;
+use crate::leader::settings::LoopSettings;
+use crate::leader::tuning::Tuning;
+use crate::trust::Expiries;
+
+/// The part of `status` that is about problems.
+pub struct HealthReport {
+    /// All problems, worst first.
+    pub problems: Vec<Problem>,
+    /// The silences that have not ended.
+    pub silences: Vec<SilenceAnswer>,
+    /// The workers that are still in the roster, but have been absent for too long to count as members.
+    pub forgotten: Vec<NodeId>,
+}
+
+/// Applies the rules to one voter's view.
+pub struct HealthMonitor {
+    pub(super) raft: RaftNode,
+    pub(super) mesh: SharedMesh,
+    pub(super) started: Instant,
+    pub(super) loops: OnceLock<Vec<LoopSettings>>,
+    expires: watch::Receiver<Expiries>,
+    autopilot: watch::Receiver<AutopilotReport>,
+    memory: Mutex<HealthMemory>,
+    current: watch::Sender<Arc<Vec<Problem>>>,
+}
+
+impl HealthMonitor {
+    /// Creates a monitor. Its problems age only while a [`HealthDriver`](super::HealthDriver) runs.
+    pub fn new(
+        raft: RaftNode,
+        mesh: SharedMesh,
+        expires: watch::Receiver<Expiries>,
+        autopilot: watch::Receiver<AutopilotReport>,
+    ) -> Self {
+        Self {
+            raft,
+            mesh,
+            started: Instant::now(),
+            loops: OnceLock::new(),
+            expires,
+            autopilot,
+            memory: Mutex::default(),
+            current: watch::Sender::default(),
+        }
+    }
+
+    /// Returns the problems of the last periodic check, without waiting for the state.
+    pub fn current(&self) -> Arc<Vec<Problem>> {
+        Arc::clone(&self.current.borrow())
+    }
+
+    /// Applies the rules to the present state. `confirmed` is true if a quorum has just confirmed it.
+    pub fn report(&self, confirmed: bool) -> HealthReport {
+        let (facts, memory) = (self.facts(confirmed), self.memory());
+        let forgotten = facts
+            .nodes
+            .iter()
+            .filter(|node| memory.is_forgotten(&facts, node));
+        HealthReport {
+            problems: memory.problems(&facts),
+            silences: facts.settings.silences(facts.now),
+            forgotten: forgotten.map(|node| node.id).collect(),
+        }
+    }
+
+    /// Returns the number of each node's recent jobs that were slow.
+    pub fn slow_jobs(&self) -> BTreeMap<NodeId, u64> {
+        self.memory().evidence.slow.clone()
+    }
+
+    /// Runs the periodic check.
+    pub(super) fn check(&self) {
+        let facts = self.facts(vitals::has_quorum(&self.raft));
+        let mut problems = self.memory().check(&facts);
+        // A standby has no state to judge by, and no quorum to lose.
+        if !self.voters().contains(&self.raft.node()) {
+            problems.clear();
+        }
+        self.current.send_replace(Arc::new(problems));
+    }
+
+    /// Compares the nodes, and returns what a leader should do.
+    pub(super) fn review(&self) -> Vec<Body> {
+        let facts = self.facts(vitals::has_quorum(&self.raft));
+        let attempts = self.raft.read(|_, state| RecentAttempts::of(state));
+        let evidence = attempts.compare(&facts.settings.drained, facts.now);
+        let mut memory = self.memory();
+        memory.evidence = evidence;
+        actions::plan(&facts, &memory)
+    }
+
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        let members = self.raft.status().members.into_iter();
+        members
+            .filter(|member| member.voter)
+            .map(|member| member.node)
+            .collect()
+    }
+
+    pub(super) fn memory(&self) -> MutexGuard<'_, HealthMemory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn facts(&self, has_quorum: bool) -> HealthFacts {
+        let (status, date) = (self.raft.status(), wall_clock());
+        let mut around = Surroundings {
+            uptime: self.started.elapsed().into(),
+            date,
+            time_since_entry: self.raft.time_since_entry().into(),
+            has_quorum,
+            term: status.leader.map(|_| status.term.0),
+            raft_error: status.dead,
+            autopilot: self.autopilot.borrow().problem.clone(),
+            authority: self.expires.borrow().authority_warning(date),
+            gossip: self.gossip(),
+            ..Surroundings::default()
+        };
+        let error = self.raft.read(|_, state| Tuning::of(state).err());
+        for settings in self.loops.get().into_iter().flatten() {
+            match &error {
+                Some(error) => around
+                    .stopped
+                    .push((settings.configuration.to_string(), error.clone())),
+                None => around
+                    .learning
+                    .push((settings.configuration.clone(), false)),
+            }
+        }
+        self.raft
+            .read(|_, state| HealthFacts::gather(state, around))
+    }
+
+    fn gossip(&self) -> BTreeMap<NodeId, GossipFacts> {
+        let bodies = self.mesh.bodies();
+        let members = self.mesh.members().into_iter().map(|member| {
+            let body = bodies.get(&member.node).map(|metadata| &metadata.body);
+            let devices = body
+                .into_iter()
+                .flat_map(|body| &body.report)
+                .flat_map(|report| &report.devices);
+            let facts = GossipFacts {
+                state: Some(member.state),
+                cooldown: body.and_then(|body| body.cooldown_reason.clone()),
+                gpu_percent: devices.filter_map(|device| device.busy_percent).max(),
+            };
+            (member.node, facts)
+        });
+        members.collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! Rules about consensus, trust and settings.
+
+use riftmesh_api::problem::{Problem, ProblemCode as Code};
+use riftmesh_base::limits::SESSION_TTL;
+
+use super::CLUSTER;
+use crate::health::facts::HealthFacts;
+use crate::health::memory::HealthMemory;
+use crate::health::tracker::RuleFinding;
+use crate::health::trends::RECENT;
+
+/// More than a rolling restart of five voters can cause.
+const ELECTIONS_MAX: usize = 5;
+const QUORUM_ADVICE: &str = "start or reconnect the voters that `riftmesh quorum` shows as down";
+
+pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
+    let (around, mut found) = (&facts.around, invalid_settings(facts));
+    let mut add = |code, summary: String, advice| {
+        found.push(RuleFinding::new(code, CLUSTER, summary, advice))
+    };
+    if !around.has_quorum {
+        let summary = format!(
+            "no quorum could be confirmed: nothing is granted or promoted, and running jobs are given up after \
+             {SESSION_TTL} of it"
+        );
+        add(Code::NoQuorum, summary, QUORUM_ADVICE);
+    }
+    if let Some(reason) = &around.raft_error {
+        let advice = "remove the cause and restart the node; `riftmesh raft status` has details";
+        add(
+            Code::ConsensusFailed,
+            format!("consensus has died on this node: {reason}"),
+            advice,
+        );
+    }
+    if let Some(problem) = &around.autopilot {
+        let advice = "start another voter; `riftmesh raft status` shows what autopilot does";
+        add(Code::AutopilotBlocked, format!("voters: {problem}"), advice);
+    }
+    let elections = memory.trends.elections();
+    if elections > ELECTIONS_MAX {
+        let advice = "look for slow disks and links with `riftmesh raft status`";
+        add(
+            Code::LeaderUnstable,
+            format!("a leader was elected {elections} times in {RECENT}"),
+            advice,
+        );
+    }
+    if let Some(warning) = &around.authority {
+        add(
+            Code::AuthorityExpiring,
+            warning.clone(),
+            "`riftmesh cert rotate-ca`",
+        );
+    }
+    if let Some(error) = &memory.webhook_error {
+        let advice = "check the receiver, or `riftmesh config set notify.webhook @FILE`";
+        add(
+            Code::WebhookFailing,
+            format!("the webhook cannot be told: {error}"),
+            advice,
+        );
+    }
+    found
+}
+
+fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
+    let ignored = facts.settings.invalid.iter().map(|(key, error)| {
+        let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
+        RuleFinding::new(
+            Code::SettingInvalid,
+            key,
+            format!("setting {key} is ignored: {error}"),
+            advice,
+        )
+    });
+    let stopped = facts.around.stopped.iter().map(|(name, error)| {
+        let advice = format!("correct the value; `riftmesh learn show {name}` shows its source");
+        RuleFinding::new(
+            Code::SettingInvalid,
+            name,
+            format!("learning is paused for {name}: {error}"),
+            advice,
+        )
+    });
+    ignored.chain(stopped).collect()
+}
+
+/// Returns the only problem that a worker knows when it reaches no voter.
+pub fn no_voter_answers(why: &str) -> Problem {
+    let summary = format!("no voter answers this node: {why}");
+    RuleFinding::new(Code::NoQuorum, CLUSTER, summary, QUORUM_ADVICE).into_problem()
+}

@@ -1,0 +1,41 @@
+//! The rules: pure functions from facts to findings.
+
+mod cluster;
+mod nodes;
+mod progress;
+
+use riftmesh_api::problem::ProblemCode;
+use riftmesh_base::Millis;
+
+pub use self::cluster::no_voter_answers;
+use super::facts::HealthFacts;
+use super::memory::HealthMemory;
+use super::settings::HealthSettings;
+use super::tracker::RuleFinding;
+use super::trends::RECENT;
+
+/// The subject of problems that concern no single node, job or configuration.
+pub const CLUSTER: &str = "cluster";
+/// The time that a new process needs to hear from gossip and from the other nodes.
+const FIRST_ANSWERS: Millis = Millis::from_secs(10);
+
+/// Applies all rules.
+pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
+    let groups = [cluster::findings, nodes::findings, progress::findings];
+    groups
+        .iter()
+        .flat_map(|group| group(facts, memory))
+        .collect()
+}
+
+/// Returns the time for which a voter must watch to find a problem. Before that, it cannot say that one is over.
+pub fn time_to_find(code: ProblemCode, settings: &HealthSettings) -> Millis {
+    let stalled = settings.stalled_after;
+    match code {
+        ProblemCode::GpuIdle | ProblemCode::NothingPlanned => Millis(stalled.0 / 3),
+        ProblemCode::JobStalled | ProblemCode::QueueGrowing => stalled,
+        ProblemCode::NothingFinished | ProblemCode::NothingLearned => stalled + stalled,
+        ProblemCode::LinkFlapping | ProblemCode::LeaderUnstable => RECENT,
+        _ => FIRST_ANSWERS,
+    }
+}

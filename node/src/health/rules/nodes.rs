@@ -1,0 +1,293 @@
+//! Rules about single nodes.
+
+use std::collections::BTreeMap;
+
+use riftmesh_api::problem::ProblemCode as Code;
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
+use riftmesh_base::{Millis, Role};
+
+use super::time_to_find;
+use crate::gossip::MeshState;
+use crate::health::actions::drain_obstacle;
+use crate::health::facts::{HealthFacts, NodeFacts};
+use crate::health::memory::HealthMemory;
+use crate::health::tracker::RuleFinding;
+use crate::health::trends::RECENT;
+use crate::health::vitals::Vitals;
+
+/// Warn below this remaining validity, because renewal was due at half of the lifetime.
+const EXPIRY_WARNING: Millis = Millis(CERTIFICATE_LIFETIME.0 / 4);
+/// Far above the error of the measurement, and far below the hour at which new certificates are rejected.
+const CLOCK_SKEW_MAX: Millis = Millis::from_secs(60);
+/// The median log write of a sound disk, even a rotating one, is well below this.
+const SYNC_MAX: Millis = Millis(100);
+/// A node that returns more often within [`RECENT`] is flapping.
+const RETURNS_MAX: usize = 3;
+/// A GPU below this utilization is idle.
+const GPU_IDLE_PERCENT: u8 = 2;
+
+pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
+    let mut names = BTreeMap::new();
+    for node in &facts.nodes {
+        *names.entry(&node.name).or_insert(0) += 1;
+    }
+    let (clock, mut found) = (cluster_clock(facts, memory), Vec::new());
+    for node in &facts.nodes {
+        let is_unique = names.get(&node.name) == Some(&1);
+        let target = if is_unique && is_plain(&node.name) {
+            node.name.clone()
+        } else {
+            node.id.to_string()
+        };
+        let rules = NodeRules {
+            facts,
+            memory,
+            node,
+            target,
+        };
+        found.extend([rules.absence(), rules.flapping()].into_iter().flatten());
+        if node.is_present() {
+            let machine = [
+                rules.disk_full(),
+                rules.disk_slow(),
+                rules.clock_skew(clock),
+                rules.certificate(),
+            ];
+            found.extend(machine.into_iter().flatten());
+            // Each of these explains those after it.
+            found.extend(
+                rules
+                    .drained()
+                    .or_else(|| rules.fault())
+                    .or_else(|| rules.cooldown())
+                    .or_else(|| rules.idle_gpu()),
+            );
+        }
+    }
+    found
+}
+
+/// True if the name can be pasted into a shell. Workers choose their own names.
+fn is_plain(name: &str) -> bool {
+    name.starts_with(char::is_alphanumeric)
+        && name
+            .chars()
+            .all(|c| c.is_alphanumeric() || "-_.".contains(c))
+}
+
+/// Returns the offset of the voter whose clock is nearest to the median of all nodes. This voter's own clock cannot be
+/// the reference, because it may be the wrong one.
+fn cluster_clock(facts: &HealthFacts, memory: &HealthMemory) -> i64 {
+    let mut all: Vec<_> = memory
+        .vitals
+        .values()
+        .map(|reading| reading.clock_ahead_ms)
+        .collect();
+    all.sort_unstable();
+    let median = all.get(all.len() / 2).copied().unwrap_or(0);
+    let voters = facts.nodes.iter().filter(|node| node.role == Role::Voter);
+    let offsets = voters.filter_map(|node| Some(memory.vitals.get(&node.id)?.clock_ahead_ms));
+    offsets
+        .min_by_key(|offset| offset.abs_diff(median))
+        .unwrap_or(0)
+}
+
+struct NodeRules<'a> {
+    facts: &'a HealthFacts,
+    memory: &'a HealthMemory,
+    node: &'a NodeFacts,
+    /// The node as it is typed in commands.
+    target: String,
+}
+
+impl NodeRules<'_> {
+    /// Puts the node's name before `predicate`, and replaces `NODE` in `advice`.
+    fn finding(&self, code: Code, predicate: &str, advice: &str) -> RuleFinding {
+        let name = &self.node.name;
+        RuleFinding::new(
+            code,
+            name,
+            format!("{name} {predicate}"),
+            advice.replace("NODE", &self.target),
+        )
+    }
+
+    fn vitals(&self) -> Option<&Vitals> {
+        self.memory
+            .vitals
+            .get(&self.node.id)
+            .map(|reading| &reading.vitals)
+    }
+
+    fn absence(&self) -> Option<RuleFinding> {
+        let state = match self.node.gossip.state {
+            Some(MeshState::Up) => return None,
+            Some(MeshState::Suspect) => "is suspect",
+            Some(MeshState::Down) => "is down",
+            Some(MeshState::Left) => "has left",
+            None => "is absent",
+        };
+        let (code, advice) = match self.node.role {
+            Role::Voter => (
+                Code::VoterDown,
+                "start it; if it is gone for good, `riftmesh raft remove-voter NODE` and \
+                 `riftmesh node retire NODE --reason gone`",
+            ),
+            Role::Worker if self.memory.is_forgotten(self.facts, self.node) => return None,
+            Role::Worker => (
+                Code::WorkerGone,
+                "it is forgotten by itself, or now by `riftmesh node retire NODE --reason gone`",
+            ),
+        };
+        Some(self.finding(code, &format!("({}) {state}", self.node.id), advice))
+    }
+
+    fn flapping(&self) -> Option<RuleFinding> {
+        let returns = self.memory.trends.returns(self.node.id);
+        (returns > RETURNS_MAX).then(|| {
+            let what = format!("stopped answering and came back {returns} times in {RECENT}");
+            self.finding(
+                Code::LinkFlapping,
+                &what,
+                "check its link and load: `riftmesh mesh ping NODE`",
+            )
+        })
+    }
+
+    fn disk_full(&self) -> Option<RuleFinding> {
+        let reserve = self.facts.settings.disk_reserve_mib;
+        let free = self
+            .vitals()?
+            .disk_free_mib
+            .filter(|free| *free < reserve)?;
+        let what =
+            format!("has {free} MiB of disk space left, less than the reserve of {reserve} MiB");
+        Some(self.finding(
+            Code::DiskFull,
+            &what,
+            "make room for its data directory; until then, `riftmesh node drain NODE`",
+        ))
+    }
+
+    fn disk_slow(&self) -> Option<RuleFinding> {
+        let median = self
+            .vitals()?
+            .sync_median
+            .filter(|median| *median >= SYNC_MAX)?;
+        let what = format!("needs {median} for a typical write to its log");
+        Some(self.finding(
+            Code::DiskSlow,
+            &what,
+            "give it a faster disk, or `riftmesh raft remove-voter NODE`",
+        ))
+    }
+
+    fn clock_skew(&self, reference: i64) -> Option<RuleFinding> {
+        let ahead = self.memory.vitals.get(&self.node.id)?.clock_ahead_ms;
+        let skew = Millis(ahead.abs_diff(reference));
+        (skew > CLOCK_SKEW_MAX).then(|| {
+            let direction = if ahead > reference { "ahead" } else { "behind" };
+            let what = format!("has a clock that is {skew} {direction}; certificates depend on it");
+            self.finding(
+                Code::ClockSkew,
+                &what,
+                "on its machine: `timedatectl set-ntp true`",
+            )
+        })
+    }
+
+    fn certificate(&self) -> Option<RuleFinding> {
+        let expires = self
+            .vitals()
+            .map(|vitals| vitals.certificate)
+            .or(self.node.certificate)?;
+        let (what, advice) = match expires.since(self.facts.around.date) {
+            left if left >= EXPIRY_WARNING => return None,
+            Millis(0) => (
+                "has an expired certificate".to_owned(),
+                "let it join again: `riftmesh token create`",
+            ),
+            left => (
+                format!("has not renewed its certificate, which expires in {left}"),
+                "on its machine: `riftmesh cert renew`",
+            ),
+        };
+        Some(self.finding(Code::CertificateExpiring, &what, advice))
+    }
+
+    fn drained(&self) -> Option<RuleFinding> {
+        let reason = &self.facts.open_drain(self.node)?.reason;
+        let what = format!("is drained, and its games of the last day do not train: {reason}");
+        Some(self.finding(
+            Code::NodeDrained,
+            &what,
+            "repair it, then `riftmesh node undrain NODE`",
+        ))
+    }
+
+    fn fault(&self) -> Option<RuleFinding> {
+        let fault = self.memory.evidence.faults.get(&self.node.id)?;
+        let obstacle =
+            drain_obstacle(self.facts).map(|why| format!("; it is not drained, because {why}"));
+        let what = format!(
+            "is faulty: {}{}",
+            fault.reason,
+            obstacle.unwrap_or_default()
+        );
+        Some(self.finding(
+            fault.code,
+            &what,
+            "`riftmesh node drain NODE` also keeps its games out of training",
+        ))
+    }
+
+    fn cooldown(&self) -> Option<RuleFinding> {
+        self.node.session.as_ref().filter(|_| !self.node.draining)?;
+        let what = match (&self.node.gossip.cooldown, &self.node.cooldown) {
+            (Some(why), _) => format!("takes no jobs: {why}"),
+            (None, Some(trial)) if trial.left == Millis(0) => {
+                format!("gets one job at a time: {}", trial.reason)
+            }
+            (None, Some(cooldown)) => {
+                format!("gets no work for {}: {}", cooldown.left, cooldown.reason)
+            }
+            (None, None) => return None,
+        };
+        Some(self.finding(
+            Code::NodeCooldown,
+            &what,
+            "it tries again by itself; `riftmesh node logs NODE` has the errors",
+        ))
+    }
+
+    fn idle_gpu(&self) -> Option<RuleFinding> {
+        let session = self
+            .node
+            .session
+            .as_ref()
+            .filter(|session| session.record.cuda && self.node.takes_jobs())?;
+        let ready = self.facts.ready(|_| true);
+        let is_unused = self
+            .node
+            .gossip
+            .gpu_percent
+            .is_some_and(|busy| busy < GPU_IDLE_PERCENT);
+        let why = match session.jobs.first() {
+            _ if ready == 0 => return None,
+            None => {
+                "it holds no job; they may need other labels, more slots or more memory".to_owned()
+            }
+            Some(job) if is_unused => format!("its jobs, such as {job}, do not use the GPU"),
+            Some(_) => return None,
+        };
+        let what = format!("has an idle GPU beside {ready} ready job(s): {why}");
+        let finding = self.finding(
+            Code::GpuIdle,
+            &what,
+            "compare `riftmesh job list --state ready` with `riftmesh node show NODE`",
+        );
+        // Short jobs can pass between two checks.
+        let progress = session.jobs.is_empty().then_some(self.node.done);
+        Some(finding.unless_moving(progress, time_to_find(Code::GpuIdle, &self.facts.settings)))
+    }
+}

@@ -1,0 +1,350 @@
+//! A cluster in virtual time: the real state machine and three voters' health checks, with modelled workers, gossip and
+//! scheduler.
+
+use std::collections::BTreeMap;
+
+use riftmesh_api::problem::{Problem, ProblemCode};
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
+use riftmesh_statemachine::command::{Batch, Loss};
+use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::{Body, Command, State};
+
+use crate::gossip::MeshState;
+use crate::health::actions;
+use crate::health::evidence::RecentAttempts;
+use crate::health::facts::{GossipFacts, HealthFacts, Surroundings};
+use crate::health::memory::HealthMemory;
+use crate::health::settings::leader_write;
+use crate::health::told::{NewsPlanner, ProblemNews};
+use crate::health::vitals::VitalsReading;
+
+const STEP: Millis = Millis::from_secs(20);
+const STEPS_PER_MINUTE: u64 = 3;
+
+/// The behaviour of a node.
+#[derive(Clone, Default)]
+pub struct SimulatedNode {
+    pub gossip: GossipFacts,
+    pub reading: VitalsReading,
+    pub job_minutes: u64,
+    pub hangs: bool,
+    /// The error with which every job fails.
+    pub error: Option<String>,
+}
+
+#[derive(Default)]
+struct Voter {
+    started: Millis,
+    memory: HealthMemory,
+}
+
+#[derive(Default)]
+pub struct HealthWorld {
+    pub state: State,
+    pub now: Millis,
+    pub around: Surroundings,
+    /// Nodes 1 to 3 vote. Node 11 is the first worker.
+    pub nodes: BTreeMap<u64, SimulatedNode>,
+    pub plans: bool,
+    pub trains: bool,
+    /// The leader's current problems.
+    pub problems: Vec<Problem>,
+    pub messages: Vec<ProblemNews>,
+    voters: [Voter; 3],
+    leader: usize,
+    planner: NewsPlanner,
+}
+
+pub fn board() -> ConfigurationName {
+    "hex8_2p".parse().unwrap()
+}
+
+impl HealthWorld {
+    /// Returns a cluster that has learned for ten minutes. Nodes 11 to 99 have joined with a token.
+    pub fn new(workers: u64) -> Self {
+        let mut script = Script::new();
+        let levels = (2..=8).map(|level| format!("upgrade {level} n1"));
+        let joins = (11..100).map(|n| format!("join 1 n{n} secret=aa key=c5 wall=1s"));
+        script
+            .line("found ; admit n1 voter ; token 1 secret=aa uses=99 until=90000s")
+            .unwrap();
+        for line in levels.chain(joins) {
+            script.line(&line).unwrap();
+        }
+        let mut world = Self {
+            state: script.state().clone(),
+            plans: true,
+            trains: true,
+            ..Self::default()
+        };
+        (world.around.has_quorum, world.around.term) = (true, Some(1));
+        world.around.learning = vec![(board(), true)];
+        (1..=3).for_each(|n| world.admit(n, Role::Voter));
+        (11..11 + workers).for_each(|n| world.rent(n));
+        world.run(10);
+        world
+    }
+
+    pub fn apply(&mut self, body: Body) {
+        let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
+        let (replies, _) = self
+            .state
+            .apply(LogIndex(self.state.applied().0 + 1), &batch);
+        assert!(
+            !matches!(replies[0], Reply::Refused(_)),
+            "{batch:?}: {}",
+            replies[0]
+        );
+    }
+
+    pub fn set(&mut self, key: &str, value: &str) {
+        let revision = self.state.setting(key).map(|setting| setting.revision);
+        self.apply(leader_write(
+            key.to_owned(),
+            Some(value.to_owned()),
+            revision,
+        ));
+    }
+
+    pub fn submit(&mut self, jobs: usize, change: fn(&mut JobSpec)) {
+        let mut spec = JobSpec::plain(JobKind::Selfplay, board(), "{}");
+        change(&mut spec);
+        self.apply(Body::submit(vec![spec; jobs]));
+    }
+
+    pub fn node(&mut self, n: u64) -> &mut SimulatedNode {
+        self.nodes.get_mut(&n).unwrap()
+    }
+
+    /// Makes a node sound.
+    pub fn repair(&mut self, n: u64) {
+        let mut node = SimulatedNode {
+            job_minutes: 4,
+            ..SimulatedNode::default()
+        };
+        (node.gossip.state, node.gossip.gpu_percent) = (Some(MeshState::Up), Some(90));
+        node.reading.vitals.certificate = self.now + CERTIFICATE_LIFETIME;
+        node.reading.vitals.disk_free_mib = Some(50_000);
+        self.nodes.insert(n, node);
+    }
+
+    fn admit(&mut self, n: u64, role: Role) {
+        self.apply(Body::AdmitNode(NodeRecord {
+            id: NodeId(n),
+            name: format!("n{n}"),
+            role,
+            address: String::new(),
+        }));
+        self.repair(n);
+    }
+
+    pub fn rent(&mut self, n: u64) {
+        self.admit(n, Role::Worker);
+        let offer = Offer {
+            slots: 1,
+            cuda: true,
+            ..Offer::default()
+        };
+        self.apply(Body::OpenSession {
+            node: NodeId(n),
+            generation: 1,
+            offer,
+        });
+    }
+
+    pub fn give_back(&mut self, n: u64, state: MeshState) {
+        self.node(n).gossip.state = Some(state);
+        let session = self.state.node(NodeId(n)).unwrap().session.unwrap();
+        let reason = if state == MeshState::Left {
+            Loss::Left
+        } else {
+            Loss::Down
+        };
+        self.apply(Body::ExpireSession { session, reason });
+    }
+
+    /// Makes the next voter the leader, after a restart if `restarted` is set.
+    pub fn elect(&mut self, restarted: bool) {
+        (self.leader, self.planner) = ((self.leader + 1) % 3, NewsPlanner::default());
+        self.around.term = self.around.term.map(|term| term + 1);
+        if restarted {
+            self.voters[self.leader] = Voter {
+                started: self.now,
+                ..Voter::default()
+            };
+        }
+    }
+
+    pub fn memory(&self) -> &HealthMemory {
+        &self.voters[self.leader].memory
+    }
+
+    pub fn problem(&self, code: ProblemCode) -> Option<&Problem> {
+        self.problems.iter().find(|problem| problem.code == code)
+    }
+
+    /// Counts how often problems with this code were told, and how often their end was.
+    pub fn told(&self, code: ProblemCode) -> (usize, usize) {
+        let firing = self
+            .messages
+            .iter()
+            .flat_map(|news| &news.firing)
+            .filter(|problem| problem.code == code);
+        let resolved = self
+            .messages
+            .iter()
+            .flat_map(|news| &news.resolved)
+            .filter(|key| key.0 == code);
+        (firing.count(), resolved.count())
+    }
+
+    pub fn run(&mut self, minutes: u64) {
+        for step in 0..minutes * STEPS_PER_MINUTE {
+            self.now += STEP;
+            if self.around.has_quorum {
+                self.schedule();
+                self.work();
+            }
+            (0..3).for_each(|voter| self.check(voter, step.is_multiple_of(STEPS_PER_MINUTE)));
+        }
+    }
+
+    fn schedule(&mut self) {
+        self.apply(Body::Tick);
+        if self.plans && self.state.jobs_in(JobPhase::Ready) < 5 {
+            self.submit(5, |_| ());
+        }
+        if self.trains && self.now.0.is_multiple_of(20 * 60_000) {
+            self.train();
+        }
+    }
+
+    pub fn train(&mut self) -> BlobHash {
+        let hash = self.new_hash();
+        let (shape, holder) = ("tiny".to_owned(), NodeId(1));
+        let model = ModelRecord {
+            hash,
+            bytes: 1,
+            manifest: hash,
+            parent: None,
+            shape,
+            rows: 1,
+            steps: 1,
+            holder,
+        };
+        self.apply(Body::RegisterModel {
+            configuration: board(),
+            model,
+        });
+        hash
+    }
+
+    pub fn new_hash(&self) -> BlobHash {
+        BlobHash::of(&self.state.applied().0.to_le_bytes())
+    }
+
+    fn work(&mut self) {
+        for session in self
+            .state
+            .roster()
+            .into_iter()
+            .filter_map(|row| row.session)
+        {
+            session.jobs.iter().for_each(|job| self.advance(*job));
+            if self
+                .state
+                .work_for(session.record.node, &JobKind::ALL)
+                .is_some()
+            {
+                self.apply(Body::Claim {
+                    session: session.record.id,
+                    kinds: JobKind::ALL.to_vec(),
+                    jobs_max: 1,
+                });
+            }
+        }
+    }
+
+    fn advance(&mut self, job: JobId) {
+        let lease = self.state.job_record(job).unwrap().state.lease().unwrap();
+        let (token, holder, node) = (lease.token, lease.node, &self.nodes[&lease.node.0]);
+        let done = self.now.since(lease.since).0 / 60 / node.job_minutes;
+        let games = SegmentRecord {
+            hash: self.new_hash(),
+            bytes: 1,
+            games: 1_000,
+            rows: 9_000,
+            model: None,
+            holder,
+        };
+        let body = match node.error.clone() {
+            Some(error) => Body::Fail {
+                job,
+                token,
+                error,
+                retry: true,
+            },
+            None if node.hangs => return,
+            None if done < 1_000 => Body::Progress {
+                job,
+                token,
+                done,
+                total: 1_000,
+            },
+            None => Body::Complete {
+                job,
+                token,
+                outputs: vec![Output::Segment(games)],
+            },
+        };
+        self.apply(body);
+    }
+
+    fn check(&mut self, voter: usize, reviews: bool) {
+        let uptime = self.now.since(self.voters[voter].started);
+        let gossip = self
+            .nodes
+            .iter()
+            .map(|(n, node)| (NodeId(*n), node.gossip.clone()))
+            .collect();
+        let around = Surroundings {
+            uptime,
+            date: self.now,
+            gossip,
+            ..self.around.clone()
+        };
+        let (facts, memory) = (
+            HealthFacts::gather(&self.state, around),
+            &mut self.voters[voter].memory,
+        );
+        memory.vitals = self
+            .nodes
+            .iter()
+            .map(|(n, node)| (NodeId(*n), node.reading.clone()))
+            .collect();
+        let mut bodies = Vec::new();
+        if reviews && voter == self.leader {
+            memory.evidence =
+                RecentAttempts::of(&self.state).compare(&facts.settings.drained, self.now);
+            bodies = actions::plan(&facts, memory);
+        }
+        let problems = memory.check(&facts);
+        if voter != self.leader || !self.around.has_quorum {
+            return;
+        }
+        if let Some((news, writes)) =
+            self.planner
+                .plan(&problems, &facts.settings, uptime, self.now)
+        {
+            self.messages.push(news);
+            bodies.extend(writes);
+        }
+        self.problems = problems;
+        bodies.into_iter().for_each(|body| self.apply(body));
+    }
+}

@@ -1,0 +1,157 @@
+//! Turns the rules' findings into problems by remembering how long each has stood.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
+use riftmesh_api::dates::rfc3339;
+use riftmesh_api::problem::{Problem, ProblemCode};
+use riftmesh_base::Millis;
+use riftmesh_base::text::printable;
+
+use super::facts::HealthFacts;
+
+/// The identity of a problem: its code and subject.
+pub type ProblemKey = (ProblemCode, String);
+
+/// A condition that holds now.
+#[derive(Debug, Clone)]
+pub struct RuleFinding {
+    key: ProblemKey,
+    summary: String,
+    advice: String,
+    /// The time for which the condition must hold to be a problem.
+    after: Millis,
+    /// The hash of a measure of progress. When it changes, the time starts again.
+    progress: u64,
+}
+
+impl RuleFinding {
+    /// Creates a finding that is a problem at once.
+    pub fn new(
+        code: ProblemCode,
+        subject: &str,
+        summary: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Self {
+        Self {
+            key: (code, subject.to_owned()),
+            summary: summary.into(),
+            advice: advice.into(),
+            after: Millis(0),
+            progress: 0,
+        }
+    }
+
+    /// Makes the finding a problem only after `progress` has stayed the same for `after`.
+    pub fn unless_moving(self, progress: impl Hash, after: Millis) -> Self {
+        let progress = BuildHasherDefault::<DefaultHasher>::default().hash_one(progress);
+        Self {
+            after,
+            progress,
+            ..self
+        }
+    }
+
+    /// Converts the finding to a problem of unknown age.
+    pub fn into_problem(self) -> Problem {
+        let (code, subject) = self.key;
+        Problem {
+            code,
+            severity: code.severity(),
+            subject,
+            // Summaries quote the errors of jobs.
+            summary: printable(&self.summary).into_owned(),
+            advice: self.advice,
+            since: None,
+            age_ms: 0,
+            silenced: None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Standing {
+    progress: u64,
+    /// The time for which the finding has stood while there was a quorum. Without one, nothing can make progress.
+    held: Millis,
+    /// The uptime at which it became a problem.
+    since: Option<Millis>,
+}
+
+/// The age of each current finding.
+#[derive(Debug, Default)]
+pub struct ProblemTracker {
+    standing: BTreeMap<ProblemKey, Standing>,
+    updated: Millis,
+}
+
+impl ProblemTracker {
+    /// Ages the findings that still stand, and drops the others.
+    pub fn update(&mut self, findings: &[RuleFinding], facts: &HealthFacts) {
+        let now = facts.around.uptime;
+        let step = if facts.around.has_quorum {
+            now.since(self.updated)
+        } else {
+            Millis(0)
+        };
+        let standing = findings.iter().map(|finding| {
+            let before = self.standing(finding);
+            let held = before.map_or(Millis(0), |before| before.held + step);
+            let since = (held >= finding.after)
+                .then(|| before.and_then(|before| before.since).unwrap_or(now));
+            (
+                finding.key.clone(),
+                Standing {
+                    progress: finding.progress,
+                    held,
+                    since,
+                },
+            )
+        });
+        self.standing = standing.collect();
+        self.updated = now;
+    }
+
+    fn standing(&self, finding: &RuleFinding) -> Option<Standing> {
+        self.standing
+            .get(&finding.key)
+            .copied()
+            .filter(|known| known.progress == finding.progress)
+    }
+
+    /// Returns the findings that are problems, worst first. They may be newer than the last update.
+    pub fn problems(&self, findings: Vec<RuleFinding>, facts: &HealthFacts) -> Vec<Problem> {
+        let (silences, around) = (facts.settings.silences(facts.now), &facts.around);
+        let problems = findings.into_iter().filter_map(|finding| {
+            let standing = self.standing(&finding).unwrap_or_default();
+            let mut problem = (standing.held >= finding.after).then(|| finding.into_problem())?;
+            let seen = standing
+                .since
+                .map_or(Millis(0), |since| around.uptime.since(since));
+            // A problem that was told may be older than this process.
+            let told = facts
+                .settings
+                .told
+                .get(&problem.code)
+                .and_then(|told| told.subjects.get(&problem.subject));
+            let age = told.map_or(seen, |since| seen.max(around.date.since(*since)));
+            (problem.age_ms, problem.since) = (age.0, rfc3339(around.date.since(age)));
+            let covering = silences
+                .iter()
+                .filter(|one| one.silence.covers(problem.code, &problem.subject));
+            problem.silenced = covering.max_by_key(|one| one.left_ms).cloned();
+            Some(problem)
+        });
+        let mut problems: Vec<_> = problems.collect();
+        problems.sort_by_key(|one| {
+            (
+                one.silenced.is_some(),
+                Reverse(one.severity),
+                one.code,
+                Reverse(one.age_ms),
+            )
+        });
+        problems
+    }
+}

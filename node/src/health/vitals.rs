@@ -1,0 +1,166 @@
+//! The measurements that voters ask every node for. Gossip cannot carry them: a clock must be read when it is asked.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::Millis;
+use riftmesh_base::time::wall_clock;
+use riftmesh_raft::RaftNode;
+use riftmesh_transport::link::{BoxFuture, Target};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
+
+use crate::client::{Caller, LocalService, NodeClient};
+use crate::gossip::MeshMember;
+use crate::protocol::{Request, Response};
+use crate::trust::Expiries;
+
+/// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
+pub const OUTAGE_FILE: &str = "outage-told";
+/// The deadline of a request, and so the largest error of a measured clock offset.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node's answer to [`Request::Vitals`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vitals {
+    /// The node's wall clock.
+    pub date: Millis,
+    /// The expiry of its certificate.
+    pub certificate: Millis,
+    /// The free space in its data directory, if the file system reports it.
+    pub disk_free_mib: Option<u64>,
+    /// The median of its recent log writes. `None` on a worker.
+    pub sync_median: Option<Millis>,
+    /// True if a quorum has lately confirmed its state.
+    pub has_quorum: bool,
+    /// True if it has told the webhook of a lost quorum, and not yet of its return.
+    pub told_outage: bool,
+}
+
+/// An answer as the asking voter received it.
+#[derive(Debug, Clone, Default)]
+pub struct VitalsReading {
+    /// The lead of the node's clock over this voter's.
+    pub clock_ahead_ms: i64,
+    pub vitals: Vitals,
+}
+
+/// Asks a member. Returns `None` if it does not answer, or runs a build that does not know the request.
+pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReading> {
+    let target = Target {
+        node: Some(member.node),
+        address: member.address,
+    };
+    let Response::Vitals(vitals) = client.ask_one(target, &Request::Vitals, TIMEOUT).await? else {
+        return None;
+    };
+    let clock_ahead_ms = vitals.date.0.wrapping_sub(wall_clock().0).cast_signed();
+    Some(VitalsReading {
+        clock_ahead_ms,
+        vitals,
+    })
+}
+
+/// Answers [`Request::Vitals`] on any node, and passes other requests on.
+pub struct VitalsService {
+    inner: Arc<dyn LocalService>,
+    dir: PathBuf,
+    raft: Option<RaftNode>,
+    expires: watch::Receiver<Expiries>,
+    /// One permit, so that a hung disk blocks one thread and not one per request.
+    disk: Arc<Semaphore>,
+}
+
+impl VitalsService {
+    /// Wraps the service of the node whose data directory is `dir`.
+    pub fn wrap(
+        inner: Arc<dyn LocalService>,
+        dir: PathBuf,
+        raft: Option<RaftNode>,
+        expires: watch::Receiver<Expiries>,
+    ) -> Arc<dyn LocalService> {
+        Arc::new(Self {
+            inner,
+            dir,
+            raft,
+            expires,
+            disk: Arc::new(Semaphore::new(1)),
+        })
+    }
+
+    async fn measure(&self) -> anyhow::Result<Vitals> {
+        let permit =
+            tokio::time::timeout(TIMEOUT, Arc::clone(&self.disk).acquire_owned()).await??;
+        let dir = self.dir.clone();
+        let (disk, told_outage) = spawn_blocking(move || {
+            let _permit = permit;
+            (rustix::fs::statvfs(&dir), dir.join(OUTAGE_FILE).exists())
+        })
+        .await?;
+        let disk = disk.ok().filter(|disk| disk.f_blocks > 0);
+        let status = self.raft.as_ref().map(RaftNode::status);
+        Ok(Vitals {
+            date: wall_clock(),
+            certificate: self.expires.borrow().certificate,
+            disk_free_mib: disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20),
+            sync_median: status
+                .as_ref()
+                .map(|status| Millis(status.sync_p50_micros / 1_000)),
+            has_quorum: self.raft.as_ref().is_some_and(has_quorum),
+            told_outage,
+        })
+    }
+}
+
+/// True if a quorum has lately confirmed this voter's state. Hearing from a leader is not enough, because a leader
+/// without a quorum still sends heartbeats.
+pub fn has_quorum(raft: &RaftNode) -> bool {
+    /// Long enough to span an election.
+    const STALENESS_MAX: Millis = Millis::from_secs(5);
+    raft.staleness().is_some_and(|age| age <= STALENESS_MAX)
+}
+
+impl LocalService for VitalsService {
+    fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
+        if request != Request::Vitals {
+            return self.inner.handle(caller, request);
+        }
+        Box::pin(async {
+            match self.measure().await {
+                Ok(vitals) => Response::Vitals(vitals),
+                Err(_) => Response::Overloaded {
+                    retry_after: TIMEOUT.into(),
+                },
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::{decode, encode};
+
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let vitals = Vitals {
+            date: Millis(2),
+            certificate: Millis(3),
+            disk_free_mib: Some(4),
+            sync_median: Some(Millis(5)),
+            has_quorum: true,
+            told_outage: false,
+        };
+        let bytes = [2, 3, 1, 4, 1, 5, 1, 0];
+        assert_eq!(encode(&vitals), bytes);
+        for at in 0..bytes.len() {
+            assert!(decode::<Vitals>(&bytes[..at]).is_err());
+            let mut flipped = bytes;
+            flipped[at] ^= 0xff;
+            assert_ne!(decode::<Vitals>(&flipped).ok().as_ref(), Some(&vitals));
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! `silence`: keeps known problems from degrading the cluster and from being sent, for a while.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use riftmesh_api::answers::StatusAnswer;
+use riftmesh_api::client::Asker;
+use riftmesh_api::orders::Order;
+use riftmesh_api::problem::{ProblemCode, ProblemSilence};
+use riftmesh_base::Millis;
+use riftmesh_base::duration::parse_duration;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+
+use crate::cli::Exit;
+use crate::cli::common::order::{OrderArgs, order, report_failure};
+use crate::cli::common::query::AskArgs;
+use crate::output::{json, print_freshness, table};
+
+const REASON_BYTES_MAX: usize = 500;
+
+/// The `silence` family.
+#[derive(Debug, Subcommand)]
+pub enum SilenceCommand {
+    /// Silence a problem, whether or not it has begun
+    #[command(after_help = "\
+Examples:
+  riftmesh silence add voter-down v3 --for 2h --reason 'new disk' --by ana
+  riftmesh silence add no-workers --for 48h --reason 'no rentals this weekend'
+Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown")]
+    Add {
+        /// Length of the silence, such as `2h`
+        #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+        length: Duration,
+        /// Reason, which `status` shows
+        #[arg(long, value_parser = parse_reason)]
+        reason: String,
+        #[command(flatten)]
+        target: SilenceTarget,
+    },
+    /// End a silence early
+    #[command(after_help = "\
+Examples:
+  riftmesh silence remove voter-down v3
+Exit codes: 0 done, 1 no such silence, 3 no node answered, 4 outcome unknown")]
+    Remove(SilenceTarget),
+    /// List the silences that have not ended
+    #[command(after_help = "\
+Examples:
+  riftmesh silence list
+Exit codes: 0 shown, 3 no node answered")]
+    List(AskArgs),
+}
+
+/// The problems that a silence covers.
+#[derive(Debug, Args)]
+pub struct SilenceTarget {
+    /// Code of the problem as `status` shows it, such as `disk-full`
+    code: ProblemCode,
+    /// Subject that follows the code there, such as a node's name. Default: all
+    subject: Option<String>,
+    /// Author to record
+    #[arg(long, default_value = "operator")]
+    by: String,
+    #[command(flatten)]
+    order: OrderArgs,
+}
+
+impl SilenceTarget {
+    fn write(&self, value: Option<String>, outcome: &str) -> anyhow::Result<Exit> {
+        let write = SettingWrite {
+            key: ProblemSilence::key(self.code, self.subject.as_deref()),
+            value,
+            expected: Expected::Any,
+            author: self.by.clone(),
+            guard: None,
+        };
+        let of = self
+            .subject
+            .as_ref()
+            .map(|subject| format!(" of {subject}"));
+        order(&self.order, Order::WriteSetting(write), |_| {
+            format!("{}{} is {outcome}", self.code, of.unwrap_or_default())
+        })
+    }
+}
+
+fn parse_reason(text: &str) -> Result<String, String> {
+    match text.trim().len() {
+        1..=REASON_BYTES_MAX => Ok(text.trim().to_owned()),
+        _ => Err(format!("expected 1 to {REASON_BYTES_MAX} bytes of text")),
+    }
+}
+
+/// Runs a `silence` command.
+pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
+    match command {
+        SilenceCommand::Add {
+            length,
+            reason,
+            target,
+        } => {
+            let length = Millis::from(length);
+            let silence = ProblemSilence {
+                code: target.code,
+                subject: target.subject.clone(),
+                reason,
+                for_ms: length.0,
+            };
+            target.write(
+                Some(serde_json::to_string(&silence)?),
+                &format!("silenced for {length}"),
+            )
+        }
+        SilenceCommand::Remove(target) => target.write(None, "no longer silenced"),
+        SilenceCommand::List(ask) => list(&ask),
+    }
+}
+
+fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
+    let mut envelope = match Asker::new(&ask.addr).get::<StatusAnswer>("/v1/status") {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    let silences = std::mem::take(&mut envelope.answer.silences);
+    if ask.json {
+        return json(&envelope.with(silences)).map(|()| Exit::Ok);
+    }
+    let rows = silences.into_iter().map(|given| {
+        let ProblemSilence {
+            code,
+            subject,
+            reason,
+            ..
+        } = given.silence;
+        let subject = subject.unwrap_or_else(|| "(all)".to_owned());
+        vec![
+            code.to_string(),
+            subject,
+            Millis(given.left_ms).to_string(),
+            given.by,
+            reason,
+        ]
+    });
+    table(&["CODE", "SUBJECT", "ENDS IN", "BY", "REASON"], rows);
+    print_freshness(&envelope);
+    Ok(Exit::Ok)
+}

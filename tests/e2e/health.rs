@@ -1,0 +1,170 @@
+//! Problems, silences and the webhook, on three real voters.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value;
+
+use crate::cluster::free_ports;
+use crate::join::make_credential;
+use crate::machine::{Machine, wait};
+
+const SECRET: &str = "s3cret-of-the-hook";
+
+/// Starts a webhook that refuses its first message. Returns its address, and lines such as `firing no-quorum`.
+fn mock_webhook() -> (String, Arc<Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("http://{}/{SECRET}", listener.local_addr().unwrap());
+    let told = Arc::new(Mutex::new(Vec::new()));
+    let lines = Arc::clone(&told);
+    std::thread::spawn(move || {
+        for (number, stream) in listener.incoming().enumerate() {
+            let mut stream = BufReader::new(stream.unwrap());
+            let head: Vec<_> = stream
+                .by_ref()
+                .lines()
+                .map(Result::unwrap)
+                .take_while(|line| !line.is_empty())
+                .collect();
+            let length = head
+                .iter()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let body: Value =
+                serde_json::from_reader(stream.by_ref().take(length.unwrap())).unwrap();
+            let is_accepted = number > 0 && head[0].contains(SECRET);
+            for list in ["firing", "resolved"].into_iter().filter(|_| is_accepted) {
+                let codes = body[list]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|problem| problem["code"].as_str().unwrap());
+                lines
+                    .lock()
+                    .unwrap()
+                    .extend(codes.map(|code| format!("{list} {code}")));
+            }
+            let status = if is_accepted { 200 } else { 500 };
+            write!(
+                stream.get_mut(),
+                "HTTP/1.1 {status} -\r\ncontent-length: 0\r\n\r\n"
+            )
+            .unwrap();
+        }
+    });
+    (address, told)
+}
+
+fn run(machine: &Machine, line: &str, code: i32) -> String {
+    let output = machine.riftmesh(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!text.contains(SECRET), "{text}");
+    text
+}
+
+fn silences_make_it_healthy(voter: &Machine) {
+    let status = run(voter, "status --wait healthy --timeout 1s", 1);
+    assert!(
+        status.contains("warning no-workers cluster, since "),
+        "{status}"
+    );
+    run(voter, "silence add no-worker --for 1h --reason weekend", 64);
+    run(voter, "silence add no-workers --for 1h --reason weekend", 0);
+    assert!(run(voter, "status --wait healthy --timeout 1m", 0).contains("more: weekend"));
+    assert!(run(voter, "silence list", 0).contains("weekend"));
+    run(voter, "silence remove no-workers", 0);
+    run(voter, "status", 1);
+}
+
+#[test]
+fn the_webhook_is_told_once_across_a_new_leader_and_a_lost_quorum() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let (credential, file) = (
+        folder.path().join("credential"),
+        folder.path().join("webhook"),
+    );
+    make_credential(&credential);
+    let mut voters = [0, 1, 2].map(|n| Machine::new(folder.path(), &format!("v{n}"), port + n));
+    let seeds = voters.each_ref().map(Machine::address).join(",");
+    let options = [
+        "--credential",
+        credential.to_str().unwrap(),
+        "--bootstrap-expect",
+        "3",
+    ];
+    voters
+        .iter_mut()
+        .for_each(|voter| voter.start(&seeds, &options));
+    wait("the founding", &voters.each_ref(), || {
+        voters[0].ask("/v1/status")?["cluster"].as_str().map(drop)
+    });
+    run(&voters[0], "config set health.disk-reserve-mib 0", 0);
+    run(
+        &voters[0],
+        "silence add disk-slow --for 1h --reason shared",
+        0,
+    );
+    silences_make_it_healthy(&voters[0]);
+
+    let (address, told) = mock_webhook();
+    let count = |line: &str| {
+        told.lock()
+            .unwrap()
+            .iter()
+            .filter(|known| *known == line)
+            .count()
+    };
+    let expect = |line: &str, voters: &[Machine; 3]| {
+        wait(line, &voters.each_ref(), || (count(line) > 0).then_some(()))
+    };
+    fs::write(&file, format!("\u{feff}{address}\r\n\r\n")).unwrap();
+    run(
+        &voters[0],
+        &format!("config set notify.webhook {address}"),
+        1,
+    );
+    run(
+        &voters[0],
+        &format!("config set notify.webhook @{}", file.display()),
+        0,
+    );
+    run(&voters[0], "config set notify.after 2s", 0);
+    wait("the record", &voters.each_ref(), || {
+        run(&voters[0], "config history", 0).find("health.told.no-workers")
+    });
+
+    let leader = voters[0].ask("/v1/leader").unwrap();
+    voters.sort_by_key(|voter| leader["name"] != voter.name);
+    voters[0].kill();
+    expect("firing voter-down", &voters);
+    voters[1].kill();
+    expect("firing no-quorum", &voters);
+    run(&voters[2], "status", 2);
+    voters[1].start(&seeds, &options);
+    run(&voters[1], "status --wait quorum", 0);
+    expect("resolved no-quorum", &voters);
+    assert_eq!(
+        [
+            "firing no-workers",
+            "firing no-quorum",
+            "resolved no-workers"
+        ]
+        .map(count),
+        [1, 1, 0]
+    );
+
+    run(&voters[2], "config history --json", 0);
+    voters.iter_mut().for_each(Machine::kill);
+    let found = Command::new("grep")
+        .args(["-rl", SECRET])
+        .arg(folder.path())
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8_lossy(&found.stdout).trim(),
+        file.to_str().unwrap()
+    );
+}
