@@ -23,7 +23,7 @@ from typing import Any
 from rig import Rig, get, wait
 
 HERE = Path(__file__).resolve().parent
-RULES = HERE.parents[1] / "monitoring/alerts.yml"
+RULES = HERE.parents[1] / "docs/monitoring/alerts.yml"
 DAY = 86_400
 SMALL_DISK = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=8m none data && exec "$0" "$@"']
 

@@ -12,6 +12,7 @@ use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_transport::TokenSecret;
+use riftmesh_transport::link::Lane;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
@@ -87,6 +88,16 @@ pub enum Request {
     JobPage(JobListQuery),
     /// Asks any node, also a worker, about itself. Only voters may ask. The response is a [`Response::Answer`].
     Inspect(Inspection),
+}
+
+impl Request {
+    /// Returns the lane of the call. It decides whether a worker may answer.
+    pub fn lane(&self) -> Lane {
+        match self {
+            Self::Inspect(_) | Self::Vitals => Lane::Inspect,
+            _ => Lane::Client,
+        }
+    }
 }
 
 /// The subject of a [`Request::Inspect`].

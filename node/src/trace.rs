@@ -43,26 +43,25 @@ pub async fn within<T>(trace: Option<TraceId>, work: impl Future<Output = T>) ->
     }
 }
 
-/// Calls a voter on the client lane, with the current trace id if the voter's build knows traces.
+/// Sends a client request, with the current trace id if the peer's build knows traces.
 pub async fn call(
     link: &SharedLink,
     target: Target,
+    lane: Lane,
     request: &Bytes,
     deadline: Duration,
 ) -> Result<Bytes, CallError> {
     let Some(trace) = current() else {
-        return link
-            .call(target, Lane::Client, request.clone(), deadline)
-            .await;
+        return link.call(target, lane, request.clone(), deadline).await;
     };
     let began = Instant::now();
     match link
-        .call(target, Lane::Client, prefixed(trace, request), deadline)
+        .call(target, lane, prefixed(trace, request), deadline)
         .await
     {
         Err(CallError::Refused(reason)) if reason.contains("malformed request") => {
             let left = deadline.saturating_sub(began.elapsed());
-            link.call(target, Lane::Client, request.clone(), left).await
+            link.call(target, lane, request.clone(), left).await
         }
         outcome => outcome,
     }

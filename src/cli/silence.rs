@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use riftmesh_api::answers::StatusAnswer;
-use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::{ProblemCode, ProblemSilence};
 use riftmesh_base::Millis;
@@ -117,7 +116,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 }
 
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match Asker::new(&ask.addr).get::<StatusAnswer>("/v1/status") {
+    let mut envelope = match ask.asker().get::<StatusAnswer>("/v1/status") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

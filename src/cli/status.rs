@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, Health, ProgressAnswer, StatusAnswer};
-use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 
@@ -81,7 +81,7 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 
 /// Asks once, or with `--wait` until the answer is the awaited one or the time is up.
 fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
-    let (asker, began, mut shown) = (Asker::new(&args.ask.addr), Instant::now(), String::new());
+    let (asker, began, mut shown) = (args.ask.asker(), Instant::now(), String::new());
     loop {
         let outcome = asker.get::<StatusAnswer>("/v1/status");
         let obstacle = match &outcome {
@@ -153,7 +153,7 @@ fn print_status(status: &StatusAnswer, all: bool) {
     progress.for_each(|progress| print_line(&progress_lines(progress)));
 }
 
-/// Formats a configuration's training progress and champion.
+/// Formats a configuration's training progress, share of the time and champion.
 fn progress_lines(progress: &ProgressAnswer) -> String {
     let champion = progress.champion.as_ref().map_or_else(
         || "the untrained network".to_owned(),
@@ -171,12 +171,20 @@ fn progress_lines(progress: &ProgressAnswer) -> String {
         .iter()
         .filter(|verdict| verdict.promoted)
         .count();
+    let share = progress.learning.as_ref().map(|learning| {
+        format!(
+            "\n  share {:.0} %: {}",
+            learning.share * 100.0,
+            learning.reason
+        )
+    });
     format!(
-        "{} {}: {} games, {} rows\n  champion {champion}; {}, {}",
+        "{} {}: {} games, {} rows{}\n  champion {champion}; {}, {}",
         progress.configuration,
         progress.phase,
         progress.games,
         progress.rows,
+        share.unwrap_or_default(),
         count(progress.verdicts.len(), "verdict"),
         count(promoted, "promotion")
     )

@@ -1,7 +1,7 @@
 //! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
-mod monitoring;
 pub mod api;
+mod monitoring;
 mod voter;
 
 use std::sync::Arc;

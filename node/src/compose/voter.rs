@@ -200,7 +200,6 @@ impl Parts {
         let driver = HealthDriver {
             monitor,
             client: clients.make(),
-            loops: self.config.loops.clone(),
         };
         self.work.spawn(driver.run(notifier, self.stopping.clone()))
     }

@@ -1,5 +1,6 @@
 //! Selects the files of a training window.
 
+use crate::health::ExcludedGames;
 use std::collections::BTreeSet;
 
 use riftmesh_api::data::{GameFile, SegmentList};
@@ -21,6 +22,7 @@ const HOLDERS_LISTED: usize = 4;
 pub struct UsableFiles<'a> {
     state: &'a State,
     running: BTreeSet<NodeId>,
+    excluded: ExcludedGames,
 }
 
 impl<'a> UsableFiles<'a> {
@@ -35,12 +37,14 @@ impl<'a> UsableFiles<'a> {
         Self {
             state,
             running: running.collect(),
+            excluded: ExcludedGames::of(state),
         }
     }
 
     /// Returns true if a running node has the file and its games are trusted.
     pub fn contains(&self, entry: &SegmentEntry) -> bool {
         entry.holders.iter().any(|node| self.running.contains(node))
+            && !self.excluded.contains(entry)
     }
 
     /// Returns the files that `list` names, oldest first.

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use super::{HealthMonitor, Notifier, vitals};
 use crate::client::{NodeClient, deadlines};
 use crate::leader::Leadership;
-use crate::leader::settings::LoopSettings;
 
 /// The interval between checks.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -26,7 +25,6 @@ const ASK_PAUSE: Duration = Duration::from_millis(250);
 pub struct HealthDriver {
     pub monitor: Arc<HealthMonitor>,
     pub client: NodeClient,
-    pub loops: Vec<LoopSettings>,
 }
 
 impl HealthDriver {
@@ -39,7 +37,6 @@ impl HealthDriver {
         notifier: Notifier,
         mut stopping: watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
-        self.monitor.loops.get_or_init(|| self.loops.clone());
         tokio::select! {
             outcome = self.check() => outcome,
             outcome = self.review() => outcome,

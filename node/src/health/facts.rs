@@ -15,8 +15,9 @@ use riftmesh_statemachine::waiting::UnschedulableJobs;
 use super::drains::DrainRecord;
 use super::settings::HealthSettings;
 use crate::gossip::MeshState;
+use crate::trust::workers_may_order;
 
-/// What a voter knows apart from the replicated state.
+/// What a voter knows from Raft, gossip and the scheduler.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// The time since this voter started.
@@ -34,10 +35,10 @@ pub struct Surroundings {
     /// A warning if the certificate authority expires soon.
     pub authority: Option<String>,
     pub gossip: BTreeMap<NodeId, GossipFacts>,
-    /// The configurations that should learn now, each with true if it has the rows for a training.
-    pub learning: Vec<(ConfigurationName, bool)>,
-    /// The configurations that an invalid setting has stopped, with the error.
-    pub stopped: Vec<(String, String)>,
+    /// The configurations that should learn now.
+    pub learning: Vec<ConfigurationName>,
+    /// The key and error of each invalid setting of learning.
+    pub invalid: Vec<(String, String)>,
 }
 
 /// What gossip says of a node.
@@ -91,7 +92,6 @@ impl NodeFacts {
 #[derive(Debug, Clone)]
 pub struct LoopProgress {
     pub name: ConfigurationName,
-    pub is_training_due: bool,
     pub games: u64,
     /// The newest completed job.
     pub last_done: Option<JobId>,
@@ -110,6 +110,7 @@ pub struct HealthFacts {
     /// The cluster's id, once it is founded.
     pub cluster: Option<String>,
     pub settings: HealthSettings,
+    pub workers_may_order: bool,
     pub nodes: Vec<NodeFacts>,
     pub running: Vec<Arc<StoredJob>>,
     pub counts: Vec<JobCount>,
@@ -134,6 +135,7 @@ impl HealthFacts {
             now: state.now() + around.time_since_entry,
             cluster: state.cluster().map(|cluster| cluster.to_string()),
             settings: HealthSettings::of(state),
+            workers_may_order: workers_may_order(state),
             nodes: nodes(state, &around),
             running: state.shared_jobs(&leased),
             counts: state.job_counts(),
@@ -142,7 +144,7 @@ impl HealthFacts {
             loops: around
                 .learning
                 .iter()
-                .map(|(name, due)| progress(state, name, *due))
+                .map(|name| progress(state, name))
                 .collect(),
             around,
         }
@@ -206,7 +208,7 @@ fn nodes(state: &State, around: &Surroundings) -> Vec<NodeFacts> {
     nodes.collect()
 }
 
-fn progress(state: &State, name: &ConfigurationName, is_training_due: bool) -> LoopProgress {
+fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
     let done = JobFilter {
         phase: Some(JobPhase::Done),
         configuration: Some(name.clone()),
@@ -221,7 +223,7 @@ fn progress(state: &State, name: &ConfigurationName, is_training_due: bool) -> L
         .filter(|model| champion.is_none_or(|champion| model.number > champion.number));
     LoopProgress {
         name: name.clone(),
-        is_training_due,
+
         games: state.ledger(name).games,
         last_done: state.jobs(&done).first().map(|job| job.id),
         last_model: state.models(name).map(|model| model.number).max(),

@@ -1,8 +1,9 @@
 //! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use riftmesh_api::answers::LearningState;
 use riftmesh_api::problem::{Problem, SilenceAnswer};
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
@@ -16,8 +17,10 @@ use super::facts::{GossipFacts, HealthFacts, Surroundings};
 use super::memory::HealthMemory;
 use super::{actions, vitals};
 use crate::gossip::SharedMesh;
-use crate::leader::settings::LoopSettings;
-use crate::leader::tuning::Tuning;
+use crate::leader::effort::efforts;
+use crate::leader::list::LearningList;
+use crate::leader::overview::overview;
+use crate::leader::round::RoundInput;
 use crate::trust::Expiries;
 
 /// The part of `status` that is about problems.
@@ -35,7 +38,6 @@ pub struct HealthMonitor {
     pub(super) raft: RaftNode,
     pub(super) mesh: SharedMesh,
     pub(super) started: Instant,
-    pub(super) loops: OnceLock<Vec<LoopSettings>>,
     expires: watch::Receiver<Expiries>,
     autopilot: watch::Receiver<AutopilotReport>,
     memory: Mutex<HealthMemory>,
@@ -54,7 +56,6 @@ impl HealthMonitor {
             raft,
             mesh,
             started: Instant::now(),
-            loops: OnceLock::new(),
             expires,
             autopilot,
             memory: Mutex::default(),
@@ -97,12 +98,19 @@ impl HealthMonitor {
         self.current.send_replace(Arc::new(problems));
     }
 
-    /// Compares the nodes, and returns what a leader should do.
+    /// Takes the slower measurements of the state, and returns what a leader should do.
     pub(super) fn review(&self) -> Vec<Body> {
         let facts = self.facts(vitals::has_quorum(&self.raft));
         let attempts = self.raft.read(|_, state| RecentAttempts::of(state));
         let evidence = attempts.compare(&facts.settings.drained, facts.now);
+        let round = self
+            .raft
+            .read(|_, state| RoundInput::of(state, &BTreeSet::new()));
+        let due = overview(&round)
+            .into_iter()
+            .filter(|(_, one)| one.rows_to_training == Some(0));
         let mut memory = self.memory();
+        memory.trainings_due = due.map(|(name, _)| name).collect();
         memory.evidence = evidence;
         actions::plan(&facts, &memory)
     }
@@ -133,19 +141,14 @@ impl HealthMonitor {
             gossip: self.gossip(),
             ..Surroundings::default()
         };
-        let error = self.raft.read(|_, state| Tuning::of(state).err());
-        for settings in self.loops.get().into_iter().flatten() {
-            match &error {
-                Some(error) => around
-                    .stopped
-                    .push((settings.configuration.to_string(), error.clone())),
-                None => around
-                    .learning
-                    .push((settings.configuration.clone(), false)),
-            }
-        }
-        self.raft
-            .read(|_, state| HealthFacts::gather(state, around))
+        self.raft.read(|_, state| {
+            let learning = efforts(state)
+                .into_iter()
+                .filter(|effort| effort.state == LearningState::Learning);
+            around.learning = learning.map(|effort| effort.name).collect();
+            around.invalid = LearningList::of(state).problems();
+            HealthFacts::gather(state, around)
+        })
     }
 
     fn gossip(&self) -> BTreeMap<NodeId, GossipFacts> {

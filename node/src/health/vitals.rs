@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::Millis;
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::{BoxFuture, Target};
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReadi
     })
 }
 
-/// Answers [`Request::Vitals`] on any node, and passes other requests on.
+/// Answers a voter's [`Request::Vitals`] on any node, and passes other requests on.
 pub struct VitalsService {
     inner: Arc<dyn LocalService>,
     dir: PathBuf,
@@ -124,7 +124,8 @@ pub fn has_quorum(raft: &RaftNode) -> bool {
 
 impl LocalService for VitalsService {
     fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
-        if request != Request::Vitals {
+        let is_worker = matches!(&caller, Caller::Peer(peer) if peer.role != Role::Voter);
+        if is_worker || request != Request::Vitals {
             return self.inner.handle(caller, request);
         }
         Box::pin(async {

@@ -122,7 +122,7 @@ fn from_roster(row: &RosterRow, mesh: &[MeshMember], now: Millis) -> MemberAnswe
         rtt_us: known.and_then(rtt_us),
         draining: row.node.draining,
         drained_in_ms: row.drained_by.map(|by| by.since(now).0),
-        labels: offer.map_or_else(Vec::new, |offer| offer.labels.clone()),
+        labels: offer.map_or_else(Vec::new, |offer| offer.operator_labels()),
         zone: None,
         protocols: None,
         report: None,

@@ -13,8 +13,8 @@ use super::cluster_view::{add_metadata, from_mesh};
 use super::job_page::{JobPage, plain_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use crate::protocol::{Request, Response};
 use crate::health::no_voter_answers;
+use crate::protocol::{Request, Response};
 use crate::service::{AnswerError, QueryService, to_json, unconfirmed};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,

@@ -52,7 +52,10 @@ pub fn permit(
         | Request::Keys
         | Request::ServerCertificate { .. }
         | Request::Authorities => true,
-        Request::Members { .. } | Request::AuthorityKey { .. } | Request::Inspect(_) | Request::Keyed { .. } => false,
+        Request::Members { .. }
+        | Request::AuthorityKey { .. }
+        | Request::Inspect(_)
+        | Request::Keyed { .. } => false,
     };
     if allowed {
         return Ok(());

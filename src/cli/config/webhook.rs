@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use anyhow::{Context, ensure};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::AskError;
 use riftmesh_api::problem::{SealAnswer, SealRequest};
 
 use crate::cli::common::query::AskArgs;
@@ -39,7 +39,8 @@ pub fn read(source: &str) -> anyhow::Result<String> {
 /// # Errors
 /// Fails if the address is invalid or no voter answers.
 pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
-    let envelope =
-        Asker::new(&ask.addr).post::<SealAnswer>("/v1/webhook/seal", &SealRequest { address })?;
+    let envelope = ask
+        .asker()
+        .post::<SealAnswer>("/v1/webhook/seal", &SealRequest { address })?;
     Ok(envelope.answer.sealed)
 }

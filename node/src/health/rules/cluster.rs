@@ -53,6 +53,14 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             "`riftmesh cert rotate-ca`",
         );
     }
+    if facts.cluster.is_some() && facts.workers_may_order {
+        let summary = "workers that joined with a token may cancel jobs and change settings";
+        add(
+            Code::WorkersMayOrder,
+            summary.to_owned(),
+            "`riftmesh config set workers.may-order false`",
+        );
+    }
     if let Some(error) = &memory.webhook_error {
         let advice = "check the receiver, or `riftmesh config set notify.webhook @FILE`";
         add(
@@ -65,25 +73,21 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 }
 
 fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
-    let ignored = facts.settings.invalid.iter().map(|(key, error)| {
-        let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
-        RuleFinding::new(
-            Code::SettingInvalid,
-            key,
-            format!("setting {key} is ignored: {error}"),
-            advice,
-        )
-    });
-    let stopped = facts.around.stopped.iter().map(|(name, error)| {
-        let advice = format!("correct the value; `riftmesh learn show {name}` shows its source");
-        RuleFinding::new(
-            Code::SettingInvalid,
-            name,
-            format!("learning is paused for {name}: {error}"),
-            advice,
-        )
-    });
-    ignored.chain(stopped).collect()
+    let invalid = facts
+        .settings
+        .invalid
+        .iter()
+        .chain(&facts.around.invalid)
+        .map(|(key, error)| {
+            let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
+            RuleFinding::new(
+                Code::SettingInvalid,
+                key,
+                format!("{key} cannot be used: {error}"),
+                advice,
+            )
+        });
+    invalid.collect()
 }
 
 /// Returns the only problem that a worker knows when it reaches no voter.

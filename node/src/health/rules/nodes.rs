@@ -266,7 +266,7 @@ impl NodeRules<'_> {
             .session
             .as_ref()
             .filter(|session| session.record.cuda && self.node.takes_jobs())?;
-        let ready = self.facts.ready(|_| true);
+        let ready = self.facts.ready(|kind| session.record.takes(kind));
         let is_unused = self
             .node
             .gossip

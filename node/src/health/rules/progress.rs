@@ -28,7 +28,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             found.extend(
                 [
                     nothing_done(facts, progress),
-                    nothing_learned(facts, progress),
+                    nothing_learned(facts, memory, progress),
                 ]
                 .into_iter()
                 .flatten(),
@@ -178,7 +178,11 @@ fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFind
     ))
 }
 
-fn nothing_learned(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFinding> {
+fn nothing_learned(
+    facts: &HealthFacts,
+    memory: &HealthMemory,
+    progress: &LoopProgress,
+) -> Option<RuleFinding> {
     let (code, name) = (Code::NothingLearned, progress.name.to_string());
     if progress.rejections >= REJECTIONS_MAX {
         let summary = format!(
@@ -192,7 +196,9 @@ fn nothing_learned(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleF
         count.configuration == progress.name && count.kind == JobKind::Train
     }) {
         Some(jobs) => format!("its training does not finish ({jobs})"),
-        None if progress.is_training_due => "a training is due, but none is queued".to_owned(),
+        None if memory.trainings_due.contains(&progress.name) => {
+            "a training is due, but none is queued".to_owned()
+        }
         None => return None,
     };
     let after = time_to_find(code, &facts.settings);

@@ -9,6 +9,7 @@ use riftmesh_statemachine::Body;
 
 use self::world::{HealthWorld, board};
 use super::{ExcludedGames, drain_reason};
+use crate::data::window::UsableFiles;
 use crate::gossip::MeshState;
 
 /// Rentals of unequal speed come, leave and vanish; jobs fail now and then; voters restart and leaders change.
@@ -158,6 +159,12 @@ fn only_the_faulty_day_of_a_drained_node_does_not_train() {
         })
         .collect();
     verdicts.dedup();
+    let usable = UsableFiles::of(&world.state, &[].into());
+    assert!(
+        segments
+            .iter()
+            .all(|one| usable.contains(one) != excluded.contains(one))
+    );
     assert_eq!(verdicts, [(false, false), (true, true), (false, false)]);
     world.set(&format!("health.drained.{}", NodeId(11)), "trusted");
     assert!(
@@ -190,4 +197,18 @@ fn slow_jobs_are_counted_but_are_no_problem() {
     world.run(45);
     assert_eq!(world.memory().evidence.slow, [(NodeId(12), 2)].into());
     assert_eq!(world.problems, []);
+}
+
+#[test]
+fn the_rights_of_workers_are_a_note() {
+    let mut world = HealthWorld::new(1);
+    world.set("workers.may-order", "true");
+    world.run(5);
+    assert!(
+        !world
+            .problem(Code::WorkersMayOrder)
+            .unwrap()
+            .needs_attention()
+    );
+    assert_eq!(world.messages, []);
 }

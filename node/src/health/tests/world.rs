@@ -83,7 +83,8 @@ impl HealthWorld {
             ..Self::default()
         };
         (world.around.has_quorum, world.around.term) = (true, Some(1));
-        world.around.learning = vec![(board(), true)];
+        world.around.learning = vec![board()];
+        world.set("workers.may-order", "false");
         (1..=3).for_each(|n| world.admit(n, Role::Voter));
         (11..11 + workers).for_each(|n| world.rent(n));
         world.run(10);
@@ -327,6 +328,7 @@ impl HealthWorld {
             .iter()
             .map(|(n, node)| (NodeId(*n), node.reading.clone()))
             .collect();
+        memory.trainings_due = vec![board()];
         let mut bodies = Vec::new();
         if reviews && voter == self.leader {
             memory.evidence =
