@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, ClusterId, LogIndex, NodeId, Role, Term};
+use riftmesh_base::{BlobHash, ClusterId, ConfigurationName, LogIndex, NodeId, Role, Term};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
@@ -47,8 +47,8 @@ pub struct Scheduler {
     /// True if this leader founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
     judged: Judged,
-    /// Champions whose transfer has failed in this term.
-    untransferable: BTreeSet<BlobHash>,
+    /// The sources and receivers of the transfers in this term, so that a failed or refused one is not repeated.
+    transfers: BTreeSet<(BlobHash, ConfigurationName)>,
     /// The term and applied index of the last plan.
     planned: (Option<Term>, LogIndex),
 }
@@ -70,7 +70,7 @@ impl Scheduler {
             cluster,
             start,
             blobs,
-            untransferable: BTreeSet::new(),
+            transfers: BTreeSet::new(),
             client,
             founding: false,
             judged: Judged::new(),
@@ -111,7 +111,7 @@ impl Scheduler {
         if self.planned.0 != Some(term) {
             tracing::info!(%term, "became leader; starting the scheduler");
             self.judged.clear();
-            self.untransferable.clear();
+            self.transfers.clear();
             self.warn_of_ignored_options();
             self.planned = (Some(term), LogIndex(0));
         }
@@ -200,7 +200,7 @@ impl Scheduler {
         let mut has_changed = false;
         for due in due_transfers(round) {
             let (source, to) = (due.source.hash, due.to.clone());
-            if self.untransferable.contains(&source) || !due.is_possible(&self.blobs) {
+            if !due.is_possible(&self.blobs) || !self.transfers.insert((source, to.clone())) {
                 continue;
             }
             tracing::info!(source = source.short(), %to, "transferring the two-player champion");
@@ -208,7 +208,6 @@ impl Scheduler {
                 Ok(register) => has_changed |= self.propose(register).await,
                 Err(error) => {
                     tracing::warn!(source = source.short(), %to, "the transfer failed: {error:#}");
-                    self.untransferable.insert(source);
                 }
             }
         }

@@ -326,3 +326,21 @@ fn a_window_of_many_files_is_named_as_a_list_or_sampled_at_level_7() {
         assert_eq!((order.list.is_some(), order.segments.len()), expected);
     }
 }
+
+#[test]
+fn different_device_policies_starve_nobody() {
+    let mut cluster = VirtualCluster::new("hex8_2p,square8_2p")
+        .cpu(1, 1.0)
+        .worker(4, 1.0, 1, &JobKind::ALL);
+    cluster.set("square8_2p.selfplay-device", "any");
+    cluster.run(200);
+    let late = cluster
+        .runs
+        .iter()
+        .filter(|run| run.node == NodeId(1) && run.began > Millis::from_secs(100));
+    assert!(
+        late.filter(|run| run.grant.spec.configuration.as_str() == "hex8_2p")
+            .count()
+            > 3
+    );
+}

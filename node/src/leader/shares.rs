@@ -23,7 +23,7 @@ struct Account<'a> {
     device: DeviceNeed,
     /// The milliseconds used, including the expected length of unfinished jobs.
     charged: f64,
-    /// The number of self-play jobs that it may have, or that all together may have when it adds one.
+    /// The number of self-play jobs that it may have.
     backlog_max: u32,
     /// Its unfinished self-play jobs.
     selfplay: u32,
@@ -145,9 +145,10 @@ fn next_to_play<'a, 'b>(accounts: &'a mut [Account<'b>]) -> Option<&'a mut Accou
         .iter()
         .map(|account| account.selfplay - account.delayed)
         .sum();
+    let has_room = accounts.iter().any(|account| backlog < account.backlog_max);
     let open = accounts
         .iter_mut()
-        .filter(|account| backlog.max(account.selfplay) < account.backlog_max);
+        .filter(|account| has_room && account.selfplay < account.backlog_max);
     // Comparing the middle of the next job favours neither long nor short jobs.
     open.min_by(|a, b| a.virtual_time(0.5).total_cmp(&b.virtual_time(0.5)))
 }
