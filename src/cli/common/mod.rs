@@ -19,6 +19,7 @@ pub mod records;
 pub mod remote;
 pub mod state_summary;
 pub mod text_file;
+mod trace_log;
 pub mod units;
 pub mod values;
 

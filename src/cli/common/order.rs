@@ -8,6 +8,7 @@ use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use serde::Serialize;
 
 use super::query::AskArgs;
+use super::trace_log::log_order;
 use crate::cli::Exit;
 use crate::output::{eprint_line, json, print_line};
 
@@ -59,6 +60,7 @@ pub fn order(
         id.is_of(&order),
         "--repeat {id} belongs to another order; type the command as it was, or leave --repeat out for a new order"
     );
+    log_order(asker.trace());
     match asker.order(id, &order) {
         Ok(envelope) if args.ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
@@ -93,6 +95,7 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 /// See [`CallFailure`].
 pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
     let asker = ask.asker();
+    log_order(asker.trace());
     asker.order(asker.new_id(&order), &order)
 }
 
