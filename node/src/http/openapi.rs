@@ -45,14 +45,7 @@ fn document(title: &str, specs: &[RouteSpec]) -> Value {
         let method = spec.method.as_str().to_lowercase();
         paths[spec.path.replace("{*", "{")][method] = operation(spec, &mut generator);
     }
-    let error = json!({
-        "description": "An error: JSON if the request accepts `application/json`, otherwise only the message.",
-        "headers": {"Retry-After": {"description": "The seconds to wait.", "schema": {"type": "integer"}}},
-        "content": {
-            JSON: {"schema": generator.subschema_for::<ErrorBody>()},
-            "text/plain": {"schema": {"type": "string"}},
-        },
-    });
+    let error = error_response(&generator.subschema_for::<ErrorBody>().to_value());
     let key = "A key from `riftmesh key create` that allows the operation's `x-scope`. Loopback needs none.";
     json!({
         "openapi": "3.1.0",
@@ -64,6 +57,14 @@ fn document(title: &str, specs: &[RouteSpec]) -> Value {
             "responses": {"Error": error},
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer", "description": key}},
         },
+    })
+}
+
+fn error_response(schema: &Value) -> Value {
+    json!({
+        "description": "An error. It may be plain text unless the request accepts `application/json`.",
+        "headers": {"Retry-After": {"description": "The seconds to wait.", "schema": {"type": "integer"}}},
+        "content": {JSON: {"schema": schema}, "text/plain": {"schema": {"type": "string"}}},
     })
 }
 
@@ -83,6 +84,11 @@ fn operation(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Value {
             "default": {"$ref": "#/components/responses/Error"},
         },
     });
+    if let Some(own) = spec.error {
+        // Refusals of keys have the common form on every route.
+        let forms = [own(generator), generator.subschema_for::<ErrorBody>()];
+        operation["responses"]["default"] = error_response(&json!({"anyOf": forms}));
+    }
     if let Some(body) = spec.body {
         operation["requestBody"] =
             json!({"required": true, "content": content(&[body], generator)});

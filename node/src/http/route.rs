@@ -70,6 +70,8 @@ pub struct RouteSpec {
     pub body: Option<BodySpec>,
     /// The forms of a successful response.
     pub answers: Vec<BodySpec>,
+    /// The JSON form of the handler's errors, if it is not the common one.
+    pub error: Option<SchemaFn>,
 }
 
 /// A handler with its description.
@@ -122,6 +124,7 @@ impl Route {
             query: Vec::new(),
             body: None,
             answers: Vec::new(),
+            error: None,
         };
         Self { spec, handler }
     }
@@ -156,6 +159,12 @@ impl Route {
     /// Declares a JSON response.
     pub fn answers<A: JsonSchema>(mut self) -> Self {
         self.spec.answers.push(BodySpec::json::<A>());
+        self
+    }
+
+    /// Declares that the handler's errors are an `E`, for a route whose form another program dictates.
+    pub fn fails_with<E: JsonSchema>(mut self) -> Self {
+        self.spec.error = Some(SchemaGenerator::subschema_for::<E>);
         self
     }
 
