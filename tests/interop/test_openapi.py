@@ -10,6 +10,20 @@ from api_client import Api, send, submit, until, wait_for_dates
 from harness import Launcher, Server, free_port, program, wait_for
 
 CONFIGURATION = "hex8_2p"
+# Requests to the routes that nodes and `serve` share.
+PLAY_BODIES: dict[str, Any] = {
+    "/v1/move": {"configuration": CONFIGURATION, "level": 2},
+    "/v1/predict": {"positions": ["RR1;hex8;2;A;1;RP;-;-;0::0:0;0;18,0,0/18,0,0;;/;/"]},
+    "/v1/board": {"configuration": CONFIGURATION, "moves": ["P30x2"]},
+}
+
+
+@pytest.fixture(scope="module")
+def serve(module_launcher: Launcher) -> Server:
+    address = f"127.0.0.1:{free_port()}"
+    server = module_launcher.start("serve", address, "serve", "heuristic", "--listen", address)
+    wait_for("readiness", lambda: send(f"{server.url}/readyz").status == 200)
+    return server
 
 
 @pytest.fixture(scope="module")
@@ -20,6 +34,7 @@ def cluster(module_launcher: Launcher) -> list[Server]:
     worker = module_launcher.node("w", [voter], "--role", "worker", "--slots", "1")
     voter.run("lock", "acquire", "held", "--for", "10m")
     voter.run("token", "create")
+    voter.run("key", "create", "--scope", "read")
     wait_for("two models", lambda: len(voter.ask("/v1/models")) >= 2)
     voter.run("job", "watch", submit(voter))
     # This job keeps the slot, so the models stay as they are.
@@ -29,8 +44,8 @@ def cluster(module_launcher: Launcher) -> list[Server]:
 
 
 @pytest.mark.parametrize("validator", [["openapi-spec-validator"], ["openapi-generator-cli", "validate", "-i"]])
-def test_validators_accept_the_description(validator: list[str], cluster: list[Server], tmp_path: Path) -> None:
-    for server in (cluster[0],):
+def test_validators_accept_the_description(validator: list[str], cluster: list[Server], serve: Server, tmp_path: Path) -> None:
+    for server in (cluster[0], serve):
         file = tmp_path / f"{server.name}.json"
         file.write_text(json.dumps(Api(server).description))
         subprocess.run([program(validator[0]), *validator[1:], file], check=True)
@@ -62,6 +77,7 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
     with send(f"{voter.url}/v1/events?after=0") as lines:
         api.check(json.loads(next(lines)), {"$ref": "#/components/schemas/DatedLine"})
     names = {"id": job, "model": "1", "node": "w", "configuration": CONFIGURATION, "path": "base.css"}
+    names["hash"] = voter.ask(f"/v1/data/{CONFIGURATION}")[0]["hash"]
     call_reads(api, **names)
 
     ids = {member["name"]: member["node"] for member in voter.ask("/v1/members")}
@@ -69,6 +85,8 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
     bodies: dict[str, Any] = {
         "/v1/orders": {"client": 1, "order": {"undrain-node": ids["w"]}},
         "/v1/matches": match,
+        "/v1/data": api.call("get", "/v1/data/{configuration}/{hash}", **names),
+        **PLAY_BODIES,
         "/v1/models": api.call("get", "/v1/models/{model}/parcel", **names),
         "/v1/mesh/ping": {"node": ids["w"], "timeout_ms": 1000},
         "/v1/raft/members": {"order": {"add-voter": {"node": ids["v1"], "address": voter.address}}},
@@ -80,3 +98,26 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
         api.call("post", route, body)
     Api(worker).call("post", "/v1/mesh/leave")
     assert api.uncalled == {("post", "/v1/mesh/leave")}, "every route needs a call in this test"
+
+
+def test_every_route_of_serve_answers_as_described(serve: Server) -> None:
+    api = Api(serve)
+    call_reads(api, path="api.js")
+    for route, body in PLAY_BODIES.items():
+        api.call("post", route, body)
+    players = [{"playerNumber": seat, "ringsInHand": 16, "eliminatedRings": 0, "territorySpaces": 0} for seat in (1, 2)]
+    game = {
+        "boardType": "square8",
+        "gameStatus": "active",
+        "currentPhase": "capture",
+        "currentPlayer": 1,
+        "board": {"stacks": {"0,0": {"rings": [1, 1, 2]}, "1,0": {"rings": [2]}}},
+        "players": players,
+        "moveHistory": [{"type": "move_stack", "player": 1, "to": {"x": 0, "y": 0}}],
+    }
+    request = {"player_number": 1, "game_state": game}
+    for route in ("/ai/move", "/ai/evaluate", "/ai/evaluate_position"):
+        api.call("post", route, request)
+    option = {"targetPosition": {"x": 1, "y": 0}, "landingPosition": {"x": 5, "y": 0}}
+    api.call("post", "/ai/choice/{kind}", {**request, "options": [option]}, kind="capture_direction")
+    assert not api.uncalled, "every route needs a call in this test"
