@@ -7,7 +7,7 @@ use riftmesh_base::{Millis, NodeId, Term};
 use riftmesh_statemachine::Effect;
 use serde_json::{Value, json};
 
-use super::job_context::JobContext;
+use crate::metrics::job_context::JobContext;
 
 /// Returns an event that concerns no node.
 pub fn event(time: Millis, kind: EventKind, what: &str, text: String) -> StoredEvent {

@@ -1,6 +1,5 @@
 //! The events that a voter keeps on disk: the effects of log entries, and what it saw of leaders, members and problems.
 
 mod describe;
-pub mod job_context;
 pub mod recorder;
 pub mod store;

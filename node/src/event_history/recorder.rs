@@ -15,11 +15,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::describe;
-use super::job_context::JobContext;
 use super::store::{EventStore, RecordedUpTo};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshReader;
 use crate::metrics::cluster::VoterMetrics;
+use crate::metrics::job_context::JobContext;
 
 /// The time for which changes are collected before they are written.
 const BATCH_TIME: Duration = Duration::from_millis(100);

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod consensus;
 mod exposition;
 mod http;
+pub(crate) mod job_context;
 pub(crate) mod jobs;
 pub(crate) mod node;
 mod process;
