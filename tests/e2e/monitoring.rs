@@ -65,7 +65,7 @@ fn a_voter_tells_what_happened_on_a_hidden_worker() {
     let seeds = voter.address();
     voter.start(&seeds, &VOTER);
     wait("the founding", &[&voter], || {
-        voter.text("/v1/events/history")?.find("level-raised")
+        voter.text("/v1/events/history")?.find("at level 8")
     });
     let token = run(&voter, "token create");
     let token = token
@@ -88,6 +88,11 @@ fn a_voter_tells_what_happened_on_a_hidden_worker() {
     worker.wait_for_exit();
     let files = diagnose(&voter, "without-worker.tar.gz");
     assert!(file(&files, "gpu-7", "missing.txt").starts_with("gpu-7 "));
+    wait("the worker's problem", &[&voter], || {
+        voter
+            .text("/v1/events/history?kind=problem&node=gpu-7")?
+            .find("worker-gone")
+    });
     remembers_after_a_crash(&mut voter);
 }
 
@@ -146,8 +151,21 @@ fn filters_events(voter: &Machine, worker: &Machine) {
 fn keeps_secrets(voter: &Machine, token: &str) {
     run(voter, "config set database.password planted-password");
     run(voter, &format!("config set pasted {token}"));
+    let webhook = voter.dir.join("webhook");
+    fs::write(&webhook, format!("http://{}/planted-hook", voter.address())).unwrap();
+    run(
+        voter,
+        &format!("config set notify.webhook @{}", webhook.display()),
+    );
+    let key = run(voter, "key create --scope read");
+    let key = key
+        .split_whitespace()
+        .find(|word| word.starts_with("rmk_"))
+        .unwrap();
+    run(voter, &format!("lock acquire {key}"));
     let credential = fs::read_to_string(voter.dir.join("credential")).unwrap();
     let mut secrets = vec!["planted", "987654321", &token[token.len() - 24..]];
+    secrets.push(&key[key.len() - 24..]);
     secrets.extend(credential.lines().filter(|line| line.len() == 64));
     let files = diagnose(voter, "whole.tar.gz");
     for (path, text) in &files {

@@ -16,7 +16,7 @@ impl Parts {
     pub(super) fn start_monitoring(&self, raft: &RaftNode, queries: Arc<QueryHandler>) -> Task {
         let sources = self.inspector.voter.get_or_init(|| VoterSources {
             raft: raft.clone(),
-            metrics: Arc::new(VoterMetrics::new(raft.clone())),
+            metrics: Arc::new(VoterMetrics::new(raft.clone(), queries.health())),
             events: EventStore::new(self.data.path()),
         });
         let recorder = EventRecorder {
@@ -24,6 +24,7 @@ impl Parts {
             mesh: Arc::clone(&self.mesh),
             mesh_events: self.inspector.metrics.mesh_log.read(),
             metrics: Arc::clone(&sources.metrics),
+            health: queries.health(),
             store: sources.events.clone(),
         };
         self.work.spawn(Arc::clone(&sources.metrics).run(queries));

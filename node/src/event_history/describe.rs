@@ -1,8 +1,11 @@
 //! Turns effects and observations into events.
 
+use std::collections::BTreeSet;
+
 use riftmesh_api::answers::MeshLine;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::{EventKind, StoredEvent};
+use riftmesh_api::problem::Problem;
 use riftmesh_base::{Millis, NodeId, Term};
 use riftmesh_statemachine::Effect;
 use serde_json::{Value, json};
@@ -85,6 +88,30 @@ pub fn leader(time: Millis, (node, term): (NodeId, Term), leads: bool) -> Stored
         detail: json!({ "term": term }),
         ..event(time, EventKind::Leader, what, text)
     }
+}
+
+/// Describes the problems that ended or began between two checks.
+pub fn problems(time: Millis, before: &[Problem], now: &[Problem]) -> Vec<StoredEvent> {
+    let describe = |problem: &Problem, what, text| StoredEvent {
+        detail: json!({ "code": problem.code, "subject": problem.subject }),
+        ..event(time, EventKind::Problem, what, text)
+    };
+    let ended = only_in(before, now).map(|problem| {
+        let text = format!("{} is over for {}", problem.code, problem.subject);
+        describe(problem, "problem-ended", text)
+    });
+    let began = only_in(now, before).map(|problem| {
+        let text = format!("{}: {}", problem.code, problem.summary);
+        describe(problem, "problem-began", text)
+    });
+    ended.chain(began).collect()
+}
+
+fn only_in<'a>(these: &'a [Problem], others: &'a [Problem]) -> impl Iterator<Item = &'a Problem> {
+    let others: BTreeSet<_> = others.iter().map(|one| (one.code, &one.subject)).collect();
+    these
+        .iter()
+        .filter(move |one| !others.contains(&(one.code, &one.subject)))
 }
 
 /// Splits the JSON of an enum into the variant's name and its fields.

@@ -1,12 +1,14 @@
-//! Follows the log, the leader and the mesh, and writes their events in batches.
+//! Follows the log, the leader, the mesh and the problems, and writes their events in batches.
 //!
 //! The recorder is an ordinary watcher of the log: if its disk is slow or full, it records a gap and delays nothing.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_api::event_history::{EventKind, StoredEvent};
+use riftmesh_api::problem::Problem;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId, Term};
 use riftmesh_raft::{Change, RaftNode, RaftStatus};
@@ -18,6 +20,7 @@ use super::describe;
 use super::store::{EventStore, RecordedUpTo};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshReader;
+use crate::health::HealthMonitor;
 use crate::metrics::cluster::VoterMetrics;
 use crate::metrics::job_context::JobContext;
 
@@ -32,6 +35,7 @@ pub struct EventRecorder {
     pub mesh: SharedMesh,
     pub mesh_events: MeshReader,
     pub metrics: Arc<VoterMetrics>,
+    pub health: Arc<HealthMonitor>,
     pub store: EventStore,
 }
 
@@ -45,6 +49,7 @@ struct Recording {
     /// The last term that had a leader.
     led_term: Option<Term>,
     voters: Vec<NodeId>,
+    problems: Arc<Vec<Problem>>,
     /// The time from which events are lost, while writes fail.
     lost_from: Option<Millis>,
 }
@@ -97,6 +102,7 @@ impl Recording {
             leader: None,
             led_term: None,
             voters: Vec::new(),
+            problems: Arc::default(),
             lost_from: None,
         }
     }
@@ -110,6 +116,23 @@ impl Recording {
         self.up_to.epoch = status.epoch;
         self.observe_voters(&status);
         self.observe_leader(&status);
+        self.observe_problems();
+    }
+
+    fn observe_problems(&mut self) {
+        let before = std::mem::replace(&mut self.problems, self.sources.health.current());
+        if Arc::ptr_eq(&before, &self.problems) {
+            return;
+        }
+        let mut events = describe::problems(wall_clock(), &before, &self.problems);
+        let members = LazyCell::new(|| self.sources.mesh.members());
+        for event in &mut events {
+            let subject = members
+                .iter()
+                .find(|member| event.detail["subject"] == member.name);
+            event.node = subject.map(|member| member.node);
+        }
+        self.events.extend(events);
     }
 
     fn observe_leader(&mut self, status: &RaftStatus) {

@@ -15,7 +15,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::jobs::JobMetrics;
-use super::{Exposition, consensus};
+use super::{Exposition, consensus, problems};
+use crate::health::HealthMonitor;
 use crate::service::QueryService;
 
 /// The pause between two samples of the state.
@@ -26,6 +27,7 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_millis(500);
 /// The metrics that only voters have.
 pub struct VoterMetrics {
     raft: RaftNode,
+    health: Arc<HealthMonitor>,
     leader_changes: AtomicU64,
     jobs: Mutex<JobMetrics>,
     /// The latest sample in the text format, with the term in which it was taken.
@@ -34,9 +36,10 @@ pub struct VoterMetrics {
 
 impl VoterMetrics {
     /// Creates the metrics of a voter. The caller must [run](Self::run) the sampling.
-    pub fn new(raft: RaftNode) -> Self {
+    pub fn new(raft: RaftNode, health: Arc<HealthMonitor>) -> Self {
         Self {
             raft,
+            health,
             leader_changes: AtomicU64::new(0),
             jobs: Mutex::default(),
             sample: Mutex::default(),
@@ -58,6 +61,7 @@ impl VoterMetrics {
         let status = self.raft.status();
         let leader_changes = self.leader_changes.load(Ordering::Relaxed);
         consensus::write(&mut out, &self.raft, &status, leader_changes);
+        problems::write(&mut out, &self.health.current(), status.leads());
         let sample = self.latest().clone();
         let sample = sample.filter(|(term, _)| status.leads() && *term == status.term);
         Ok(out.text()? + sample.as_ref().map_or("", |(_, text)| text))

@@ -10,6 +10,7 @@ mod http;
 pub(crate) mod job_context;
 pub(crate) mod jobs;
 pub(crate) mod node;
+mod problems;
 mod process;
 
 pub use exposition::{CONTENT_TYPE, Exposition, Family, HistogramFamily};
