@@ -2,6 +2,7 @@
 
 use riftmesh_base::{Millis, NodeId, TraceId};
 use riftmesh_statemachine::job::JobRecord;
+use riftmesh_statemachine::lock::LockRecord;
 use riftmesh_statemachine::setting::{SettingChange, SettingRecord};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,20 @@ pub struct WorkAnswer {
     /// The leader's reason, if the node is drained for a fault.
     #[serde(default)]
     pub drained_for: Option<String>,
+}
+
+/// A held lock with its dates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LockAnswer {
+    /// The record as stored in the state.
+    #[serde(flatten)]
+    pub record: LockRecord,
+    /// The time at which the lock was taken, as RFC 3339.
+    #[serde(default)]
+    pub since_date: Option<String>,
+    /// The time at which it expires if the cluster keeps a leader, as RFC 3339.
+    #[serde(default)]
+    pub until_date: Option<String>,
 }
 
 /// A setting and when it was written.

@@ -20,7 +20,9 @@ use super::filter::{JobListQuery, ListFilter};
 use super::history::HistoryQuery;
 use super::problem::{Problem, SilenceAnswer};
 
-pub use job::{AttemptAnswer, JobAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer};
+pub use job::{
+    AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
+};
 pub use learning::{
     ChampionAnswer, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, RunningAnswer,
     VerdictAnswer,
@@ -64,7 +66,7 @@ pub enum Query {
     Progress,
     /// Returns a `QueueView`.
     Queue,
-    /// Returns a `Vec<LockRecord>`, sorted by name.
+    /// Returns a `Vec<LockAnswer>`, sorted by name.
     Locks,
     /// Returns a `Vec<SettingAnswer>`, sorted by key.
     Settings,

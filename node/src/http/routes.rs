@@ -8,16 +8,15 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer,
-    MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, ModelAnswer,
-    ModelEnteredAnswer, PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer, RaftAnswer,
-    SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
+    LockAnswer, MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine,
+    ModelAnswer, ModelEnteredAnswer, PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer,
+    RaftAnswer, SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
 };
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use riftmesh_base::{JobId, NodeId};
-use riftmesh_statemachine::lock::LockRecord;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::trust::JoinTokenView;
 use schemars::JsonSchema;
@@ -81,7 +80,7 @@ fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
             "Lists the nodes.",
             Query::Members,
         ),
-        query_route::<Vec<LockRecord>>(
+        query_route::<Vec<LockAnswer>>(
             node,
             "/v1/locks",
             Read,

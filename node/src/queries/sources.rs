@@ -7,7 +7,6 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftStatus};
 
-use riftmesh_statemachine::lock::LockRecord;
 use riftmesh_statemachine::query::{QueueView, RosterRow};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -21,8 +20,8 @@ use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
 use crate::service::{AnswerError, to_json};
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, MemberAnswer, ModelAnswer, Query,
-    RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer,
+    ModelAnswer, Query, RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::orders::OrderMark;
@@ -212,8 +211,15 @@ impl Sources {
         OrderMark { after }
     }
 
-    fn locks(&self) -> Vec<LockRecord> {
-        self.raft.read(|_, state| state.locks().cloned().collect())
+    fn locks(&self) -> Vec<LockAnswer> {
+        self.raft.read(|_, state| {
+            let dated = state.locks().map(|lock| LockAnswer {
+                since_date: records::date(state, lock.since),
+                until_date: records::date(state, lock.until),
+                record: lock.clone(),
+            });
+            dated.collect()
+        })
     }
 
     fn settings(&self) -> Vec<SettingAnswer> {

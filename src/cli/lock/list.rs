@@ -1,8 +1,9 @@
 //! `lock list`: lists the held locks.
 
-use riftmesh_statemachine::lock::LockRecord;
+use riftmesh_api::answers::LockAnswer;
 
 use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::table;
 
@@ -11,21 +12,22 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         ask,
         "/v1/locks",
-        |locks: &Vec<LockRecord>| print_locks(locks),
+        |locks: &Vec<LockAnswer>| print_locks(locks),
         |_| Exit::Ok,
     )
 }
 
-fn print_locks(locks: &[LockRecord]) {
+fn print_locks(locks: &[LockAnswer]) {
     table(
         &["LOCK", "OWNER", "TOKEN", "SINCE", "UNTIL"],
-        locks.iter().map(|lock| {
+        locks.iter().map(|answer| {
+            let lock = &answer.record;
             vec![
                 lock.name.clone(),
                 lock.owner.clone(),
                 lock.token.to_string(),
-                format!("cluster time {}", lock.since),
-                format!("cluster time {}", lock.until),
+                format_date(answer.since_date.as_deref(), lock.since),
+                format_date(answer.until_date.as_deref(), lock.until),
             ]
         }),
     );

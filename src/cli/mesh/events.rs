@@ -4,10 +4,10 @@ use std::io::BufRead;
 
 use riftmesh_api::answers::MeshLine;
 use riftmesh_api::client::Asker;
-use riftmesh_base::time::wall_clock;
+use riftmesh_api::dates::rfc3339;
 
 use crate::cli::Exit;
-use crate::cli::common::dates::relative_time;
+use crate::cli::common::dates::format_date;
 use crate::cli::common::nodes::find;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -76,7 +76,7 @@ fn format_event(line: &MeshLine) -> String {
             ..
         } => format!(
             "{}: {name} ({node}) {what}",
-            relative_time(*at, wall_clock())
+            format_date(rfc3339(*at).as_deref(), *at)
         ),
     }
 }
@@ -107,6 +107,6 @@ mod tests {
             assert_eq!(concerns(&line, wanted), expected, "{wanted}");
         }
         assert!(concerns(&MeshLine::Gap, "gpu-1"));
-        assert!(format_event(&line).ends_with("ago: gpu-1 (4f1c000000000000) is suspected"));
+        assert!(format_event(&line).ends_with("0: gpu-1 (4f1c000000000000) is suspected"));
     }
 }
