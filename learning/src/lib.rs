@@ -27,6 +27,7 @@ pub mod loss;
 mod matmul;
 pub mod measure;
 pub mod npz;
+pub mod onnx;
 pub mod optimizer;
 pub mod ratings;
 pub mod record;

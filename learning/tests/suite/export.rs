@@ -10,11 +10,11 @@ use std::sync::atomic::AtomicBool;
 use flate2::read::DeflateDecoder;
 use riftmesh_base::Seed;
 use riftmesh_learning::encode::{GLOBALS, PLANES};
-use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::export::{ExportError, ExportSummary, export};
 use riftmesh_learning::frame::Frame;
 use riftmesh_learning::infer::{Inference, PositionInput};
 use riftmesh_learning::npz::NpzWriter;
+use riftmesh_learning::onnx::to_onnx;
 use riftmesh_learning::record::GameRecord;
 use riftmesh_learning::replay::GameDefect;
 use riftmesh_learning::train::untrained;
@@ -276,6 +276,57 @@ fn pytorch_outputs_match() {
     }
 }
 
+/// Compares at least `RIFTMESH_ONNX_ROWS` positions per shape; by default those of one game.
+#[test]
+fn onnx_runtime_outputs_match_for_every_shape() {
+    if !has("numpy, onnx, onnxruntime") {
+        return;
+    }
+    let wanted = std::env::var("RIFTMESH_ONNX_ROWS").map_or(1, |rows| rows.parse().unwrap());
+    for (shape, board, players) in [
+        (NetShape::Tiny, Board::Hex8, 2),
+        (NetShape::Small, Board::Square8, 3),
+        (NetShape::Parity, Board::Hex8, 4),
+        (NetShape::Medium, Board::Hex8, 3),
+        (NetShape::Large, Board::Square8, 2),
+    ] {
+        let configuration = configuration(board, players);
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let (mut segments, mut rows) = (Vec::new(), 0);
+        while rows < wanted {
+            let job = job(configuration, 1, 2, 50 + segments.len() as u64);
+            rows += games(&job)[0].rows();
+            segments.push(segment(&job, folder.path(), &segments.len().to_string()));
+        }
+        write(&segments, &path("games.npz")).unwrap();
+        let mut model = untrained(configuration, shape, Seed(47), "test");
+        // Fresh biases are zero, which would hide a missing one.
+        for (place, value) in model.weights.values.iter_mut().enumerate() {
+            if *value == 0.0 {
+                *value = 0.1 * (place as f32).sin();
+            }
+        }
+        fs::write(path("model.onnx"), to_onnx(&model, configuration)).unwrap();
+        expect(
+            &path("games.npz"),
+            &model.weights,
+            configuration,
+            &path("expected.npz"),
+        );
+        let output = python()
+            .arg(script("onnx_check.py"))
+            .args(["model.onnx", "games.npz", "expected.npz"].map(path))
+            .output();
+        let found = answer(&output.unwrap());
+        eprintln!("{shape} on {configuration}: {found}");
+        assert_eq!(found["rows"], rows);
+        for difference in ["logits_differ_by", "values_differ_by"] {
+            assert!(found[difference].as_f64().unwrap() <= 1e-4, "{found}");
+        }
+    }
+}
+
 /// Writes the CPU network's outputs for the rows of `archive` to `out`.
 fn expect(
     archive: &Path,
@@ -289,7 +340,7 @@ fn expect(
     let starts = numbers(&members["policy_start.npy"], u64::from_le_bytes);
     let index = numbers(&members["policy_index.npy"], u32::from_le_bytes);
     let frame = Frame::of(configuration.board());
-    assert_eq!(weights.layout.dims, dims_of(NetShape::Tiny, configuration));
+
     let mut net = CpuNet::new(weights, frame);
     let inputs: Vec<PositionInput<'_>> = planes
         .chunks(PLANES * frame.area())

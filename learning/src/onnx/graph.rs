@@ -1,0 +1,137 @@
+//! Builds an ONNX graph one operation at a time. Each method returns the name of the value that it adds.
+
+use super::proto::{
+    AttributeProto, DimensionProto, FLOAT, GraphProto, INT, INT64, INTS, NodeProto, ShapeProto,
+    TensorProto, TensorTypeProto, TypeProto, ValueInfoProto,
+};
+
+impl GraphProto {
+    /// Adds an input with any number of rows of `shape`.
+    pub fn add_input(&mut self, name: &str, shape: &[usize]) -> String {
+        self.input.push(rows_of(name, shape));
+        name.to_owned()
+    }
+
+    /// Publishes `value`, which has rows of `width` numbers, as the output `name`.
+    pub fn add_output(&mut self, name: &str, value: &str, width: usize) {
+        self.add_node("Identity", &[value], &[], name);
+        self.output.push(rows_of(name, &[width]));
+    }
+
+    pub fn floats(&mut self, name: &str, shape: &[usize], values: &[f32]) -> String {
+        let bytes = values.iter().flat_map(|value| value.to_le_bytes());
+        self.constant(name, shape, FLOAT, bytes.collect())
+    }
+
+    pub fn integers(&mut self, values: &[i64]) -> String {
+        let name = format!("integers_{}", self.initializer.len());
+        let bytes = values.iter().flat_map(|value| value.to_le_bytes());
+        self.constant(&name, &[values.len()], INT64, bytes.collect())
+    }
+
+    pub fn apply(&mut self, operator: &str, inputs: &[&str]) -> String {
+        self.apply_with(operator, inputs, &[])
+    }
+
+    pub fn apply_with(
+        &mut self,
+        operator: &str,
+        inputs: &[&str],
+        attributes: &[AttributeProto],
+    ) -> String {
+        let output = format!("{operator}_{}", self.node.len());
+        self.add_node(operator, inputs, attributes, &output);
+        output
+    }
+
+    /// Reshapes `value`. In `shape`, 0 keeps a dimension and -1 takes the rest.
+    pub fn reshape(&mut self, value: &str, shape: &[i64]) -> String {
+        let shape = self.integers(shape);
+        self.apply("Reshape", &[value, &shape])
+    }
+
+    /// Selects `indices` along `axis`.
+    pub fn gather(
+        &mut self,
+        value: &str,
+        axis: i64,
+        indices: impl Iterator<Item = usize>,
+    ) -> String {
+        let indices = self.integers(&indices.map(|index| index as i64).collect::<Vec<_>>());
+        self.apply_with("Gather", &[value, &indices], &[int("axis", axis)])
+    }
+
+    /// Joins the columns of `values`.
+    pub fn concat(&mut self, values: &[&str]) -> String {
+        self.apply_with("Concat", values, &[int("axis", 1)])
+    }
+
+    fn add_node(
+        &mut self,
+        operator: &str,
+        inputs: &[&str],
+        attributes: &[AttributeProto],
+        output: &str,
+    ) {
+        self.node.push(NodeProto {
+            input: inputs.iter().map(|&input| input.to_owned()).collect(),
+            output: vec![output.to_owned()],
+            op_type: operator.to_owned(),
+            attribute: attributes.to_vec(),
+        });
+    }
+
+    fn constant(
+        &mut self,
+        name: &str,
+        shape: &[usize],
+        data_type: i32,
+        raw_data: Vec<u8>,
+    ) -> String {
+        self.initializer.push(TensorProto {
+            dims: shape.iter().map(|&size| size as i64).collect(),
+            data_type,
+            name: name.to_owned(),
+            raw_data,
+        });
+        name.to_owned()
+    }
+}
+
+fn int(name: &str, value: i64) -> AttributeProto {
+    AttributeProto {
+        name: name.to_owned(),
+        int: Some(value),
+        ints: Vec::new(),
+        kind: INT,
+    }
+}
+
+pub fn ints(name: &str, values: &[i64]) -> AttributeProto {
+    AttributeProto {
+        name: name.to_owned(),
+        int: None,
+        ints: values.to_vec(),
+        kind: INTS,
+    }
+}
+
+fn rows_of(name: &str, shape: &[usize]) -> ValueInfoProto {
+    let rows = DimensionProto {
+        size: None,
+        name: Some("rows".to_owned()),
+    };
+    let fixed = shape.iter().map(|&size| DimensionProto {
+        size: Some(size as i64),
+        name: None,
+    });
+    let dim = std::iter::once(rows).chain(fixed).collect();
+    let tensor = TensorTypeProto {
+        elem_type: FLOAT,
+        shape: ShapeProto { dim },
+    };
+    ValueInfoProto {
+        name: name.to_owned(),
+        kind: TypeProto { tensor },
+    }
+}

@@ -1,0 +1,196 @@
+//! Exports a network as an ONNX model, without the heads that only training uses.
+//!
+//! The inputs `planes` and `globals` are those of [`crate::encode`]. The output `policy` has a logit for every action
+//! of the [`Codec`], and `values` has each player's chance to win, starting with the player to move.
+
+mod graph;
+mod proto;
+
+use prost::Message;
+use riftmesh_rules::Configuration;
+
+use self::graph::ints;
+use self::proto::{GraphProto, ModelProto, OperatorSetProto, PropertyProto};
+use crate::checkpoint::Checkpoint;
+use crate::codec::Codec;
+use crate::frame::Frame;
+use crate::weights::Weights;
+
+/// The versions of ONNX 1.8, which old runtimes read too.
+const IR_VERSION: i64 = 7;
+const OPERATOR_SET: i64 = 13;
+
+/// Returns the bytes of an ONNX file for `model`, which must be a network for `configuration`.
+pub fn to_onnx(model: &Checkpoint, configuration: Configuration) -> Vec<u8> {
+    let manifest = &model.manifest;
+    let metadata = [
+        ("configuration", manifest.configuration.to_string()),
+        ("weights", manifest.weights.to_string()),
+        ("encoder", manifest.encoder.to_string()),
+        ("codec", manifest.codec.to_string()),
+    ];
+    let property = |(key, value): (&str, String)| PropertyProto {
+        key: key.to_owned(),
+        value,
+    };
+    let model = ModelProto {
+        ir_version: IR_VERSION,
+        producer_name: "riftmesh".to_owned(),
+        graph: network(&model.weights, configuration),
+        opset_import: vec![OperatorSetProto {
+            version: OPERATOR_SET,
+        }],
+        metadata_props: metadata.map(property).into(),
+    };
+    model.encode_to_vec()
+}
+
+fn network(weights: &Weights, configuration: Configuration) -> GraphProto {
+    let (dims, frame) = (weights.layout.dims, Frame::of(configuration.board()));
+    let mut graph = GraphProto {
+        name: configuration.to_string(),
+        ..GraphProto::default()
+    };
+    let side = frame.side();
+    let planes = graph.add_input("planes", &[dims.planes, side, side]);
+    let globals = graph.add_input("globals", &[dims.globals]);
+    let mut layers = Layers {
+        mask: graph.floats("mask", &[side, side], &frame.mask()),
+        area_per_cell: graph.floats(
+            "area_per_cell",
+            &[],
+            &[frame.area() as f32 / frame.cells() as f32],
+        ),
+        graph: &mut graph,
+        weights,
+        frame,
+    };
+    let stem = layers.stem(&planes, &globals);
+    let trunk = (0..dims.blocks).fold(stem, |x, block| layers.block(block, &x));
+    let pooled = layers.pool(&trunk, &globals);
+    let policy = layers.policy(&trunk, &pooled);
+    let values = layers.values(&pooled, configuration.players());
+    graph.add_output("policy", &policy, Codec::of(configuration.board()).size());
+    graph.add_output("values", &values, configuration.players());
+    graph
+}
+
+/// Adds the layers of [`crate::reference`] to a graph.
+struct Layers<'a> {
+    graph: &'a mut GraphProto,
+    weights: &'a Weights,
+    frame: &'a Frame,
+    /// The constant that is 1 on the board and 0 around it.
+    mask: String,
+    /// The constant that turns a mean over the square into a mean over the board.
+    area_per_cell: String,
+}
+
+impl Layers<'_> {
+    fn stem(&mut self, planes: &str, globals: &str) -> String {
+        let dims = self.weights.layout.dims;
+        let spatial = self.conv3("stem.conv", planes);
+        let weight = self.parameter("stem.globals.weight", &[dims.globals, dims.channels]);
+        let shift = self.graph.apply("MatMul", &[globals, &weight]);
+        let shift = self.graph.reshape(&shift, &[0, -1, 1, 1]);
+        let sum = self.graph.apply("Add", &[&spatial, &shift]);
+        self.activate(&sum)
+    }
+
+    /// Adds a residual block with squeeze-excitation.
+    fn block(&mut self, block: usize, x: &str) -> String {
+        let channels = self.weights.layout.dims.channels;
+        let inner = self.conv3(&format!("block.{block}.conv1"), x);
+        let inner = self.activate(&inner);
+        let inner = self.conv3(&format!("block.{block}.conv2"), &inner);
+        let inner = self.graph.apply("Mul", &[&inner, &self.mask]);
+        let mean = self.mean(&inner);
+        let squeezed = self.linear(&format!("block.{block}.squeeze"), &mean);
+        let squeezed = self.graph.apply("Relu", &[&squeezed]);
+        let excited = self.linear(&format!("block.{block}.excite"), &squeezed);
+        let excited = self.graph.reshape(&excited, &[0, -1, 1, 1]);
+        let gain = self.graph.gather(&excited, 1, 0..channels);
+        let gain = self.graph.apply("Sigmoid", &[&gain]);
+        let shift = self.graph.gather(&excited, 1, channels..2 * channels);
+        let scaled = self.graph.apply("Mul", &[&inner, &gain]);
+        let sum = self.graph.apply("Sum", &[x, &scaled, &shift]);
+        self.activate(&sum)
+    }
+
+    fn pool(&mut self, trunk: &str, globals: &str) -> String {
+        let mean = self.mean(trunk);
+        let maximum = self.graph.apply("GlobalMaxPool", &[trunk]);
+        let maximum = self.graph.apply("Flatten", &[&maximum]);
+        self.graph.concat(&[&mean, &maximum, globals])
+    }
+
+    fn policy(&mut self, trunk: &str, pooled: &str) -> String {
+        let hidden = self.conv1("policy.conv1", trunk);
+        let hidden = self.graph.apply("Relu", &[&hidden]);
+        let by_square = self.conv1("policy.conv2", &hidden);
+        let by_square = self.graph.reshape(&by_square, &[0, 0, -1]);
+        let squares = self.frame.squares().iter().copied().map(usize::from);
+        let by_cell = self.graph.gather(&by_square, 2, squares);
+        let by_cell = self.graph.apply("Flatten", &[&by_cell]);
+        let special = self.linear("policy.special", pooled);
+        self.graph.concat(&[&by_cell, &special])
+    }
+
+    fn values(&mut self, pooled: &str, players: usize) -> String {
+        let hidden = self.linear("value.hidden", pooled);
+        let hidden = self.graph.apply("Relu", &[&hidden]);
+        let logits = self.linear("value.out", &hidden);
+        let logits = self.graph.gather(&logits, 1, 0..players);
+        self.graph.apply("Softmax", &[&logits])
+    }
+
+    fn activate(&mut self, x: &str) -> String {
+        let positive = self.graph.apply("Relu", &[x]);
+        self.graph.apply("Mul", &[&positive, &self.mask])
+    }
+
+    fn mean(&mut self, x: &str) -> String {
+        let mean = self.graph.apply("GlobalAveragePool", &[x]);
+        let mean = self.graph.apply("Flatten", &[&mean]);
+        self.graph.apply("Mul", &[&mean, &self.area_per_cell])
+    }
+
+    /// Adds a 3x3 convolution. Taps that connect no neighbours on this board are set to zero.
+    fn conv3(&mut self, layer: &str, x: &str) -> String {
+        let (bias, outputs, inputs) = self.bias(layer);
+        let (name, taps) = (format!("{layer}.weight"), self.frame.taps());
+        let values = self.weights.tensor(&name).iter().zip(taps.iter().cycle());
+        let values: Vec<f32> = values
+            .map(|(&value, &is_used)| if is_used { value } else { 0.0 })
+            .collect();
+        let weight = self
+            .graph
+            .floats(&name, &[outputs, inputs / taps.len(), 3, 3], &values);
+        self.graph
+            .apply_with("Conv", &[x, &weight, &bias], &[ints("pads", &[1; 4])])
+    }
+
+    fn conv1(&mut self, layer: &str, x: &str) -> String {
+        let (bias, outputs, inputs) = self.bias(layer);
+        let weight = self.parameter(&format!("{layer}.weight"), &[outputs, inputs, 1, 1]);
+        self.graph.apply("Conv", &[x, &weight, &bias])
+    }
+
+    fn linear(&mut self, layer: &str, x: &str) -> String {
+        let (bias, outputs, inputs) = self.bias(layer);
+        let weight = self.parameter(&format!("{layer}.weight"), &[inputs, outputs]);
+        self.graph.apply("Gemm", &[x, &weight, &bias])
+    }
+
+    /// Adds a layer's bias. Also returns the layer's number of outputs, and its number of weights per output.
+    fn bias(&mut self, layer: &str) -> (String, usize, usize) {
+        let name = format!("{layer}.bias");
+        let outputs = self.weights.tensor(&name).len();
+        let inputs = self.weights.tensor(&format!("{layer}.weight")).len() / outputs;
+        (self.parameter(&name, &[outputs]), outputs, inputs)
+    }
+
+    fn parameter(&mut self, name: &str, shape: &[usize]) -> String {
+        self.graph.floats(name, shape, self.weights.tensor(name))
+    }
+}
