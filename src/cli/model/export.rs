@@ -1,21 +1,51 @@
-//! `model export`: downloads a model's manifest and weights from the cluster.
+//! `model export`: writes a model as a folder with manifest and weights, or as an ONNX file.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
+use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, ModelAnswer};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_learning::Checkpoint;
+use riftmesh_learning::onnx::to_onnx;
 use riftmesh_storage::disk::HostDisk;
 use riftmesh_storage::durable::replace_file;
 use serde::Serialize;
 
 use super::resolve::model_path;
 use crate::cli::Exit;
+use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{json, print_line};
+
+/// Arguments of `model export`.
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    /// Hash prefix, model number, `champion`, `latest` or `champion:hex8_2p`; for ONNX also a path with a `/`
+    model: String,
+    /// Folder, or file for ONNX; an existing network is not overwritten [default for ONNX: CONFIGURATION-HASH.onnx]
+    #[arg(
+        long,
+        value_name = "PATH",
+        required_unless_present = "format",
+        required_if_eq("format", "riftmesh")
+    )]
+    out: Option<PathBuf>,
+    /// Format to write [default: riftmesh]
+    #[arg(long, value_enum, ignore_case = true)]
+    format: Option<Format>,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Riftmesh,
+    Onnx,
+}
 
 /// The output of `model export --json`.
 #[derive(Debug, Serialize)]
@@ -25,15 +55,12 @@ struct Exported {
     folder: PathBuf,
 }
 
-/// Downloads the model `wanted` into the folder `out`.
-pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
-    let (manifest_path, weights_path) = (out.join("manifest"), out.join("weights"));
-    for path in [&manifest_path, &weights_path] {
-        ensure!(
-            !path.exists(),
-            "{} exists, and is not overwritten: name another folder with --out",
-            path.display()
-        );
+/// Runs `model export`.
+pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
+    let (ask, wanted) = (&args.ask, &args.model);
+    let is_onnx = args.format == Some(Format::Onnx);
+    if is_onnx && wanted.contains('/') {
+        return write_onnx(&ModelFiles::find(Path::new(wanted), None)?.read()?, args);
     }
     let (found, parcel) = match fetch(&ask.asker(), wanted) {
         Ok(fetched) => fetched,
@@ -48,6 +75,13 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
             "received {came} instead of {expected}, and nothing was written: ask another node with --addr"
         );
     }
+    if is_onnx {
+        return write_onnx(&Checkpoint::from_bytes(manifest, weights)?, args);
+    }
+    let out = args.out.as_deref().context("name a folder with --out")?;
+    let (manifest_path, weights_path) = (out.join("manifest"), out.join("weights"));
+    ensure_absent(&manifest_path)?;
+    ensure_absent(&weights_path)?;
     std::fs::create_dir_all(out)
         .map_err(|error| anyhow::anyhow!("cannot make the folder {}: {error}", out.display()))?;
     // Write the manifest last, so that a folder with a manifest is complete.
@@ -68,6 +102,31 @@ pub fn run(ask: &AskArgs, wanted: &str, out: &Path) -> anyhow::Result<Exit> {
         ));
     }
     Ok(Exit::Ok)
+}
+
+fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
+    let (hash, configuration) = (model.manifest.weights, &model.manifest.configuration);
+    let default = || format!("{configuration}-{}.onnx", hash.short()).into();
+    let file = args.out.clone().unwrap_or_else(default);
+    ensure_absent(&file)?;
+    let bytes = to_onnx(model, configuration.as_str().parse()?);
+    replace_file(&HostDisk, &std::path::absolute(&file)?, &[&bytes])?;
+    let file = file.display().to_string();
+    if args.ask.json {
+        json(&serde_json::json!({"model": hash, "configuration": configuration, "file": file}))?;
+    } else {
+        print_line(&format!("{} of {configuration} is in {file}", hash.short()));
+    }
+    Ok(Exit::Ok)
+}
+
+fn ensure_absent(path: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !path.exists(),
+        "{} exists, and is not overwritten: name another place with --out",
+        path.display()
+    );
+    Ok(())
 }
 
 fn fetch(asker: &Asker, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {

@@ -78,22 +78,16 @@ Exit codes: 0 imported or already present, 1 something is wrong with the files, 
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Download a model in the format that `train` writes
+    /// Download a model in the format that `train` writes, or as ONNX
     #[command(after_help = "\
 Examples:
   riftmesh model export champion --out runs/champion
   riftmesh match hex8_2p runs/champion@64 heuristic
+  riftmesh model export champion --format onnx
+  riftmesh model export ./runs/net --format onnx --out net.onnx
 The optimiser state is not exported.
-Exit codes: 0 written, 1 there is no such model, or the folder has one, 3 no node answered")]
-    Export {
-        /// Hash prefix, model number, `champion` or `latest`; `champion:hex8_2p` names the configuration
-        model: String,
-        /// Folder for `weights` and `manifest`; an existing network is not overwritten
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-        #[command(flatten)]
-        ask: AskArgs,
-    },
+Exit codes: 0 written, 1 there is no such model, or the output exists, 3 no node answered")]
+    Export(export::ExportArgs),
     /// Apply the promotion rule to a candidate now; it becomes champion only if it passes
     #[command(after_help = DECIDE_EXAMPLES)]
     Promote {
@@ -149,7 +143,7 @@ pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
         ModelCommand::Show { model, ask } => show::run(model, ask),
         ModelCommand::Lineage { model, ask } => lineage::run(model, ask),
         ModelCommand::Import { path, weights, ask } => import::run(ask, path, weights.as_deref()),
-        ModelCommand::Export { model, out, ask } => export::run(ask, model, out),
+        ModelCommand::Export(args) => export::run(args),
         ModelCommand::Promote { model, ask } => promote::run(model, ask),
         ModelCommand::Reject { model, reason, ask } => reject::run(model, reason, ask),
         ModelCommand::Inspect {
