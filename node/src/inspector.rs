@@ -213,7 +213,6 @@ impl Inspector {
 /// Lists the options one by one, so that a new option with a secret is not included by accident.
 fn options(config: &NodeConfig) -> serde_json::Value {
     let advertised: Vec<_> = config.advertise.iter().map(ToString::to_string).collect();
-    let loops: Vec<_> = config.loops.iter().map(|one| format!("{one:?}")).collect();
     json!({
         "name": config.name,
         "role": config.role,
@@ -239,7 +238,7 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "job_silence_ms": config.job_silence,
         "log_engine": config.log_engine.map(|engine| format!("{engine:?}").to_lowercase()),
         "zone": config.zone,
-        "learning": loops,
+        "learning": config.learning,
     })
 }
 

@@ -88,6 +88,17 @@ pub enum Request {
     JobPage(JobListQuery),
     /// Asks any node, also a worker, about itself. Only voters may ask. The response is a [`Response::Answer`].
     Inspect(Inspection),
+    /// Asks for a node's clock and disk. Answered by any node, except that the first release rejects it as malformed.
+    Vitals,
+    /// A change that has the rights of an API key instead of its sender's. Keys exist only from level 8 on.
+    Keyed { key: ApiKey, request: KeyedRequest },
+    /// Asks for the current API keys. Answered by any voter that has a quorum.
+    Keys,
+    /// Asks for a certificate for the caller's HTTPS listener. Answered like [`Request::Renew`].
+    ServerCertificate {
+        /// The output of `NodeKey::request`.
+        request: Vec<u8>,
+    },
 }
 
 impl Request {
@@ -109,15 +120,6 @@ pub enum Inspection {
     Logs { lines: u16 },
     /// Its state, options and last lines.
     Diagnosis,
-    /// A change that has the rights of an API key instead of its sender's. Keys exist only from level 8 on.
-    Keyed { key: ApiKey, request: KeyedRequest },
-    /// Asks for the current API keys. Answered by any voter that has a quorum.
-    Keys,
-    /// Asks for a certificate for the caller's HTTPS listener. Answered like [`Request::Renew`].
-    ServerCertificate {
-        /// The output of `NodeKey::request`.
-        request: Vec<u8>,
-    },
 }
 
 /// The [`Request`]s that can come with an API key. They are a type of their own so that decoding cannot recurse.
@@ -128,8 +130,6 @@ pub enum KeyedRequest {
         order: MemberOrder,
         expected: Option<LogIndex>,
     },
-    /// Asks for a node's clock and disk. Answered by any node, except that the first release rejects it as malformed.
-    Vitals,
 }
 
 /// The trusted certificate authorities and the state of their rotation.

@@ -280,7 +280,9 @@ pub async fn start(
     let failed = parts.failed.clone();
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
     let mount = |guard: &Guard| {
-        http::route::router(routes.clone(), |spec, handler| http_metrics.measure(spec, guard.wrap(spec, handler)))
+        http::route::router(routes.clone(), |spec, handler| {
+            http_metrics.measure(spec, guard.wrap(spec, handler))
+        })
     };
     if let Some(api) = api {
         parts.serve_api(api, mount(&guard));
@@ -288,7 +290,7 @@ pub async fn start(
     let router = mount(&guard.with_anonymous(Scope::Admin));
     let (failed, is_open) = (parts.failed.clone(), parts.config.http_open);
     work.spawn(async move {
-        if let Err(error) = http::serve(listener, router, http_metrics, is_open).await {
+        if let Err(error) = http::serve(listener, router, is_open).await {
             failed.send_replace(Some(format!("HTTP: {error}")));
         }
     });

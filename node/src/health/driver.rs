@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -91,7 +91,7 @@ impl HealthDriver {
                     sleep(ASK_PAUSE).await;
                 },
             );
-            tokio::join!(round, sleep(REVIEW_EVERY));
+            tokio::join!(round.boxed(), sleep(REVIEW_EVERY));
         }
     }
 }

@@ -41,7 +41,10 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     let began = Instant::now();
     let cannot_write = || format!("cannot write {}", args.out.display());
     let mut archive = DiagnosisArchive::create(&args.out).with_context(cannot_write)?;
-    let asked = args.ask.asker().get_and_pin::<Vec<MemberAnswer>>("/v1/members");
+    let asked = args
+        .ask
+        .asker()
+        .get_and_pin::<Vec<MemberAnswer>>("/v1/members");
     let (members, voter) = match asked {
         Ok(asked) => asked,
         Err(error) => return Ok(report_failure(&error)),

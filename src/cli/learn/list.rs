@@ -1,7 +1,7 @@
 //! `learn list`: the configurations and their shares.
 
 use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressAnswer};
-use riftmesh_api::client::{AskError};
+use riftmesh_api::client::AskError;
 
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
