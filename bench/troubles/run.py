@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Plants troubles in real clusters, and checks that `status` names each, the webhook tells it once, and its alert fires.
+"""Plants troubles in real clusters: `status` must name each, the webhook tell it once, and its alert fire.
 
     python3 bench/troubles/run.py target/release/riftmesh --prometheus /usr/bin/prometheus [--only CODE ...]
 
@@ -85,7 +85,9 @@ TROUBLES = [
     Trouble("no-quorum", "cluster", lose_quorum, voters=5),
     Trouble("voter-down", "v3", lambda rig: rig.processes["v3"].kill(), voters=3),
     Trouble("autopilot-blocked", "cluster", lambda rig: rig.run("config set autopilot.voters 3")),
-    Trouble("leader-unstable", "cluster", lambda rig: rig.repeat(12, lambda: rig.run("raft transfer-leader")), voters=3),
+    Trouble(
+        "leader-unstable", "cluster", lambda rig: rig.repeat(12, lambda: rig.run("raft transfer-leader")), voters=3
+    ),
     Trouble("link-flapping", "w1", lambda rig: rig.repeat(6, lambda: rig.freeze("w1", 9)), workers=2),
     Trouble("clock-skew", "v1", lambda rig: rig.fault("v1", "clock-seconds", 7_200), voters=3),
     Trouble("disk-full", "small", lambda rig: rig.worker("small", wrapper=SMALL_DISK)),

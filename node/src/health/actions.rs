@@ -1,6 +1,6 @@
 //! Decides what the leader does by itself: drains faulty nodes, and forgets absent workers and ended silences.
 
-use riftmesh_base::{Millis, Role};
+use riftmesh_base::Millis;
 use riftmesh_statemachine::command::Body;
 
 use super::facts::{HealthFacts, NodeFacts};
@@ -16,9 +16,13 @@ const RECORDS_MAX: usize = 256;
 pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
     let mut bodies = drain_one(facts, memory).map_or_else(Vec::new, Vec::from);
     bodies.extend(tidy_drains(facts));
-    // As in a full roster, the record of a drained worker or of one without a join token must stay.
+    // The record says which games a worker has, so it stays while the worker's certificate lets it return. As in a full
+    // roster, so does the record of a drained worker or of one without a join token.
     let forgotten = facts.nodes.iter().filter(|node| {
-        let may_go = node.role == Role::Worker && node.certificate.is_some() && !node.draining;
+        let has_expired = node
+            .certificate
+            .is_some_and(|expires| expires <= facts.around.date);
+        let may_go = has_expired && !node.draining;
         may_go && node.session.is_none() && memory.is_forgotten(facts, node)
     });
     bodies.extend(forgotten.map(|node| Body::ForgetNode { node: node.id }));

@@ -4,6 +4,7 @@ mod troubles;
 mod world;
 
 use riftmesh_api::problem::{ProblemCode as Code, ProblemSilence};
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, NodeId, Seed};
 use riftmesh_statemachine::Body;
 
@@ -65,6 +66,12 @@ fn a_rental_that_left_is_forgotten() {
     assert_eq!(world.problems.len(), 2);
     world.run(3);
     assert_eq!(world.problems, []);
+    assert!(
+        world.state.node(NodeId(11)).is_some(),
+        "it may return with its games"
+    );
+    world.now += CERTIFICATE_LIFETIME;
+    world.run(1);
     assert!(world.state.node(NodeId(11)).is_none());
     assert!(
         world.state.node(NodeId(100)).is_some(),
