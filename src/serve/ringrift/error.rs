@@ -4,11 +4,30 @@ use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use riftmesh_node::http::error::ApiError;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// An error with a `detail`: a list of places for status 422, and a text otherwise.
 #[derive(Debug)]
 pub struct DetailError(pub ApiError);
+
+/// The body of a [`DetailError`].
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum DetailBody {
+    Places { detail: [DetailPlace; 1] },
+    Text { detail: String },
+}
+
+/// A mistake in a request.
+#[derive(Serialize, JsonSchema)]
+pub struct DetailPlace {
+    #[serde(rename = "type")]
+    code: &'static str,
+    /// The path of the field, starting with `body`.
+    loc: Vec<String>,
+    msg: String,
+}
 
 impl From<ApiError> for DetailError {
     fn from(mut error: ApiError) -> Self {
@@ -33,18 +52,28 @@ impl IntoResponse for DetailError {
             retry_after,
             ..
         } = self.0;
-        let detail = match (
+        let body = match (
             status,
             message.split_once(": ").unwrap_or(("body", &message)),
         ) {
             (StatusCode::UNPROCESSABLE_ENTITY, (path, problem)) => {
-                let mut place = vec!["body"];
-                place.extend(path.split('.').skip_while(|part| *part == "body"));
-                json!([{ "type": code, "loc": place, "msg": problem }])
+                let fields = path.split('.').skip_while(|part| *part == "body");
+                let loc = ["body"]
+                    .into_iter()
+                    .chain(fields)
+                    .map(str::to_owned)
+                    .collect();
+                DetailBody::Places {
+                    detail: [DetailPlace {
+                        code,
+                        loc,
+                        msg: problem.to_owned(),
+                    }],
+                }
             }
-            _ => json!(message),
+            _ => DetailBody::Text { detail: message },
         };
         let retry = retry_after.map(|wait| [(header::RETRY_AFTER, wait.as_secs())]);
-        (status, retry, Json(json!({ "detail": detail }))).into_response()
+        (status, retry, Json(body)).into_response()
     }
 }

@@ -24,7 +24,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::error::DetailError;
+use self::error::{DetailBody, DetailError};
 use self::game_state::ServerGame;
 use super::body::{invalid, invalid_position, read_json};
 use super::state::{ServeCall, ServeState};
@@ -42,7 +42,7 @@ type Answer<T = Value> = Result<Json<T>, DetailError>;
 
 /// Returns the game server's routes.
 pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
-    vec![
+    let routes = [
         Route::get(
             "/health",
             Access::Public,
@@ -92,7 +92,8 @@ pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
         )
         .body::<choice::AiChoiceRequest>()
         .answers::<Value>(),
-    ]
+    ];
+    routes.map(Route::fails_with::<DetailBody>).into()
 }
 
 fn post<T: 'static>(

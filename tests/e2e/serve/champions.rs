@@ -14,7 +14,7 @@ use riftmesh_base::NodeId;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use super::server::{ServeProcess, network, send};
+use super::server::{ServeProcess, check_key_limit, network, send};
 use crate::cluster::free_ports;
 use crate::join::make_credential;
 use crate::machine::{Machine, wait};
@@ -132,6 +132,7 @@ fn a_node_searches_in_a_child_that_ends_with_it() {
     };
     assert_eq!(ask()["model"]["name"], "heuristic");
     assert_eq!(send(&url, "{}").status, 422);
+    check_key_limit(["--addr", &voter.address()], || url.clone());
     voter.children("serve")[0].kill();
     assert_eq!(ask()["seat"], 1);
     let child = voter.children("serve")[0];

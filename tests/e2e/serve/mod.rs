@@ -12,7 +12,7 @@ use riftmesh_search::{Evaluator, Leaf};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use self::server::{ServeProcess, network, write_network};
+use self::server::{ServeProcess, check_key_limit, network, write_network};
 use crate::machine::wait;
 
 fn start(configuration: &str) -> Position {
@@ -160,4 +160,14 @@ fn a_full_queue_refuses_and_a_stop_finishes_what_was_accepted() {
         assert!(accepted.join().unwrap()["move"].is_string());
     });
     assert!(server.process.wait().unwrap().success());
+}
+
+#[test]
+fn a_key_limits_simulations() {
+    let (folder, mut server) = (tempfile::tempdir().unwrap(), None);
+    let file = folder.path().join("keys.json").display().to_string();
+    check_key_limit(["--file", &file], || {
+        let server = server.insert(ServeProcess::start(&["heuristic", "--keys", &file]));
+        format!("{}/v1/move", server.url)
+    });
 }

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use riftmesh_base::Seed;
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Checkpoint, NetShape};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_riftmesh");
 
@@ -112,4 +112,34 @@ impl Drop for ServeProcess {
         self.process.kill().ok();
         self.process.wait().ok();
     }
+}
+
+/// Creates a key with a limit of 10 simulations in `store`, and checks that the server at `url` enforces it.
+pub fn check_key_limit(store: [&str; 2], url: impl FnOnce() -> String) {
+    let created = Command::new(BINARY)
+        .args([
+            "key",
+            "create",
+            "--scope=play",
+            "--simulations=10",
+            "--json",
+        ])
+        .args(store)
+        .output()
+        .unwrap();
+    assert!(created.status.success(), "{created:?}");
+    let created: Value = serde_json::from_slice(&created.stdout).unwrap();
+    let key = created.get("answer").unwrap_or(&created)["key"]
+        .as_str()
+        .unwrap();
+    let url = url().replace("//", &format!("//x:{key}@"));
+    let ask = |limit: &str, value| {
+        send(
+            &url,
+            &json!({ "configuration": "hex8_2p", limit: value }).to_string(),
+        )
+    };
+    assert_eq!(ask("milliseconds", 20_000).json(200)["simulations"], 10);
+    assert_eq!(ask("simulations", 11).status, 403);
+    assert_eq!(ask("level", 10).status, 403);
 }
