@@ -3,10 +3,7 @@
 use clap::Args;
 use riftmesh_learning::NetShape;
 use riftmesh_search::parse_budget;
-use riftmesh_statemachine::State;
 use serde::{Deserialize, Serialize};
-
-use super::list::LearningList;
 
 /// A search needs two simulations to compare any actions.
 const SIMULATIONS_MIN: u32 = 2;
@@ -48,18 +45,6 @@ pub(super) fn rows(text: &str) -> Result<u32, String> {
 }
 
 impl Tuning {
-    /// Checks the learning settings.
-    ///
-    /// # Errors
-    /// Describes the first invalid setting.
-    pub fn of(state: &State) -> Result<(), String> {
-        LearningList::of(state)
-            .problems()
-            .into_iter()
-            .next()
-            .map_or(Ok(()), |(_, why)| Err(why))
-    }
-
     /// Fills unset overrides from `others`.
     #[must_use]
     pub fn or(self, others: Self) -> Self {
