@@ -101,7 +101,9 @@ class Cluster:
 
     def ask(self, path: str, node: int = 0, body: bytes | None = None) -> Any:
         headers = {"Content-Type": "application/octet-stream"}
-        with HTTP.open(urllib.request.Request(f"http://{self.address(node)}{path}", body, headers), timeout=60) as reply:
+        with HTTP.open(
+            urllib.request.Request(f"http://{self.address(node)}{path}", body, headers), timeout=60
+        ) as reply:
             return json.load(reply)["answer"]
 
     def feed(self, rows: int) -> None:

@@ -8,4 +8,6 @@ pub mod queries;
 mod ratings;
 pub mod recorder;
 pub mod routes;
+#[cfg(test)]
+mod tests;
 pub mod window;

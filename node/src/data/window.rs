@@ -1,6 +1,5 @@
 //! Selects the files of a training window.
 
-use crate::health::ExcludedGames;
 use std::collections::BTreeSet;
 
 use riftmesh_api::data::{GameFile, SegmentList};
@@ -12,6 +11,8 @@ use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::query::SegmentEntry;
 use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
+
+use crate::health::ExcludedGames;
 
 /// The number of hashes that fit a training payload. Each takes 64 digits, quotes and a comma.
 const NAMED_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
@@ -49,11 +50,21 @@ impl<'a> UsableFiles<'a> {
 
     /// Returns the files that `list` names, oldest first.
     pub fn listed(&self, name: &'a ConfigurationName, list: SegmentList) -> Vec<&'a SegmentEntry> {
+        self.newest(name, list.rows, |entry| entry.serial <= list.last)
+    }
+
+    /// Returns the newest usable files that `admits` and that together have `wanted` rows, oldest first.
+    fn newest(
+        &self,
+        name: &'a ConfigurationName,
+        wanted: u64,
+        admits: impl Fn(&SegmentEntry) -> bool,
+    ) -> Vec<&'a SegmentEntry> {
         let mut rows = 0;
         let entries = self.state.segments(name);
-        let usable = entries.filter(|entry| entry.serial <= list.last && self.contains(entry));
+        let usable = entries.filter(|entry| admits(entry) && self.contains(entry));
         let newest = usable.take_while(|entry| {
-            let is_needed = rows < list.rows;
+            let is_needed = rows < wanted;
             rows += u64::from(entry.record.rows);
             is_needed
         });
@@ -104,16 +115,21 @@ pub fn training_inputs(
         last: state.ledger(name).segments,
         rows,
     };
-    let window = UsableFiles::of(state, gone).listed(name, list);
-    let plain: Vec<_> = window.iter().filter(|entry| entry.job != NO_JOB).collect();
-    let named = plain.len().min(NAMED_MAX);
-    if named < window.len() && (plain.is_empty() || reads_lists(state)) {
+    let usable = UsableFiles::of(state, gone);
+    let is_plain = |entry: &SegmentEntry| entry.job != NO_JOB;
+    let (window, plain) = (
+        usable.listed(name, list),
+        usable.newest(name, rows, is_plain),
+    );
+    let fits = window.len() <= NAMED_MAX && window.into_iter().all(is_plain);
+    if !fits && (plain.is_empty() || reads_lists(state)) {
         return TrainingInputs {
             segments: Vec::new(),
             list: Some(list),
             labels: vec![LISTS_LABEL.to_owned()],
         };
     }
+    let named = plain.len().min(NAMED_MAX);
     let segments = (1..=named).map(|i| plain[i * plain.len() / named - 1].record.hash);
     TrainingInputs {
         segments: segments.collect(),

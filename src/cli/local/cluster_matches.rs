@@ -30,7 +30,11 @@ use crate::output::eprint_line;
 const PRIORITY: u8 = 200;
 /// With several jobs per slot, faster machines play more of the games.
 const JOBS_PER_SLOT: u64 = 3;
+/// Long matches get more jobs, because progress is counted, and kept after Ctrl-C, by finished jobs.
+const JOB_GAMES_MAX: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// A wait this long may mean that no worker takes matches.
+const HINT_AFTER: Duration = Duration::from_secs(30);
 /// The time for which requests are retried, which covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
@@ -65,6 +69,7 @@ impl ClusterMatches {
         );
         let jobs = (JOBS_PER_SLOT * slots)
             .div_ceil(pairs.len() as u64)
+            .max(settings.games.div_ceil(JOB_GAMES_MAX).into())
             .min(SUBMIT_JOBS_MAX as u64);
         let mut all = Self {
             asker,
@@ -194,6 +199,7 @@ impl ClusterMatches {
             .get_mut(number)
             .context("the match was not submitted")?;
         let mut score = MatchScore { wins: 0, losses: 0 };
+        let mut hint = Some(Instant::now() + HINT_AFTER);
         while let Some(job) = open.last().filter(|_| !is_stopped()) {
             let record = retry(|| self.asker.get::<JobAnswer>(&format!("/v1/jobs/{job}")))?
                 .answer
@@ -208,7 +214,18 @@ impl ClusterMatches {
                 (phase, _) if phase.is_final() => {
                     bail!("job {job} of the match is {phase}: {}", record.note)
                 }
-                _ => std::thread::park_timeout(POLL_INTERVAL),
+                (phase, _) => {
+                    if phase == JobPhase::Ready
+                        && hint.take_if(|at| *at <= Instant::now()).is_some()
+                    {
+                        self.bar.suspend(|| {
+                            eprint_line(&format!(
+                                "{job} is waiting for a worker: see `riftmesh status`"
+                            ))
+                        });
+                    }
+                    std::thread::park_timeout(POLL_INTERVAL);
+                }
             }
         }
         Ok((*chance, score))

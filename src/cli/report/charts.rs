@@ -127,6 +127,11 @@ fn draw_lines(
     diagonal: bool,
 ) -> anyhow::Result<()> {
     let (x, y) = extent(series, diagonal);
+    // The legend must not hide the newest values.
+    let mut ends = series
+        .iter()
+        .filter_map(|series| series.lines.first()?.last());
+    let ends_high = ends.any(|end| end.1 > 0.75 * y.end);
     let mut chart = ChartBuilder::on(area)
         .caption(&axes.title, ("sans-serif", 22))
         .margin(12)
@@ -172,7 +177,7 @@ fn draw_lines(
     }
     chart
         .configure_series_labels()
-        .position(match diagonal {
+        .position(match diagonal || ends_high {
             true => SeriesLabelPosition::LowerRight,
             false => SeriesLabelPosition::UpperRight,
         })
