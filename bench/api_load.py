@@ -66,7 +66,7 @@ def raft_status(port: int) -> dict[str, Any]:
     """Reads a voter's status without a read barrier, which would send heartbeats of its own."""
     with closing(http.client.HTTPConnection(HOST, port, timeout=10)) as connection:
         connection.request("GET", "/v1/raft?read=stale")
-        return dict(json.load(connection.getresponse())["answer"])
+        return dict(json.load(connection.getresponse())["answer"]["status"])
 
 
 def free_ports(count: int) -> list[int]:

@@ -50,7 +50,16 @@ impl KeySource {
     /// # Errors
     /// Fails if no quorum confirms the keys.
     pub async fn current(&self) -> Result<(KeyList, bool), CallFailure> {
-        match self.client.ask_any(Request::Keys, READ_TIMEOUT).await? {
+        let response = self.client.ask_any(Request::Keys, READ_TIMEOUT).await;
+        let explain = |error| match error {
+            CallFailure::Unavailable(why) if why.contains("malformed request") => {
+                CallFailure::Unavailable(
+                    "a voter runs a release without keys; upgrade the voters".to_owned(),
+                )
+            }
+            other => other,
+        };
+        match response.map_err(explain)? {
             Response::Keys { list, needs_key } => Ok((list, needs_key)),
             other => Err(CallFailure::Unavailable(format!(
                 "unexpected answer {other:?}"

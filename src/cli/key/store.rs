@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Args;
+use riftmesh_api::client::AskError;
 use riftmesh_api::keys::ApiKey;
 use riftmesh_api::orders::Order;
 use riftmesh_node::trust::key_file;
@@ -26,7 +27,9 @@ impl KeyStore {
     pub(super) fn change(&self, verb: KeyVerb) -> anyhow::Result<()> {
         match &self.file {
             Some(path) => key_file::change(path, &verb),
-            None => Ok(send_order(&self.ask, Order::Key(verb)).map(drop)?),
+            None => Ok(send_order(&self.ask, Order::Key(verb))
+                .map(drop)
+                .map_err(explain_old_node)?),
         }
     }
 
@@ -55,5 +58,14 @@ impl KeyStore {
             Some(key) => Ok(key),
             None => bail!("no key has this id or name; `riftmesh key list` shows the keys"),
         }
+    }
+}
+
+fn explain_old_node(error: AskError) -> AskError {
+    match error {
+        AskError::Refused(why) if why.contains("unknown variant `key`") => {
+            AskError::Refused("this node runs a release without keys; upgrade it".to_owned())
+        }
+        other => other,
     }
 }
