@@ -165,11 +165,21 @@ impl GameValidator {
         game: &GameRecord,
     ) -> Result<ReplayedGame, GameDefect> {
         let options = RuleOptions { swap: header.swap };
+        self.admit_replayed(header, game, replay(configuration, options, game))
+    }
+
+    /// Like [`Self::admit_game`], for a game that the caller has replayed, perhaps on another thread.
+    pub(crate) fn admit_replayed<T>(
+        &mut self,
+        header: &SegmentHeader,
+        game: &GameRecord,
+        replayed: Result<T, GameDefect>,
+    ) -> Result<T, GameDefect> {
         let result = if self
             .seen
             .insert((game_id(header.job, game.number), game.end))
         {
-            replay(configuration, options, game)
+            replayed
         } else {
             Err(GameDefect::Duplicate)
         };

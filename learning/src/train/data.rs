@@ -2,9 +2,11 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use rayon::prelude::*;
 
 use crate::checkpoint::DataRange;
 use crate::game_validation::{GameValidationReport, GameValidator};
+use crate::replay::{GameDefect, replay};
 
 use crate::segment::{SegmentError, SegmentIndex};
 use crate::window::WindowGame;
@@ -61,25 +63,46 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
     Ok(segments)
 }
 
-/// Reads and validates a random `share` of the window's games.
+/// Reads and validates a random `share` of the window's games, on all cores. The result does not depend on them.
 fn read_sample(
     job: &TrainJob,
     window: &[SegmentIndex],
     share: f64,
     gate: &mut GameValidator,
 ) -> Result<Vec<WindowGame>, SegmentError> {
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", 0).0);
+    let segments = window.par_iter().enumerate();
+    let samples: Vec<_> = segments
+        .map(|(place, segment)| sample_segment(job, place, segment, share))
+        .collect();
     let mut games = Vec::new();
-    for segment in window {
-        let records: Result<Vec<_>, _> = segment.read_games(|_| rng.random_bool(share))?.collect();
-        for record in gate.unless_damaged(records)?.unwrap_or_default() {
+    for (segment, sample) in window.iter().zip(samples) {
+        for (game, replayed) in gate.unless_damaged(sample)?.unwrap_or_default() {
             if gate
-                .admit_game(&segment.header, job.configuration, &record)
+                .admit_replayed(&segment.header, &game.record, replayed)
                 .is_ok()
             {
-                games.push(WindowGame::new(&segment.header, record));
+                games.push(game);
             }
         }
+    }
+    Ok(games)
+}
+
+/// A game with the result of replaying it.
+type CheckedGame = (WindowGame, Result<(), GameDefect>);
+
+fn sample_segment(
+    job: &TrainJob,
+    place: usize,
+    segment: &SegmentIndex,
+    share: f64,
+) -> Result<Vec<CheckedGame>, SegmentError> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", place as u64).0);
+    let mut games = Vec::new();
+    for record in segment.read_games(|_| rng.random_bool(share))? {
+        let game = WindowGame::new(&segment.header, record?);
+        let replayed = replay(job.configuration, game.options, &game.record).map(drop);
+        games.push((game, replayed));
     }
     Ok(games)
 }
