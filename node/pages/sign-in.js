@@ -15,6 +15,7 @@ export async function signIn(scope) {
   try {
     /** @type {Caller} */
     const caller = await call("v1/whoami");
+    byId("key").hidden = caller.scope === "admin" && !storedKey.get();
     if (caller.scope) return caller;
     render(byId("notice"), "This address needs a key.");
     askForKey(scope);

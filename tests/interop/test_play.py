@@ -15,8 +15,7 @@ STEPS_MAX = 1000
 @pytest.fixture(scope="module")
 def node(chromium: Browser, module_launcher: Launcher) -> Server:
     """A node that has champions for two and three players, and has stopped learning."""
-    configurations = ("--configuration", "hex8_2p", "--configuration", "hex8_3p")
-    (voter,) = module_launcher.voters(1, "--slots", "2", *configurations)
+    (voter,) = module_launcher.voters(1, "--slots", "2", "--configuration", "hex8_2p,hex8_3p")
     wait_for("two champions", lambda: sum(bool(one["champion"]) for one in voter.ask("/v1/progress")) == 2, 600)
     voter.run("node", "drain", "v1")
     return voter
@@ -36,7 +35,7 @@ def press(page: Page, name: str) -> None:
 
 def new_game(page: Page, board: str, *players: str) -> None:
     press(page, "New game")
-    for name, value in zip(("Board", "Blue", "Orange", "White", "Plum"), (board, *players, "", ""), strict=False):
+    for name, value in zip(("Board", "Blue", "Orange", "Mint", "Plum"), (board, *players, "", ""), strict=False):
         page.get_by_role("combobox", name=name).select_option(value)
     press(page, "Start")
     expect(page.get_by_role("dialog")).to_have_count(0)
@@ -54,7 +53,7 @@ def play_to_the_end(page: Page, server: Server, step: Callable[[], None]) -> Non
     configuration, *words = page.url.split("#")[1].split("/")
     moves = [word for word in words if not word.startswith(("person", "level"))]
     winner = server.request("/v1/board", {"configuration": configuration, "moves": moves})["winner"]
-    assert ending.inner_text() == f"{('Blue', 'Orange', 'White')[winner - 1]} wins"
+    assert ending.inner_text() == f"{('Blue', 'Orange', 'Mint')[winner - 1]} wins"
 
 
 @pytest.mark.parametrize(("host", "opponents"), [("node", 1), ("serve", 2)])

@@ -13,6 +13,8 @@ import { nodesSection } from "./nodes.js";
 
 /** Load, gossip and problems are not in the log, so no event announces their changes. */
 const POLL_MS = 5000;
+/** Keeps all queries together under 60 requests a minute, once the key has reached its rate limit. */
+const RATE_LIMITED_PAUSE_MS = 10_000;
 const OTHER_NODES_SHOWN = 4;
 
 /**
@@ -39,6 +41,7 @@ const failures = new Map();
 const changes = new EventTarget();
 let following = new AbortController();
 let frame = 0;
+let leastPauseMs = 0;
 
 function announceChange() {
   if (!document.hidden) changes.dispatchEvent(new Event("change"));
@@ -64,10 +67,11 @@ async function keepCurrent(name, { path, pauseMs }, caller) {
       failures.delete(name);
     } catch (error) {
       failures.set(name, error);
+      if (error instanceof ApiError && error.status === 429) leastPauseMs = RATE_LIMITED_PAUSE_MS;
     }
     cancelAnimationFrame(frame);
     frame = requestAnimationFrame(() => show(caller));
-    await Promise.all([changed, sleep(pauseMs + retryDelay(failures.get(name)))]);
+    await Promise.all([changed, sleep(Math.max(pauseMs, leastPauseMs, retryDelay(failures.get(name))))]);
   }
 }
 

@@ -10,7 +10,7 @@ const SQUARE = "M-47-47H47V47H-47Z";
 const SEATS = [
   { name: "Blue", shape: "M-28 0A28 28 0 1 0 28 0A28 28 0 1 0-28 0Z" },
   { name: "Orange", shape: "M-17-25H17Q25-25 25-17V17Q25 25 17 25H-17Q-25 25-25 17V-17Q-25-25-17-25Z" },
-  { name: "White", shape: "M0-31 32 0 0 31-32 0Z" },
+  { name: "Mint", shape: "M0-31 32 0 0 31-32 0Z" },
   { name: "Plum", shape: "M-32-23H32L0 35Z" },
 ];
 

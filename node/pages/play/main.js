@@ -31,7 +31,8 @@ function showBoard({ board, candidates, nextPicks, picked, hint }, preview) {
   };
   const lastRound = board.history.slice(board.history.findLastIndex(({ seat }) => seat === board.to_move) + 1);
   const cursor = marks.target.at(0) ?? 0;
-  render(byId("board"), drawBoard(board, marks, board.winner ? [] : lastRound, cursor));
+  const arrows = board.winner ? [] : lastRound;
+  render(byId("board"), drawBoard(board, marks, hint ? [hint] : arrows, cursor));
 }
 
 /** @param {Game} game */
