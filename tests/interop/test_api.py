@@ -113,7 +113,7 @@ def test_one_trace_id_is_in_the_log_of_client_voters_and_worker(nodes: list[Serv
     leader = next(node for node in nodes if node.name == nodes[0].ask("/v1/leader")["name"])
     follower = next(node for node in nodes if node is not leader)
     environment = {**os.environ, "TRACEPARENT": header, "RIFTMESH_LOG_FORMAT": "json"}
-    command = [str(BINARY), *submission("--tenant", "traced", "--addr", follower.address)]
+    command = [str(BINARY), *submission("--addr", follower.address)]
     client = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
 
     def messages(log: str) -> str:
@@ -124,7 +124,7 @@ def test_one_trace_id_is_in_the_log_of_client_voters_and_worker(nodes: list[Serv
     expected = [(follower, "answered"), (leader, "committed"), (nodes[3], "running a traced job")]
     expected += [(voter, "applied") for voter in nodes[:3]]
     wait_for("the log lines", lambda: all(text in messages(node.log.read_text()) for node, text in expected))
-    assert trace in leader.run("job", "show", leader.ask("/v1/jobs?tenant=traced")[0]["id"])
+    assert trace in leader.run("job", "show", client.stdout.strip())
     assert send(f"{leader.url}/v1/status", headers={"traceparent": header}).headers["X-Trace-Id"] == trace
 
 

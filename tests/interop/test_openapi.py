@@ -1,6 +1,7 @@
 """Holds the OpenAPI descriptions to outside validators, and every route to its description."""
 
 import json
+import os
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,8 @@ from api_client import Api, send, submit, until, wait_for_dates
 from harness import Launcher, Server, free_port, program, wait_for
 
 CONFIGURATION = "hex8_2p"
+# Starts the generator sooner.
+QUICK_JAVA = {"JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"}
 # Requests to the routes that nodes and `serve` share.
 PLAY_BODIES: dict[str, Any] = {
     "/v1/move": {"configuration": CONFIGURATION, "level": 2},
@@ -44,11 +47,13 @@ def cluster(module_launcher: Launcher) -> list[Server]:
 
 
 @pytest.mark.parametrize("validator", [["openapi-spec-validator"], ["openapi-generator-cli", "validate", "-i"]])
-def test_validators_accept_the_description(validator: list[str], cluster: list[Server], serve: Server, tmp_path: Path) -> None:
+def test_validators_accept_the_description(
+    validator: list[str], cluster: list[Server], serve: Server, tmp_path: Path
+) -> None:
     for server in (cluster[0], serve):
         file = tmp_path / f"{server.name}.json"
         file.write_text(json.dumps(Api(server).description))
-        subprocess.run([program(validator[0]), *validator[1:], file], check=True)
+        subprocess.run([program(validator[0]), *validator[1:], file], check=True, env={**os.environ, **QUICK_JAVA})
 
 
 def test_models_are_filtered_and_paged(cluster: list[Server]) -> None:
@@ -90,6 +95,7 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
         "/v1/models": api.call("get", "/v1/models/{model}/parcel", **names),
         "/v1/mesh/ping": {"node": ids["w"], "timeout_ms": 1000},
         "/v1/raft/members": {"order": {"add-voter": {"node": ids["v1"], "address": voter.address}}},
+        "/v1/webhook/seal": {"address": f"{voter.url}/hook"},
         "/v1/raft/snapshot": None,
         "/v1/certificate/renew": None,
         "/v1/authority/rotate": None,

@@ -146,7 +146,10 @@ fn parameters(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Vec<Value> {
 fn content(bodies: &[BodySpec], generator: &mut SchemaGenerator) -> Map<String, Value> {
     let describe = |body: &BodySpec| {
         let media = match body.schema.map(|schema| schema(generator)) {
-            Some(schema) if body.content_type == JSON => json!({"schema": schema}),
+            // Client generators reject the schema `true`, so it is written as `{}`.
+            Some(mut schema) if body.content_type == JSON => {
+                json!({"schema": schema.ensure_object().clone()})
+            }
             // OpenAPI 3.1 has no keyword for the items of a stream.
             Some(item) => json!({"schema": {"type": "string"}, "x-item-schema": item}),
             None if body.content_type.starts_with("text/") => json!({"schema": {"type": "string"}}),
