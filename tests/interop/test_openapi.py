@@ -50,6 +50,8 @@ def cluster(module_launcher: Launcher) -> list[Server]:
 def test_validators_accept_the_description(
     validator: list[str], cluster: list[Server], serve: Server, tmp_path: Path
 ) -> None:
+    if validator[0] == "openapi-generator-cli":
+        program("java")
     for server in (cluster[0], serve):
         file = tmp_path / f"{server.name}.json"
         file.write_text(json.dumps(Api(server).description))
