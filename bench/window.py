@@ -91,7 +91,8 @@ class Cluster:
             log = stack.enter_context((self.folder / f"n{node}.log").open("w"))
             stack.callback(stack.enter_context(subprocess.Popen(command, cwd=self.folder, stderr=log)).kill)
         wait("the workers", lambda: self.ask("/v1/queue")["sessions"] == args.workers + 1)
-        self.run(f"cluster upgrade --addr {self.address(0)}")
+        # Imports are refused until the new cluster has raised its level.
+        wait("the first import", lambda: bool(self.ask("/v1/data", 2, next(self.segments))))
 
     def address(self, node: int) -> str:
         return f"127.0.0.1:{self.args.port + node}"

@@ -46,7 +46,15 @@ impl Group {
         group.wait_for("/v1/queue", |queue| {
             queue["sessions"] == group.machines.len() - 1
         });
-        group.run("cluster upgrade", 0);
+        // The order is refused if the founding leader raises the level at the same moment.
+        let voter = &group.machines[0];
+        wait("level 8", &[voter], || {
+            voter
+                .riftmesh(&["cluster", "upgrade"])
+                .status
+                .success()
+                .then_some(())
+        });
         group
     }
 
