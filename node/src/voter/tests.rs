@@ -77,6 +77,8 @@ fn config(i: u64) -> NodeConfig {
         log_engine: None,
         labels: BTreeSet::new(),
         zone: None,
+        health: None,
+        kinds: Vec::new(),
         learning: crate::leader::start::StartOptions::default(),
     }
 }
