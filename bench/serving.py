@@ -72,7 +72,7 @@ def random_positions(port: int, configuration: str) -> list[str]:
             board = json.load(server.getresponse())
             if len(board["choices"]) > 1:
                 found.add(board["position"])
-            moves = [*moves, chance.choice(board["choices"])["notation"]] if board["choices"] else []
+            moves = [*moves, chance.choice(board["choices"])["move"]] if board["choices"] else []
     return chance.sample(sorted(found), POSITIONS)
 
 
