@@ -61,8 +61,8 @@ def together(options: argparse.Namespace) -> None:
         champions = list(run.champions.values())
         run.command("learn", "add", f"{first}=1,{third}=3")
         changed = run.elapsed()
+        run.measure(lambda: run.elapsed() >= changed + 180)
         for seconds in (60, 120, 180):
-            run.measure(lambda: run.elapsed() >= changed + seconds)
             report_shares(f"1:1:3 for {seconds} s", run, changed, changed + seconds)
     report_strength(options.worker_binary, champions)
 
