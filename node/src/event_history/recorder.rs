@@ -236,7 +236,10 @@ impl Recording {
                     .or_insert_with(|| name_of(&self.sources, node));
                 event.name.clone_from(name);
             }
-            if let Some(name) = &event.name {
+            // The text of a problem already has the name.
+            if let Some(name) = &event.name
+                && event.kind != EventKind::Problem
+            {
                 event.text = event.text.replace(&node.to_string(), name);
             }
         }
