@@ -41,8 +41,7 @@ def test_it_shows_and_steers_a_running_up(page: Page, launcher: Launcher) -> Non
 
     # The long job holds the only slot, so the newest candidate cannot finish its matches.
     order(page, f"Promote #{up.ask('/v1/models?state=candidate')[0]['entry']['number']}")
-    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(re.compile("games|match|evidence"))
-    page.keyboard.press("Escape")
+    expect(page.locator("#result")).to_contain_text("undecided")
 
     order(page, "Drain w1", "Back")
     assert not any(member["draining"] for member in up.ask("/v1/members"))

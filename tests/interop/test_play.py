@@ -60,13 +60,13 @@ def play_to_the_end(page: Page, server: Server, step: Callable[[], None]) -> Non
 def test_a_whole_game_by_clicks(page: Page, host: str, opponents: int, request: pytest.FixtureRequest) -> None:
     server = request.getfixturevalue(host)
     page.goto(f"{server.url}/play")
-    new_game(page, "hex8", "person", *["level5"] * opponents)
+    new_game(page, "hex8", "person", *["level8"] * opponents)
     offered, dice = page.locator(OFFERED), random.Random(1)
     play_to_the_end(page, server, lambda: offered.nth(dice.randrange(offered.count())).click(force=True))
 
 
 def test_a_whole_game_by_keyboard(page: Page, serve: Server) -> None:
-    page.goto(f"{serve.url}/play#hex8_2p/person/level5")
+    page.goto(f"{serve.url}/play#hex8_2p/person/level8")
     expect(page.locator(OFFERED)).to_have_count(61)
     for key in ("Tab", "Tab", "Tab", "ArrowRight", "ArrowDown", "ArrowDown"):
         page.keyboard.press(key)

@@ -37,8 +37,9 @@ export function healthSection(status, isCurrent) {
 /** @param {Status} status */
 function leadership({ leader, quorum: { failure_tolerance: spare } }) {
   if (!leader.confirmed) return "There is no confirmed leader. This is the last known state.";
+  if (spare === 0) return `${leader.name} leads. The cluster cannot lose a voter.`;
   if (spare === null) return `${leader.name} leads.`;
-  return `${leader.name} leads. The cluster can lose ${spare || "no"} ${spare > 1 ? "voters" : "voter"}.`;
+  return `${leader.name} leads. The cluster can lose ${spare} ${spare > 1 ? "voters" : "voter"}.`;
 }
 
 /** @param {Problem} problem */
