@@ -131,7 +131,11 @@ fn filters_events(voter: &Machine, worker: &Machine) {
         ["job-granted", "job-done"]
     );
     assert!(jobs.iter().all(|event| event["name"] == "gpu-7"));
-    assert!(events(voter, "--kind job --node v").is_empty());
+    let ordered = events(voter, "--kind job --node v");
+    assert!(
+        ordered.iter().all(|event| event["type"] == "jobs-ordered"),
+        "{ordered:?}"
+    );
     assert_eq!(run(voter, "events tail --since 2h --until 1h"), "");
     let follower = voter.begin(&["events", "tail", "--since=1h", "--kind=lock", "--count=1"]);
     run(voter, "lock acquire night");

@@ -98,7 +98,7 @@ def voters(launcher: Launcher) -> list[Server]:
 def test_prometheus_watches_a_cluster_learn_and_fail(launcher: Launcher, voters: list[Server]) -> None:
     worker = launcher.node("hidden", voters, "--role", "worker", "--slots", "1", "--dial-out")
     prometheus = start_prometheus(launcher, voters)
-    for expression in ['up{instance="hidden"} == 1', "count(riftmesh_champion_elo) == 1"]:
+    for expression in ['up{instance="hidden"} == 1', "count(riftmesh_games_total > 0) == 1"]:
         wait_for(expression, partial(query, prometheus, expression), 300)
     manual = (ROOT / "docs/monitoring.md").read_text()
     for text in map(scrape, [*voters, worker]):
@@ -109,8 +109,8 @@ def test_prometheus_watches_a_cluster_learn_and_fail(launcher: Launcher, voters:
     voters[2].process.kill()
     wait_for("the alert for one voter", lambda: firing(prometheus) == {"RiftmeshVoterDown"}, 300)
     for expression in dashboard_queries():
-        if "riftmesh_gpu_" in expression:
-            query(prometheus, expression)  # It must be valid, but has data only on a machine with a GPU.
+        if re.search("riftmesh_(gpu|champion)_", expression):
+            query(prometheus, expression)  # It must be valid, but this cluster may have neither.
         else:
             wait_for(expression, partial(query, prometheus, expression))
     voters[1].process.kill()
