@@ -79,13 +79,17 @@ impl Sizing<'_> {
         settings.games_per_job.or(measured).unwrap_or(first)
     }
 
-    /// Returns the games of the next evaluation job, an even number.
+    /// Returns the games of the next evaluation job, an even number. With a fixed size of self-play and no job time,
+    /// matches have a fixed size too.
     pub fn match_games(&self) -> u32 {
         let (most, device) = (self.settings.games_per_match, self.match_device());
-        self.match_game_cost(device).map_or(most, |cost| {
-            let games = (self.job_time(device).0 as f64 / cost) as u32;
-            games.clamp(1, most).next_multiple_of(2)
-        })
+        let is_sized = self.settings.games_per_job.is_none() || self.settings.job_time.is_some();
+        self.match_game_cost(device)
+            .filter(|_| is_sized)
+            .map_or(most, |cost| {
+                let games = (self.job_time(device).0 as f64 / cost) as u32;
+                games.clamp(1, most).next_multiple_of(2)
+            })
     }
 
     /// Returns the new rows between two verdicts.
