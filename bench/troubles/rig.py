@@ -67,7 +67,7 @@ class Rig:
     def spawn(self, name: str, command: Sequence[str | Path]) -> subprocess.Popen[bytes]:
         home = self.folder / name
         (home / "data").mkdir(parents=True, exist_ok=True)
-        env = {**os.environ, "LD_PRELOAD": str(self.faults), "FAULTS": str(home), "RIFTMESH_LOG": "info,ureq=trace"}
+        env = {**os.environ, "LD_PRELOAD": str(self.faults), "FAULTS": str(home), "RIFTMESH_LOG": "warn,riftmesh_node=info,ureq=trace"}
         with (home / "log").open("ab") as log:
             self.processes[name] = subprocess.Popen(command, cwd=home, env=env, stdout=log, stderr=log)
         return self.processes[name]
@@ -83,7 +83,7 @@ class Rig:
         self.voters = {f"v{n + 1}": free_address() for n in range(voters)}
         for name in self.voters:
             self.node(name, [*self.credential, "--bootstrap-expect", str(voters)])
-        wait("the first jobs", lambda: self.ask("status")["jobs"]["ready"])
+        wait("the list of configurations", lambda: self.ask("status")["progress"])
         self.run("learn remove hex8_2p")
         self.run("config set health.stalled-after 30s")
         self.run("config set notify.webhook @-", f"http://127.0.0.1:{self.webhook.server_port}/{SECRET}")
