@@ -46,13 +46,12 @@ impl Group {
         group.wait_for("/v1/queue", |queue| {
             queue["sessions"] == group.machines.len() - 1
         });
-        // The order is refused if the founding leader raises the level at the same moment.
+        // The order is refused once there is no higher level.
         let voter = &group.machines[0];
-        wait("level 8", &[voter], || {
-            voter
-                .riftmesh(&["cluster", "upgrade"])
-                .status
-                .success()
+        wait("the highest level", &[voter], || {
+            let said = voter.riftmesh(&["cluster", "upgrade"]).stderr;
+            String::from_utf8_lossy(&said)
+                .contains("knows levels up to")
                 .then_some(())
         });
         group
@@ -99,8 +98,11 @@ fn unequal_workers_complete_a_round_and_its_results_can_be_read() {
         ("p", "--slots 1 --kinds selfplay"),
         ("g", "--slots 2 --kinds evaluate --cuda simulated,simulated"),
     ]);
-    group.wait_for("/v1/progress", |all| !items(&all[0]["verdicts"]).is_empty());
+    // One model is enough, and more games would only slow the test down.
+    group.wait_for("/v1/models", |models| !items(models).is_empty());
     group.run("node drain p", 0);
+    group.wait_for("/v1/progress", |all| !items(&all[0]["verdicts"]).is_empty());
+
     let played = group.run("match hex8_2p latest@0 random --games 8 --cluster", 0);
     assert_eq!(
         played["wins"].as_u64().unwrap() + played["losses"].as_u64().unwrap(),
