@@ -145,7 +145,7 @@ def start_nginx(processes: Processes, leader: Server) -> Server:
 def measure_reads(name: str, server: Server, path: str, seconds: int) -> None:
     command = ["wrk", "-t1", "-c64", f"-d{seconds}", "--latency", "-H", f"Authorization: Bearer {server.key}"]
     report = subprocess.check_output([*command, f"https://{HOST}:{server.port}{path}"], text=True)
-    if "Non-2xx" in report or "Socket errors" in report:
+    if "Non-2xx" in report or "Socket errors" in report or " 0 requests in" in report:
         sys.exit(f"requests failed:\n{report}")
     p50, p99, rate = re.findall(r"^\s*(?:50%|99%|Requests/sec:)\s+(\S+)", report, re.MULTILINE)
     print(f"{name:9}{path:23}{float(rate):8.0f} reads/s  p50 {p50:9} p99 {p99}")
@@ -199,6 +199,8 @@ async def measure_slow_clients(port: int, server: Server, key: str, clients: int
     for task in tasks:
         task.cancel()
     print(f"{clients} slow clients, {len(opened)} connections in {seconds} s\n{report}")
+    if len(opened) < clients:
+        raise RuntimeError("not all slow clients connected; give more --seconds, or use a quieter machine")
 
 
 def main() -> None:
