@@ -25,7 +25,7 @@ Examples:
   riftmesh key create --scope submit --tenant lab --rate 120/m --expires 90d
   riftmesh key create --scope play --simulations 200 --file keys.json
 Then, from any machine:
-  riftmesh status --addr https://node-a:7743 --ca ca.pem --key @grafana.key
+  riftmesh status --addr https://node-a:7443 --ca ca.pem --key @grafana.key
 Exit codes: 0 created, 1 refused, 3 no node answered, 4 outcome unknown")]
     Create(NewKeyArgs),
     /// List API keys; secrets are never shown

@@ -13,7 +13,7 @@ use super::run_values::parse_http;
 /// `--api` and its certificate.
 #[derive(Debug, Args)]
 pub struct ApiArgs {
-    /// Also serve the API and the page over HTTPS at this address, such as `0.0.0.0:7743`, to callers with a key from
+    /// Also serve the API and the page over HTTPS at this address, such as `0.0.0.0:7443`, to callers with a key from
     /// `riftmesh key create`
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_http)]
     api: Option<SocketAddr>,
