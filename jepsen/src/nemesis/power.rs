@@ -319,6 +319,10 @@ fn largest_file(folder: &Path) -> anyhow::Result<PathBuf> {
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder)? {
             let entry = entry?;
+            // Stored events and log messages can be larger, but damage to them is harmless.
+            if entry.file_name() == "events" || entry.file_name() == "logs" {
+                continue;
+            }
             let data = entry.metadata()?;
             if data.is_dir() {
                 folders.push(entry.path());
