@@ -63,7 +63,11 @@ export function render(parent, ...children) {
   });
   for (const old of unused) old.remove();
   for (const [index, node] of wanted.entries()) {
-    if (parent.childNodes[index] !== node) parent.insertBefore(node, parent.childNodes[index] ?? null);
+    if (parent.childNodes[index] === node) continue;
+    const focused = document.activeElement;
+    parent.insertBefore(node, parent.childNodes[index] ?? null);
+    // Moving an element takes the focus from it.
+    if (focused instanceof HTMLElement && node.contains(focused)) focused.focus({ preventScroll: true });
   }
 }
 

@@ -131,7 +131,9 @@ def test_markup_in_every_field_stays_text(page: Page, launcher: Launcher) -> Non
             for progress in answer["progress"]:
                 progress["verdicts"] = [{"number": 1, "promoted": False, "reason": "reason"}]
         if path.startswith("/v1/members") and answer[0]["report"]:
-            answer[0]["report"]["devices"] = [{"model": "gpu", "busy_percent": 5, "memory_mib": 9, "memory_used_mib": 1}]
+            answer[0]["report"]["devices"] = [
+                {"model": "gpu", "busy_percent": 5, "memory_mib": 9, "memory_used_mib": 1}
+            ]
         route.fulfill(json={"answer": with_markup(answer)})
 
     page.route(re.compile("/v1/(status|members|jobs|models|curves)"), rewrite)

@@ -68,7 +68,7 @@ def test_a_whole_game_by_clicks(page: Page, host: str, opponents: int, request: 
 def test_a_whole_game_by_keyboard(page: Page, serve: Server) -> None:
     page.goto(f"{serve.url}/play#hex8_2p/person/level8")
     expect(page.locator(OFFERED)).to_have_count(61)
-    for key in ("Tab", "Tab", "Tab", "ArrowRight", "ArrowDown", "ArrowDown"):
+    for key in ("n", "ArrowRight", "ArrowDown", "ArrowDown"):
         page.keyboard.press(key)
     expect(page.get_by_role("button", name="Cell 13: empty")).to_be_focused()
     dice = random.Random(1)
