@@ -12,15 +12,15 @@ pub const LEVELS: RangeInclusive<u8> = 1..=10;
 /// Each level's simulations and share of deliberate mistakes.
 const TABLE: [(u32, f64); 10] = [
     (0, 1.0),
-    (8, 0.8),
-    (8, 0.6),
-    (8, 0.4),
-    (8, 0.25),
-    (8, 0.1),
-    (16, 0.05),
-    (32, 0.0),
-    (128, 0.0),
-    (512, 0.0),
+    (0, 0.89),
+    (0, 0.7),
+    (0, 0.47),
+    (2, 0.28),
+    (6, 0.15),
+    (12, 0.0),
+    (64, 0.0),
+    (400, 0.0),
+    (3_200, 0.0),
 ];
 
 /// Returns the effort of `level`.
