@@ -55,9 +55,12 @@ fn talk(input: impl Into<Vec<u8>>) -> Vec<String> {
 #[test]
 fn every_position_gets_a_legal_line_and_whole_distributions() {
     let mut recoveries = 0;
-    for seed in 0..8 {
+    let recovers =
+        |(_, action): &(Position, Action)| matches!(action, Action::RecoverFallback { .. });
+    let seeds = (0..2_000).filter(|seed| random_game("square8_4p", *seed).iter().any(recovers));
+    for (seed, level) in seeds.zip(1..=7) {
         for (mut position, _) in random_game("square8_4p", seed) {
-            let effort = effort_of(1 + seed as u8 % 4).unwrap();
+            let effort = effort_of(level).unwrap();
             let result = analyse(AnalysisTask::new(position.clone(), effort, seed));
             let (moves, shares): (Vec<_>, Vec<f32>) = result.probabilities.into_iter().unzip();
             assert_eq!(moves, legal_moves(&position));
