@@ -49,6 +49,8 @@ fn a_changed_weight_counts_within_a_minute_and_makes_up_for_nothing() {
     cluster.run(60);
     let share = cluster.share("hexagonal_4p", 60);
     assert!((0.45..0.7).contains(&share), "{share}");
+    // A training on this board takes a minute, which the others would get back only after the end.
+    cluster.set("hexagonal_4p.training-rows", "1000000");
     cluster.run(440);
     assert_shares(&cluster, 500, [0.2, 0.2, 0.6], 0.1);
 }
