@@ -25,6 +25,10 @@ const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
 
+/// The memory for the rows that one training draws, which it keeps until it ends.
+const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
+/// A row takes about 1.5 kB on the 61 cells of hex8.
+const ROW_BYTES_PER_CELL: u64 = 25;
 /// The number of games after which the promotion rule always reaches a verdict.
 pub const EVIDENCE_GAMES_MAX: u32 = 400;
 
@@ -183,10 +187,6 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     let parent = parent(facts, settings.shape);
     // An older parent has not seen the rows that later networks were trained on.
     let unseen = rows_since(facts, parent);
-    // The limit grows with the window, or most of what many workers play would never be read.
-    let steps_max = settings
-        .steps_max
-        .max(settings.window(facts.rows) / u64::from(settings.batch));
     let order = TrainParameters {
         seed: settings.seed,
         shape: settings.shape,
@@ -194,7 +194,7 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         segments: facts.window.segments.clone(),
         list: facts.window.list,
         steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
-            .clamp(1, steps_max),
+            .clamp(1, steps_max(settings, facts.rows)),
         batch: settings.batch,
         rows: facts.rows,
         rate: settings.rate,
@@ -211,6 +211,19 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         labels: facts.window.labels.clone(),
         ..job
     })
+}
+
+/// Returns the most steps of a training. The limit grows with the window as far as memory allows, or most of what many
+/// workers play would never be read.
+fn steps_max(settings: &LoopSettings, rows: u64) -> u64 {
+    let (window, batch) = (settings.window(rows), u64::from(settings.batch));
+    let cells =
+        Configuration::try_from(&settings.configuration).map_or(1, |known| known.board().cells());
+    let rows_max = TRAINING_BYTES_MAX / (ROW_BYTES_PER_CELL * cells as u64);
+    match window > rows_max {
+        true => rows_max / batch,
+        false => settings.steps_max.max(window / batch),
+    }
 }
 
 /// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do

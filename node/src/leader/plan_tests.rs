@@ -299,6 +299,7 @@ fn gpu_preset_trains_on_cuda() {
 fn steps_grow_with_the_window() {
     // The window for a million rows is 309,000 rows.
     assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 48);
+    assert_eq!(steps_max(&settings(), 100_000_000), 20_491, "2 GB of rows");
 }
 
 /// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the
