@@ -67,7 +67,12 @@ class Rig:
     def spawn(self, name: str, command: Sequence[str | Path]) -> subprocess.Popen[bytes]:
         home = self.folder / name
         (home / "data").mkdir(parents=True, exist_ok=True)
-        env = {**os.environ, "LD_PRELOAD": str(self.faults), "FAULTS": str(home), "RIFTMESH_LOG": "warn,riftmesh_node=info,ureq=trace"}
+        env = {
+            **os.environ,
+            "LD_PRELOAD": str(self.faults),
+            "FAULTS": str(home),
+            "RIFTMESH_LOG": "info,openraft=warn,ureq=trace",
+        }
         with (home / "log").open("ab") as log:
             self.processes[name] = subprocess.Popen(command, cwd=home, env=env, stdout=log, stderr=log)
         return self.processes[name]
@@ -84,7 +89,7 @@ class Rig:
         for name in self.voters:
             self.node(name, [*self.credential, "--bootstrap-expect", str(voters)])
         wait("the list of configurations", lambda: self.ask("status")["progress"])
-        self.run("learn remove hex8_2p")
+        self.run("config set learning.hex8_2p.state removed")
         self.run("config set health.stalled-after 30s")
         self.run("config set notify.webhook @-", f"http://127.0.0.1:{self.webhook.server_port}/{SECRET}")
         for n in range(workers):
@@ -129,7 +134,7 @@ class Rig:
         """Starts a Prometheus that scrapes the voters, and returns its address."""
         address, path = free_address(), self.folder / "prometheus.yml"
         scrape = {"job_name": "riftmesh", "static_configs": [{"targets": list(self.voters.values())}]}
-        every = {"scrape_interval": "5s", "evaluation_interval": "5s"}
+        every = {"scrape_interval": "2s", "evaluation_interval": "2s"}
         path.write_text(json.dumps({"global": every, "rule_files": [str(rules)], "scrape_configs": [scrape]}))
         self.spawn("prometheus", [program, f"--config.file={path}", f"--web.listen-address={address}"])
         return address

@@ -43,6 +43,19 @@ def lose_quorum(rig: Rig) -> None:
         rig.processes[name].kill()
 
 
+def lose_voter_for_good(rig: Rig) -> None:
+    rig.run("config set autopilot.replace-after 5s")
+    # Only the leader knows what autopilot waits for.
+    if rig.ask("leader")["name"] != "v1":
+        rig.run("raft transfer-leader v1")
+    rig.processes["v3"].kill()
+
+
+def hang_while_learning(rig: Rig) -> None:
+    rig.fault("w1", "hang")
+    rig.run("learn add hex8_2p")
+
+
 def slow_disk(rig: Rig) -> None:
     rig.fault("v2", "sync-ms", 150)
     rig.repeat(0.3, lambda: rig.run("config set load x"))
@@ -84,7 +97,7 @@ def learn_with_only(kind: str) -> Callable[[Rig], None]:
 TROUBLES = [
     Trouble("no-quorum", "cluster", lose_quorum, voters=5),
     Trouble("voter-down", "v3", lambda rig: rig.processes["v3"].kill(), voters=3),
-    Trouble("autopilot-blocked", "cluster", lambda rig: rig.run("config set autopilot.voters 3")),
+    Trouble("autopilot-blocked", "cluster", lose_voter_for_good, voters=3),
     Trouble(
         "leader-unstable", "cluster", lambda rig: rig.repeat(12, lambda: rig.run("raft transfer-leader")), voters=3
     ),
@@ -105,7 +118,8 @@ TROUBLES = [
     Trouble("node-failing", "w1", failing_worker, workers=2),
     Trouble("node-drained", "w1", failing_worker, workers=5),
     Trouble("replay-differs", "w1", faulty_worker("miscompute")),
-    Trouble("nothing-finished", "hex8_2p", learn_with_only("train"), workers=0),
+    Trouble("nothing-finished", "hex8_2p", hang_while_learning),
+    Trouble("nothing-planned", "hex8_2p", learn_with_only("train"), workers=0),
     Trouble("nothing-learned", "hex8_2p", learn_with_only("selfplay"), workers=0),
 ]
 
@@ -127,14 +141,16 @@ def observe(trouble: Trouble, rig: Rig, args: argparse.Namespace, result: dict[s
     rig.run(f"config set notify.after {args.notify_after}s")
     checks: dict[str, Callable[[], object]] = {"status": is_named, "webhook": lambda: matching(rig.told)}
     if args.prometheus:
-        prometheus, checks["alert"] = rig.prometheus(args.prometheus.resolve(), RULES), fires
+        rules = rig.folder / "alerts.yml"
+        rules.write_text(RULES.read_text().replace("for: 2m", f"for: {args.notify_after}s"))
+        prometheus, checks["alert"] = rig.prometheus(args.prometheus.resolve(), rules), fires
     planted = time.monotonic()
     trouble.plant(rig)
     for name, check in checks.items():
         wait(name, check)
         result[name] = round(time.monotonic() - planted)
     # Long enough for a second voter's turn to tell of a lost quorum.
-    time.sleep(40 if trouble.voters > 1 else 10)
+    time.sleep(40 if trouble.code == "no-quorum" else 6)
     result["told"] = len(matching(rig.told))
 
 
@@ -162,7 +178,7 @@ def main() -> int:
     parser.add_argument("binary", type=Path)
     parser.add_argument("--only", nargs="+", metavar="CODE", choices=[trouble.code for trouble in TROUBLES])
     parser.add_argument("--prometheus", type=Path, help="the program; without it, alerts are not checked")
-    parser.add_argument("--notify-after", type=int, default=120, metavar="SECONDS")
+    parser.add_argument("--notify-after", type=int, default=120, metavar="SECONDS", help="also for the alerts")
     parser.add_argument("--parallel", type=int, default=4, help="clusters at a time")
     args = parser.parse_args()
     chosen = [trouble for trouble in TROUBLES if not args.only or trouble.code in args.only]
