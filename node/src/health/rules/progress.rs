@@ -145,26 +145,37 @@ fn unfinished(facts: &HealthFacts, matches: impl Fn(&JobCount) -> bool) -> Optio
 
 fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFinding> {
     let (name, (used, slots)) = (progress.name.to_string(), facts.slots());
-    let (code, verb, why, advice) =
-        match unfinished(facts, |count| count.configuration == progress.name) {
-            Some(jobs) => (
-                Code::NothingFinished,
-                "completed",
-                jobs,
-                "`riftmesh job list` shows them",
+    let working = facts.nodes.iter().filter(|node| node.takes_jobs());
+    let has_player = working
+        .flat_map(|node| &node.session)
+        .any(|session| session.record.takes(JobKind::Selfplay));
+    let (code, verb, why, advice) = match unfinished(facts, |count| {
+        count.configuration == progress.name
+    }) {
+        Some(jobs) => (
+            Code::NothingFinished,
+            "completed",
+            jobs,
+            "`riftmesh job list` shows them",
+        ),
+        None if !has_player => (
+            Code::NothingPlanned,
+            "been given",
+            "no worker takes self-play".to_owned(),
+            "start one with `riftmesh node run --kinds selfplay`",
+        ),
+        None if used < slots => (
+            Code::NothingPlanned,
+            "been given",
+            format!(
+                "the leader submits none although {} slot(s) are free",
+                slots - used
             ),
-            None if used < slots => (
-                Code::NothingPlanned,
-                "been given",
-                format!(
-                    "the leader submits none although {} slot(s) are free",
-                    slots - used
-                ),
-                "`riftmesh queue status` shows limits that may refuse them",
-            ),
-            // It is the turn of other configurations.
-            None => return None,
-        };
+            "check its devices with `riftmesh learn show`, and limits with `riftmesh queue status`",
+        ),
+        // It is the turn of other configurations.
+        None => return None,
+    };
     let after = time_to_find(code, &facts.settings);
     let finding = RuleFinding::new(
         code,
