@@ -82,6 +82,16 @@ fn assert_survives_upgrade(
     );
 }
 
+/// Lists settings without those in which this build's scheduler records what the cluster learns.
+fn set_by_operators(voter: &RunningVoter, route: &str) -> Value {
+    let mut settings = voter.answer(route);
+    settings
+        .as_array_mut()
+        .unwrap()
+        .retain(|setting| setting["author"] != "scheduler");
+    settings
+}
+
 /// Checks the state of the three voters, and returns its finished jobs and its model records.
 fn check_cluster(voter: &RunningVoter, finished: &Finished) -> Value {
     let settings = json!([
@@ -100,9 +110,9 @@ fn check_cluster(voter: &RunningVoter, finished: &Finished) -> Value {
         "outputs": [{"segment": {"bytes": 33_901, "games": 2, "rows": 129, "holder": "4fb195e51c761b83"}}],
     });
     let champion = json!({"entry": {"state": "promoted", "evidence": {"wins": 60, "losses": 20}}});
+    assert_contains(&set_by_operators(voter, "/v1/settings"), &settings);
+    assert_contains(&set_by_operators(voter, "/v1/settings/changes"), &changes);
     for (route, expected) in [
-        ("/v1/settings", settings),
-        ("/v1/settings/changes", changes),
         ("/v1/locks", locks),
         ("/v1/tokens", tokens),
         ("/v1/progress", progress),
@@ -173,7 +183,7 @@ fn a_segments_voter_keeps_its_state_through_an_upgrade() {
     let log = json!({"node": "4d040df1ea9e4ead", "engine": "segments", "entry_count": 11});
     assert_contains(&sandbox.json("inspect log seg"), &log);
     assert_survives_upgrade(&sandbox, "seg", free_address(), |voter| {
-        let settings = voter.answer("/v1/settings");
+        let settings = set_by_operators(voter, "/v1/settings");
         assert_contains(
             &settings,
             &json!([{"key": "a.b", "value": "c", "author": "operator"}]),
