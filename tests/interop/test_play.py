@@ -34,6 +34,7 @@ def press(page: Page, name: str) -> None:
 
 
 def new_game(page: Page, board: str, *players: str) -> None:
+    expect(page.locator("#board")).to_be_visible()
     press(page, "New game")
     for name, value in zip(("Board", "Blue", "Orange", "Mint", "Plum"), (board, *players, "", ""), strict=False):
         page.get_by_role("combobox", name=name).select_option(value)
