@@ -115,6 +115,7 @@ def test_every_route_of_serve_answers_as_described(serve: Server) -> None:
         api.call("post", route, body)
     players = [{"playerNumber": seat, "ringsInHand": 16, "eliminatedRings": 0, "territorySpaces": 0} for seat in (1, 2)]
     game = {
+        "id": "g",
         "boardType": "square8",
         "gameStatus": "active",
         "currentPhase": "capture",
