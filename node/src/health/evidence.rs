@@ -1,14 +1,14 @@
 //! Compares the nodes by their recent attempts, to find those that are faulty or slow.
 //!
-//! A failure counts against a node only after another node has completed the same job. So neither a broken job nor a
-//! broken build makes a node faulty.
+//! Failures count against a node only if other nodes complete the same jobs, or all their jobs of the same sort. So
+//! neither a broken job nor a broken build makes a node faulty.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use riftmesh_api::problem::ProblemCode;
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::{AttemptEnd, JobAttempt};
 use riftmesh_statemachine::job::{DeviceNeed, JobPhase, StoredJob};
@@ -49,7 +49,7 @@ pub struct NodeEvidence {
 /// The newest jobs with their attempts.
 pub struct RecentAttempts(Vec<(Arc<StoredJob>, Vec<JobAttempt>)>);
 
-/// An attempt that speaks for or against its node.
+/// An attempt that speaks for or against its node. Lists of them are sorted newest first.
 type Judged<'a> = (&'a StoredJob, &'a JobAttempt);
 
 impl RecentAttempts {
@@ -72,15 +72,11 @@ impl RecentAttempts {
     pub fn compare(&self, drained: &BTreeMap<NodeId, DrainRecord>, now: Millis) -> NodeEvidence {
         let mut by_node: BTreeMap<NodeId, Vec<Judged<'_>>> = BTreeMap::new();
         for (job, attempts) in &self.0 {
-            let done = attempts.last().filter(|last| last.end == AttemptEnd::Done);
             for attempt in attempts {
                 let is_new = drained
                     .get(&attempt.node)
                     .is_none_or(|record| attempt.ended > record.changed);
-                let done_elsewhere = done.is_some_and(|done| done.node != attempt.node);
-                let counts = attempt.end == AttemptEnd::Done
-                    || replay_differed(attempt)
-                    || (attempt.end.is_failure() && done_elsewhere);
+                let counts = attempt.end == AttemptEnd::Done || attempt.end.is_failure();
                 if counts && is_new && now.since(attempt.ended) < AGE_MAX {
                     by_node
                         .entry(attempt.node)
@@ -89,13 +85,31 @@ impl RecentAttempts {
                 }
             }
         }
-        let faults = by_node
-            .into_iter()
-            .filter_map(|(node, attempts)| Some((node, fault(attempts)?)));
+        for attempts in by_node.values_mut() {
+            attempts.sort_by_key(|(_, attempt)| Reverse(attempt.ended));
+        }
+        let completed = self.completed();
+        let faults = by_node.iter().filter_map(|(node, attempts)| {
+            let fault = miscomputes(attempts)
+                .or_else(|| fails_sound_jobs(attempts, &completed))
+                .or_else(|| fails_everything(attempts, &by_node))?;
+            Some((*node, fault))
+        });
         NodeEvidence {
             faults: faults.collect(),
             slow: self.slow(),
         }
+    }
+
+    /// Returns the node that completed each job.
+    fn completed(&self) -> BTreeMap<JobId, NodeId> {
+        let done = self.0.iter().filter_map(|(job, attempts)| {
+            let last = attempts
+                .last()
+                .filter(|last| last.end == AttemptEnd::Done)?;
+            Some((job.id, last.node))
+        });
+        done.collect()
     }
 
     /// Compares completed jobs of the same configuration, kind and needs by their time per game or step.
@@ -141,20 +155,28 @@ fn replay_differed(attempt: &JobAttempt) -> bool {
     matches!(&attempt.end, AttemptEnd::Failed(error) if error.starts_with(REPLAY_DIFFERS))
 }
 
-fn fault(mut attempts: Vec<Judged<'_>>) -> Option<NodeFault> {
-    attempts.sort_by_key(|(_, attempt)| Reverse(attempt.ended));
-    if let Some((job, attempt)) = attempts
+fn miscomputes(attempts: &[Judged<'_>]) -> Option<NodeFault> {
+    let (job, attempt) = attempts
         .iter()
-        .find(|(_, attempt)| replay_differed(attempt))
-    {
-        return Some(NodeFault {
-            code: ProblemCode::ReplayDiffers,
-            reason: format!("in {}, {}", job.id, attempt.end),
-        });
-    }
-    attempts.truncate(ATTEMPTS_JUDGED);
-    let failed = attempts
-        .iter()
+        .find(|(_, attempt)| replay_differed(attempt))?;
+    Some(NodeFault {
+        code: ProblemCode::ReplayDiffers,
+        reason: format!("in {}, {}", job.id, attempt.end),
+    })
+}
+
+fn fails_sound_jobs(
+    attempts: &[Judged<'_>],
+    completed: &BTreeMap<JobId, NodeId>,
+) -> Option<NodeFault> {
+    let judged = attempts.iter().filter(|(job, attempt)| {
+        attempt.end == AttemptEnd::Done
+            || completed
+                .get(&job.id)
+                .is_some_and(|node| *node != attempt.node)
+    });
+    let failed = judged
+        .take(ATTEMPTS_JUDGED)
         .filter(|(_, attempt)| attempt.end.is_failure());
     let failed: BTreeMap<_, _> = failed
         .map(|(job, attempt)| (job.id, &attempt.end))
@@ -169,4 +191,42 @@ fn fault(mut attempts: Vec<Judged<'_>>) -> Option<NodeFault> {
             failed.len()
         ),
     })
+}
+
+/// Several faulty nodes can use up a job's attempts among themselves, so that no sound node ever gets it. They are
+/// found by the similar jobs that sound nodes took in the same period.
+fn fails_everything(
+    attempts: &[Judged<'_>],
+    by_node: &BTreeMap<NodeId, Vec<Judged<'_>>>,
+) -> Option<NodeFault> {
+    let (job, last) = attempts.first()?;
+    let failures = attempts
+        .iter()
+        .take_while(|(_, attempt)| attempt.end.is_failure());
+    let failures: Vec<_> = failures
+        .filter(|(other, _)| is_similar(job, other))
+        .collect();
+    let failed: BTreeSet<_> = failures.iter().map(|(job, _)| job.id).collect();
+    let (_, first) = failures
+        .last()
+        .filter(|_| failed.len() >= ATTEMPTS_JUDGED)?;
+    let period = first.began..=last.began;
+    let successes = by_node.values().map(|others| {
+        let similar = others
+            .iter()
+            .filter(|(other, attempt)| period.contains(&attempt.began) && is_similar(job, other));
+        let has_failed = similar.clone().any(|(_, attempt)| attempt.end.is_failure());
+        if has_failed { 0 } else { similar.count() }
+    });
+    let successes: usize = successes.sum();
+    (successes >= ATTEMPTS_JUDGED).then(|| NodeFault {
+code: ProblemCode::NodeFailing,
+reason: format!("it failed {} jobs in a row while other nodes completed {successes} like them, last {}: {}", failed.len(), job.id, last.end),
+})
+}
+
+fn is_similar(one: &StoredJob, other: &StoredJob) -> bool {
+    (&one.spec.configuration, one.spec.kind, one.spec.needs)
+        == (&other.spec.configuration, other.spec.kind, other.spec.needs)
+        && one.terms == other.terms
 }
