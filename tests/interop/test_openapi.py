@@ -128,5 +128,5 @@ def test_every_route_of_serve_answers_as_described(serve: Server) -> None:
     for route in ("/ai/move", "/ai/evaluate", "/ai/evaluate_position"):
         api.call("post", route, request)
     option = {"targetPosition": {"x": 1, "y": 0}, "landingPosition": {"x": 5, "y": 0}}
-    api.call("post", "/ai/choice/{kind}", {**request, "options": [option]}, kind="capture_direction")
+    api.call("post", "/ai/choice/{kind}", {"game_state": game, "options": [option]}, kind="capture_direction")
     assert not api.uncalled, "every route needs a call in this test"
