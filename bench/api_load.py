@@ -195,12 +195,15 @@ def observe(port: int, server: Server, seconds: int) -> str:
 async def measure_slow_clients(port: int, server: Server, key: str, clients: int, seconds: int) -> None:
     opened: list[int] = []
     tasks = [asyncio.create_task(slow_client(server, key, number % 3, opened)) for number in range(clients)]
+    deadline = time.monotonic() + 120
+    while len(opened) < clients:
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"only {len(opened)} slow clients connected; use a quieter machine")
+        await asyncio.sleep(0.2)
     report = await asyncio.to_thread(observe, port, server, seconds)
     for task in tasks:
         task.cancel()
-    print(f"{clients} slow clients, {len(opened)} connections in {seconds} s\n{report}")
-    if len(opened) < clients:
-        raise RuntimeError("not all slow clients connected; give more --seconds, or use a quieter machine")
+    print(f"{clients} slow clients, {len(opened)} connections, observed for {seconds} s\n{report}")
 
 
 def main() -> None:
