@@ -155,8 +155,8 @@ pub fn check_setting(write: &SettingWrite) -> Result<(), String> {
     read.map_err(|error| format!("setting {}: {error}", write.key))
 }
 
-/// Returns the leader's write of a setting that has `revision`, or does not exist if that is `None`. The condition keeps
-/// a former leader's late write from undoing a newer one.
+/// Returns the leader's write of a setting that has `revision`, or does not exist if that is `None`. The condition
+/// keeps a former leader's late write from undoing a newer one.
 pub fn leader_write(key: String, value: Option<String>, revision: Option<u64>) -> Body {
     Body::WriteSetting(SettingWrite {
         key,
