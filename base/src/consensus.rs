@@ -103,12 +103,6 @@ pub struct RaftStatus {
     pub sync_p50_micros: u64,
     /// The 99th percentile of the same durations, in microseconds.
     pub sync_p99_micros: u64,
-    /// The number of log writes since the node started. Zero from older builds.
-    #[serde(default)]
-    pub sync_count: u64,
-    /// The total duration of those writes, in microseconds.
-    #[serde(default)]
-    pub sync_total_micros: u64,
     /// The fatal error that stopped Raft on this node, if any. The process should then exit.
     pub dead: Option<String>,
 }

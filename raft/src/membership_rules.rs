@@ -364,8 +364,6 @@ mod tests {
             purged: None,
             sync_p50_micros: 0,
             sync_p99_micros: 0,
-            sync_count: 0,
-            sync_total_micros: 0,
             dead: None,
         }
     }

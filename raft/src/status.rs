@@ -61,8 +61,6 @@ impl RaftNode {
             purged: index(metrics.purged.map(|id| id.index)),
             sync_p50_micros: micros(times.p50),
             sync_p99_micros: micros(times.p99),
-            sync_count: times.all.count,
-            sync_total_micros: micros(times.all.sum),
             dead,
         }
     }

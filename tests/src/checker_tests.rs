@@ -57,8 +57,6 @@ fn status(node: u64, leader_id: LeaderId, committed: u64) -> RaftStatus {
         purged: None,
         sync_p50_micros: 0,
         sync_p99_micros: 0,
-        sync_count: 0,
-        sync_total_micros: 0,
         dead: None,
     }
 }

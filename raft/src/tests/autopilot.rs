@@ -85,8 +85,6 @@ impl World {
             purged: None,
             sync_p50_micros: 0,
             sync_p99_micros: 0,
-            sync_count: 0,
-            sync_total_micros: 0,
             dead: None,
         }
     }
