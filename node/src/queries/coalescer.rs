@@ -5,14 +5,18 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// The minimum interval between computations, which caps the cost regardless of the number of clients.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between computations as a multiple of their duration, which caps the cost regardless of the number of
+/// clients.
+const INTERVAL_FACTOR: u32 = 20;
+/// The longest interval, which bounds the wait for an expensive value.
+const INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// Holds the last value for callers that arrived before its computation started.
 pub struct Coalescer<T>(Mutex<Option<Computed<T>>>);
 
 struct Computed<T> {
     begun: Instant,
+    took: Duration,
     value: T,
 }
 
@@ -32,12 +36,13 @@ impl<T: Clone> Coalescer<T> {
             if made.begun >= asked {
                 return made.value.clone();
             }
-            sleep_until(made.begun + INTERVAL).await;
+            sleep_until(made.begun + INTERVAL_MAX.min(made.took * INTERVAL_FACTOR)).await;
         }
         let begun = Instant::now();
         let value = make.await;
         *last = Some(Computed {
             begun,
+            took: begun.elapsed(),
             value: value.clone(),
         });
         value
@@ -82,5 +87,18 @@ mod tests {
         let given_up = tokio::time::timeout(Duration::from_millis(10), never);
         assert!(given_up.await.is_err());
         assert_eq!(coalescer.get(async { 7 }).await, 7);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn cheap_values_are_computed_more_often() {
+        for (cost, interval) in [(1, 20), (10, 100)] {
+            let coalescer = Coalescer::default();
+            let make = || async {
+                sleep(Duration::from_millis(cost)).await;
+                Instant::now()
+            };
+            let (first, second) = (coalescer.get(make()).await, coalescer.get(make()).await);
+            assert_eq!(second - first, Duration::from_millis(interval));
+        }
     }
 }
