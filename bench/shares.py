@@ -6,7 +6,7 @@
     python3 bench/shares.py target/release/riftmesh twelve --dir runs/c
 
 together  weights 3:1:1 with the leader killed halfway, then 1:1:3 for three minutes: the shares of processor time,
-          and the strength of the champions of the first part
+          and the strength of the champions of the first part, with transfer on
 alone     one configuration, and so without transfer, for the processor seconds that `together` reported for it
 twelve    all configurations: the time that each training waits, and the jobs that ran meanwhile
 """
@@ -53,6 +53,7 @@ def report_strength(binary: str, champions: list[Champion]) -> None:
 def together(options: argparse.Namespace) -> None:
     first, second, third = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
     with cluster(options, f"{first}=3,{second},{third}", 3) as run:
+        run.command("learn", "set", "all", "transfer", "on")
         run.measure(lambda: run.elapsed() >= options.seconds / 2)
         report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
         run.kill_leader()
