@@ -248,7 +248,6 @@ pub fn run_tuned(
                     .unwrap_or_else(|| opening_temperature(configuration.board())),
                 progress: f64::from((*progress_percent).min(100)) / 100.0,
                 swap: *pie_rule && configuration.players() == 2,
-                ..SelfPlaySettings::default()
             };
             context.selfplay(player.as_ref(), settings, &mut progress)
         }
