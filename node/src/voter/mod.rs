@@ -126,6 +126,7 @@ impl VoterService {
             }
             let level = self.raft.read(|_, state| state.level());
             command.body = command.body.at_level(level);
+            self.wait_for_founding(&command.body).await;
             if let Some(refusal) = self.level_refusal(&command.body) {
                 let reason = refusal.to_string();
                 return Response::Invalid { reason };
@@ -158,6 +159,20 @@ impl VoterService {
             },
             Err(ProposeError::Unknown(reason)) => Response::Unknown { reason },
             Err(ProposeError::Stopped(_)) => self.not_leader(),
+        }
+    }
+
+    /// Gives a new cluster time to raise its level, so that a script can create a key as soon as there is a leader.
+    async fn wait_for_founding(&self, body: &Body) {
+        const FOUNDING_MAX: Millis = Millis::from_secs(5);
+        let is_early = || {
+            let idle = Millis::from(self.raft.time_since_entry());
+            self.raft.read(|_, state| {
+                state.now() + idle < FOUNDING_MAX && state.check_level(body).is_err()
+            })
+        };
+        while is_early() && self.raft.leader_term().is_some() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
