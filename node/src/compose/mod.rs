@@ -2,6 +2,7 @@
 
 pub mod api;
 mod monitoring;
+mod routes;
 mod voter;
 
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
-use riftmesh_base::{ClusterId, NodeId, Scope};
+use riftmesh_base::{ClusterId, NodeId};
 use riftmesh_membership::{
     AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
 };
@@ -42,10 +43,9 @@ use crate::data::merger::SegmentMerger;
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
-use crate::health::{self, VitalsService};
+use crate::health::VitalsService;
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
-use crate::http::guard::Guard;
 use crate::http::mesh::MeshHandler;
 use crate::http::models::ModelHandler;
 use crate::inspector::{InspectedService, Inspector};
@@ -212,22 +212,8 @@ pub async fn start(
         http_handlers,
         mut tasks,
     } = started;
-    let mut routes = http::routes::routes(&http_handlers);
-    routes.extend(crate::data::routes::routes(&http_handlers));
-    routes.extend(http::pages::routes());
-    routes.extend(http::play::routes(listener.local_addr()?));
-    routes.extend(health::routes(
-        node,
-        &parts.config.name,
-        parts.authority.clone(),
-    ));
-    routes.extend(http::monitoring::routes(&parts.inspector));
-    let http_metrics = parts.inspector.metrics.http.clone();
-    routes.extend(parts.probes(&http_handlers).await?);
-    let (guard, key_routes) = parts.guard(&clients);
-    routes.extend(key_routes);
-    // Last, so that it describes all routes.
-    let routes = http::openapi::described("riftmesh", routes);
+    let address = listener.local_addr()?;
+    let routes = parts.routes(&http_handlers, &clients, address).await?;
 
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
@@ -279,21 +265,7 @@ pub async fn start(
     );
     let failed = parts.failed.clone();
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
-    let mount = |guard: &Guard| {
-        http::route::router(routes.clone(), |spec, handler| {
-            http_metrics.measure(spec, guard.wrap(spec, handler))
-        })
-    };
-    if let Some(api) = api {
-        parts.serve_api(api, mount(&guard));
-    }
-    let router = mount(&guard.with_anonymous(Scope::Admin));
-    let (failed, is_open) = (parts.failed.clone(), parts.config.http_open);
-    work.spawn(async move {
-        if let Err(error) = http::serve(listener, router, is_open).await {
-            failed.send_replace(Some(format!("HTTP: {error}")));
-        }
-    });
+    parts.serve_http(routes, listener, api);
     Ok(Node {
         link,
         membership,
@@ -392,17 +364,6 @@ impl Parts {
             http_handlers,
             tasks: vec![revoked, authorities],
         }
-    }
-
-    async fn probes(&self, handlers: &HttpHandlers) -> anyhow::Result<Vec<http::route::Route>> {
-        let parts = http::probes::ProbedParts {
-            queries: Arc::clone(&handlers.queries),
-            membership: self.membership.clone(),
-            consensus: self.consensus.clone(),
-            failures: self.failed.subscribe(),
-            stopping: self.stopping.clone(),
-        };
-        http::probes::start(parts, self.config.health, &self.work).await
     }
 
     fn with_vitals(
