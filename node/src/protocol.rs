@@ -370,6 +370,44 @@ pub struct Holder {
 mod tests {
     use super::*;
 
+    fn tag(message: &impl Serialize) -> u8 {
+        riftmesh_base::encode(message)[0]
+    }
+
+    /// Postcard numbers variants by position. `Referenced` is the last request of the first release.
+    #[test]
+    fn request_tags_are_stable() {
+        let key = ApiKey::generate();
+        let request = KeyedRequest::Members {
+            order: MemberOrder::Remove { node: NodeId(1) },
+            expected: None,
+        };
+        assert_eq!(tag(&request), 1);
+        assert_eq!(tag(&Inspection::Metrics), 0);
+        assert_eq!(tag(&Inspection::Logs { lines: 9 }), 1);
+        assert_eq!(tag(&Inspection::Diagnosis), 2);
+
+        assert_eq!(tag(&Request::Referenced { blobs: vec![] }), 13);
+        assert_eq!(tag(&Request::JobPage(JobListQuery::default())), 14);
+        assert_eq!(tag(&Request::Inspect(Inspection::Metrics)), 15);
+        assert_eq!(tag(&Request::Vitals), 16);
+        assert_eq!(tag(&Request::Keyed { key, request }), 17);
+        assert_eq!(tag(&Request::Keys), 18);
+        assert_eq!(tag(&Request::ServerCertificate { request: vec![] }), 19);
+    }
+
+    /// `Referenced` is the last response of the first release.
+    #[test]
+    fn response_tags_are_stable() {
+        let (blobs, keep) = (Vec::new(), Millis(0));
+        assert_eq!(tag(&Response::Referenced { blobs, keep }), 18);
+        let reason = String::new();
+        assert_eq!(tag(&Response::Forbidden { reason }), 19);
+        let (list, needs_key) = (KeyList::default(), false);
+        assert_eq!(tag(&Response::Keys { list, needs_key }), 20);
+        assert_eq!(tag(&Response::Vitals(Vitals::default())), 21);
+    }
+
     /// A request round-trips. Truncated requests and newer versions are rejected with a reason.
     #[test]
     fn malformed_join_requests_are_rejected() {
