@@ -109,6 +109,27 @@ fn inputs(state: &State, rows: u64) -> TrainingInputs {
 }
 
 #[test]
+fn no_list_is_named_while_the_only_gpu_cannot_read_it() {
+    let mut state = played(8, ability_labels(&JobKind::ALL, 0));
+    let node = NodeId(2);
+    let record = NodeRecord {
+        id: node,
+        name: "old".to_owned(),
+        role: Role::Worker,
+        address: String::new(),
+    };
+    apply(&mut state, Body::AdmitNode(record));
+    let open = Body::OpenSession {
+        node,
+        generation: 1,
+        offer: Offer::plain(1, true),
+    };
+    apply(&mut state, open);
+    let sampled = inputs(&state, 2_800);
+    assert_eq!((sampled.list, sampled.segments.len()), (None, 236));
+}
+
+#[test]
 fn a_large_window_is_one_list_that_later_games_do_not_change() {
     let mut state = played(8, ability_labels(&JobKind::ALL, 0));
     assert_eq!(

@@ -137,11 +137,16 @@ pub fn training_inputs(
     }
 }
 
-/// True if all voters can resolve a list and some worker can train on it.
+/// True if all voters can resolve a list and some worker can train on it. If any trainer has a GPU, the job may require
+/// one, so only those count.
 fn reads_lists(state: &State) -> bool {
-    let mut trainers = state
-        .sessions()
-        .filter(|session| session.takes(JobKind::Train));
+    let trainers = || {
+        state
+            .sessions()
+            .filter(|session| session.takes(JobKind::Train))
+    };
+    let has_gpu = trainers().any(|session| session.cuda);
+    let mut suited = trainers().filter(|session| session.cuda == has_gpu);
     state.level() > BASE_LEVEL
-        && trainers.any(|session| session.labels.iter().any(|label| label == LISTS_LABEL))
+        && suited.any(|session| session.labels.iter().any(|label| label == LISTS_LABEL))
 }

@@ -6,6 +6,7 @@ use riftmesh_api::answers::LearningState;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
@@ -136,6 +137,12 @@ impl RoundInput {
                     && !job.has_checkpoint
                     && input.copy.now.since(job.submitted) > SELFPLAY_AGE_MAX
             };
+            // The workers that read lists may have left only those of the first release behind.
+            let has_needless_list = move |job: &OwnJob| {
+                job.labels.iter().any(|label| label == LISTS_LABEL)
+                    && input.copy.window.list.is_none()
+                    && self.fleet.capacity(job.kind, job.device) > 0
+            };
             let queued = input
                 .copy
                 .own_jobs
@@ -143,6 +150,7 @@ impl RoundInput {
                 .filter(|job| is_queued(job.phase));
             queued.filter(move |job| {
                 is_old(job)
+                    || has_needless_list(job)
                     || self
                         .fleet
                         .is_misplaced(job, input.settings().device(job.kind))
