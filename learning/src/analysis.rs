@@ -17,14 +17,14 @@ use crate::heuristic_evaluator::log_odds;
 const FIRST_BUDGET: u32 = 16;
 /// The number of random moves of which a mistake is the worst. Merely random moves are too strong for ten levels.
 const MISTAKE_DRAWS: usize = 8;
-/// The scale of the noise of [`Effort::varies`]. Self-play's scale of 1 would cost much strength.
+/// The scale of the noise of [`SearchEffort::varies`]. Self-play's scale of 1 would cost much strength.
 const NOISE_SCALE: f64 = 0.2;
 /// The logit of an excluded move. No difference in value outweighs it.
 const EXCLUDED: f64 = -1e9;
 
 /// The limits and the handicap of an analysis. The default plays the network's most probable move.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Effort {
+pub struct SearchEffort {
     /// The most simulations of a search.
     pub simulations: u32,
     /// The time after which the best move so far is played.
@@ -43,7 +43,7 @@ pub struct AnalysisTask {
     /// The position, which must not be a finished game.
     pub position: Position,
     /// The limits and the handicap.
-    pub effort: Effort,
+    pub effort: SearchEffort,
     /// The seed of noise and mistakes. It is mixed with the position, so one seed can serve a whole game.
     pub seed: u64,
     /// The legal moves to choose from; empty for all.
@@ -54,7 +54,7 @@ pub struct AnalysisTask {
 
 impl AnalysisTask {
     /// Creates a task that chooses from all legal moves.
-    pub fn new(position: Position, effort: Effort, seed: u64) -> Self {
+    pub fn new(position: Position, effort: SearchEffort, seed: u64) -> Self {
         Self {
             position,
             effort,
@@ -115,7 +115,7 @@ impl Analysis {
         let mut forced = Vec::new();
         let root = Decision::after(task.position.clone(), &mut |action| forced.push(action));
         if !forced.is_empty() {
-            task.effort = Effort::default();
+            task.effort = SearchEffort::default();
             task.candidates.clear();
         }
         let effort = task.effort;

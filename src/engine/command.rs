@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use riftmesh_learning::analysis::Effort;
+use riftmesh_learning::analysis::SearchEffort;
 use riftmesh_rules::Configuration;
 use riftmesh_search::SIMULATIONS_MAX;
 
@@ -84,7 +84,7 @@ impl EngineCommand {
 /// The limits of a search. The first one that is reached ends it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct GoLimits {
-    level: Option<Effort>,
+    level: Option<SearchEffort>,
     simulations: Option<u32>,
     movetime: Option<Duration>,
     mistakes: Option<f64>,
@@ -125,13 +125,13 @@ impl GoLimits {
     }
 
     /// Returns the effort. A search that only time or `stop` ends grows to `open_budget` simulations at most.
-    pub fn effort(&self, open_budget: u32) -> Effort {
+    pub fn effort(&self, open_budget: u32) -> SearchEffort {
         let budget = self
             .simulations
             .or(self.level.map(|level| level.simulations));
         let deepens = budget.is_none() && (self.infinite || self.movetime.is_some());
         let level = self.level.unwrap_or_default();
-        Effort {
+        SearchEffort {
             simulations: budget.unwrap_or(if deepens {
                 open_budget
             } else {

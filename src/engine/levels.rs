@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use riftmesh_learning::analysis::Effort;
+use riftmesh_learning::analysis::SearchEffort;
 
 /// The budget when no limit is given.
 pub const SIMULATIONS_DEFAULT: u32 = 64;
@@ -27,14 +27,14 @@ const TABLE: [(u32, f64); 10] = [
 ///
 /// # Errors
 /// Fails if the level is not in [`LEVELS`].
-pub fn effort_of(level: u8) -> Result<Effort, String> {
+pub fn effort_of(level: u8) -> Result<SearchEffort, String> {
     let found = LEVELS.zip(TABLE).find(|(number, _)| *number == level);
     let (_, (simulations, mistakes)) =
         found.ok_or_else(|| format!("expected a level from 1 to 10, found {level}"))?;
-    Ok(Effort {
+    Ok(SearchEffort {
         simulations,
         mistakes,
         varies: true,
-        ..Effort::default()
+        ..SearchEffort::default()
     })
 }

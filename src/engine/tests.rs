@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
-use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask, Effort};
+use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_rules::{Action, Position, RuleOptions, VictoryRule, notation};
 use riftmesh_search::{Evaluator, Step, UniformEvaluator};
 
@@ -115,11 +115,11 @@ fn excluded_moves_are_never_played() {
 fn a_time_limit_keeps_the_last_complete_search() {
     let (start, _) = random_game("hex8_2p", 1).remove(0);
     for (ms, expected) in [(0, 0), (80, 32), (150, 64), (9_000, 200)] {
-        let effort = Effort {
+        let effort = SearchEffort {
             simulations: 200,
             time: Some(Duration::from_millis(ms)),
             deepens: true,
-            ..Effort::default()
+            ..SearchEffort::default()
         };
         assert_eq!(
             analyse(AnalysisTask::new(start.clone(), effort, 1)).simulations,

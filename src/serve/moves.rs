@@ -10,7 +10,7 @@ use riftmesh_api::play::{
     MoveAnswer, MoveProbability, MoveRequest, POSITIONS_MAX, PlayersAnswer, PositionPrediction,
     PredictAnswer, PredictRequest,
 };
-use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, Effort};
+use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::play::{MOVE_BYTES_MAX, PREDICT_BYTES_MAX};
 use riftmesh_node::http::routes::json;
@@ -55,24 +55,24 @@ pub async fn choose_move(call: ServeCall, request: Request) -> Result<Response, 
 }
 
 /// Returns the effort that `request` asks for. A budget that it leaves open stays within `simulations_max`.
-fn effort(request: &MoveRequest, simulations_max: u32) -> Result<Effort, String> {
+fn effort(request: &MoveRequest, simulations_max: u32) -> Result<SearchEffort, String> {
     let time = request
         .milliseconds
         .map(|ms| Duration::from_millis(ms.into()));
     match (request.simulations, time, request.level) {
-        (simulations, None, None) => Ok(Effort {
+        (simulations, None, None) => Ok(SearchEffort {
             simulations: simulations.unwrap_or(SIMULATIONS_DEFAULT.min(simulations_max)),
-            ..Effort::default()
+            ..SearchEffort::default()
         }),
         (None, Some(time), None) if time > SEARCH_TIME_MAX => Err(format!(
             "milliseconds: the limit is {}",
             SEARCH_TIME_MAX.as_millis()
         )),
-        (None, Some(_), None) => Ok(Effort {
+        (None, Some(_), None) => Ok(SearchEffort {
             simulations: simulations_max,
             time,
             deepens: true,
-            ..Effort::default()
+            ..SearchEffort::default()
         }),
         (None, None, Some(level)) => effort_of(level).map_err(|error| format!("level: {error}")),
         _ => Err("body: give only one of simulations, milliseconds and level".to_owned()),

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::ServedModel;
-use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, Effort};
+use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::play::{SIMULATIONS_HEADER, try_later};
 use riftmesh_rules::Position;
@@ -136,7 +136,7 @@ impl ServeCall {
         let task = |position: &Position| {
             Ok((
                 Arc::clone(self.model(position)?),
-                AnalysisTask::new(position.clone(), Effort::default(), 0),
+                AnalysisTask::new(position.clone(), SearchEffort::default(), 0),
             ))
         };
         let tasks = positions

@@ -16,7 +16,7 @@ use riftmesh_membership::MembershipSettings;
 use riftmesh_tests::mesh::World;
 use riftmesh_tests::mesh::lifeguard::{Accuracy, Slowness, accuracy};
 use riftmesh_tests::mesh::plain::PlainWorld;
-use riftmesh_tests::mesh::reclaims::{Fleet, run_pauses_and_kills};
+use riftmesh_tests::mesh::reclaims::{SimulatedFleet, run_pauses_and_kills};
 use riftmesh_tests::mesh::trials::{self, Detection, FailureMode, Pauses};
 
 const MEMBERS: u64 = 36;
@@ -128,7 +128,7 @@ fn day(hours: u64) -> Outcome {
         every: Millis::from_secs(90),
     };
     let mut world = trials::formed(1, NODES, 0.05);
-    let mut fleet = Fleet::new(&world, 1, NODES);
+    let mut fleet = SimulatedFleet::new(&world, 1, NODES);
     let (day, kill_every) = (Millis::from_secs(hours * 3_600), Millis::from_secs(1_800));
     run_pauses_and_kills(&mut world, &mut fleet, 1, plan, day, kill_every);
     let record = fleet.record();

@@ -11,7 +11,7 @@ use riftmesh_base::NodeId;
 use tokio::time::sleep;
 
 use crate::link::Target;
-use crate::relayed::{self, Route};
+use crate::relayed::{self, RelayRoute};
 
 /// The delay before also trying the next address, as recommended by RFC 8305 (Happy Eyeballs).
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -144,7 +144,7 @@ impl AddressBook {
     /// Rewrites an address relayed by this node to use `home`, so that each attached node has one address here.
     fn canonical_route(&self, address: SocketAddr) -> SocketAddr {
         let home = match relayed::route(address) {
-            Some(Route {
+            Some(RelayRoute {
                 relay: Some(relay),
                 node,
             }) if self.is_own(relay) => relayed::through(self.home, node),

@@ -15,7 +15,7 @@ const PREFIX: [u8; 4] = [0xfd, b'r', b'm', b'r'];
 
 /// A decoded relayed address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Route {
+pub struct RelayRoute {
     /// The relay's address, or `None` if the node has no known relay.
     pub relay: Option<SocketAddr>,
     /// The node behind the relay.
@@ -36,7 +36,7 @@ pub fn nowhere(node: NodeId) -> SocketAddr {
 }
 
 /// Decodes a relayed address. Returns `None` for an ordinary address.
-pub fn route(address: SocketAddr) -> Option<Route> {
+pub fn route(address: SocketAddr) -> Option<RelayRoute> {
     let IpAddr::V6(ip) = address.ip() else {
         return None;
     };
@@ -45,7 +45,7 @@ pub fn route(address: SocketAddr) -> Option<Route> {
     let (node, relay) = rest.split_first_chunk::<8>()?;
     let relay = <[u8; 4]>::try_from(relay).ok()?;
     let relay = SocketAddr::from((relay, address.port()));
-    Some(Route {
+    Some(RelayRoute {
         relay: (relay.port() != 0).then_some(relay),
         node: NodeId(u64::from_be_bytes(*node)),
     })

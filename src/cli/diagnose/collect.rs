@@ -45,7 +45,7 @@ const PLAIN_SETTINGS: [&str; 6] = [
 
 /// The summary of a diagnosis.
 #[derive(Debug, Serialize)]
-pub struct Collected {
+pub struct DiagnosisSummary {
     pub date: Option<String>,
     /// The name of the node that was asked.
     pub through: String,
@@ -71,12 +71,12 @@ pub fn collect(
     mut members: Envelope<Vec<MemberAnswer>>,
     began: Instant,
     archive: &mut DiagnosisArchive,
-) -> io::Result<Collected> {
+) -> io::Result<DiagnosisSummary> {
     // Silent nodes come last, so that they do not use up the time of the others.
     members.answer.sort_by_key(|member| member.state != "up");
     let mut parts = Vec::from(CLUSTER_PARTS.map(Part::Cluster));
     parts.extend(members.answer.iter().map(Part::Node));
-    let mut summary = Collected {
+    let mut summary = DiagnosisSummary {
         date: rfc3339(wall_clock()),
         through: members.name,
         nodes: members.answer.len(),
@@ -126,7 +126,7 @@ impl Part<'_> {
         &self,
         content: Result<Content, String>,
         archive: &mut DiagnosisArchive,
-        summary: &mut Collected,
+        summary: &mut DiagnosisSummary,
     ) -> io::Result<()> {
         let path = match self {
             Self::Cluster(name) => format!("cluster/{name}"),

@@ -12,7 +12,7 @@ use riftmesh_api::answers::MemberAnswer;
 use riftmesh_base::text::printable;
 
 use self::archive::DiagnosisArchive;
-use self::collect::{Collected, collect};
+use self::collect::{DiagnosisSummary, collect};
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -63,7 +63,7 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-fn print(args: &DiagnoseArgs, summary: &Collected) {
+fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {
     let (out, nodes) = (args.out.display(), count(summary.nodes, "node"));
     print_line(&format!(
         "wrote {out}: {} of {nodes} answered",

@@ -17,7 +17,7 @@ use axum::handler::Handler;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_base::Scope;
 use riftmesh_base::time::wall_clock;
-use riftmesh_learning::analysis::{AnalysisTask, Effort};
+use riftmesh_learning::analysis::{AnalysisTask, SearchEffort};
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::route::{Access, Route};
 use schemars::JsonSchema;
@@ -179,7 +179,7 @@ async fn choose_move(call: Call, request: Request) -> Answer<AiMoveAnswer> {
     Ok(Json(answer))
 }
 
-fn level(difficulty: Option<u8>) -> Result<(u8, Effort), ApiError> {
+fn level(difficulty: Option<u8>) -> Result<(u8, SearchEffort), ApiError> {
     let level = difficulty.unwrap_or(DIFFICULTY_DEFAULT);
     let effort = effort_of(level).map_err(|error| invalid(format!("difficulty: {error}")))?;
     Ok((level, effort))

@@ -65,7 +65,7 @@ struct Working {
     heard_next: Millis,
 }
 
-/// The statistics of a [`Fleet`].
+/// The statistics of a [`SimulatedFleet`].
 #[derive(Debug, Default)]
 pub struct FleetRecord {
     /// The reclaimed jobs in order, each with the kind of its worker's failure.
@@ -95,7 +95,7 @@ impl FleetRecord {
 }
 
 /// The workers of a simulated mesh, their leader and the replicated state.
-pub struct Fleet {
+pub struct SimulatedFleet {
     nodes: u64,
     state: State,
     index: LogIndex,
@@ -109,7 +109,7 @@ pub struct Fleet {
     record: FleetRecord,
 }
 
-impl Fleet {
+impl SimulatedFleet {
     /// Gives each of the members 4 to `nodes` a session and a job.
     pub fn new(world: &World, seed: u64, nodes: u64) -> Self {
         let idle = Working {
@@ -333,7 +333,7 @@ impl Fleet {
 /// killed process and a silent host.
 pub fn run_pauses_and_kills(
     world: &mut World,
-    fleet: &mut Fleet,
+    fleet: &mut SimulatedFleet,
     seed: u64,
     plan: Pauses,
     length: Millis,

@@ -14,7 +14,7 @@ const PLAN: Pauses = Pauses {
 
 fn half_an_hour(settings: MembershipSettings, plan: Pauses) -> FleetRecord {
     let mut world = trials::formed_with(settings, 1, NODES, 0.05);
-    let mut fleet = Fleet::new(&world, 1, NODES);
+    let mut fleet = SimulatedFleet::new(&world, 1, NODES);
     let (length, kill_every) = (Millis::from_secs(1_800), Millis::from_secs(240));
     run_pauses_and_kills(&mut world, &mut fleet, 1, plan, length, kill_every);
     let reserved = fleet.state.sessions().count();
@@ -73,7 +73,7 @@ fn jobs_of_many_silent_hosts_are_reclaimed_together() {
     let settings = MembershipSettings::default();
     let in_time = settings.pause_tolerance + Millis::from_secs(5);
     let mut world = trials::formed_with(settings, 1, 100, 0.01);
-    let mut fleet = Fleet::new(&world, 1, 100);
+    let mut fleet = SimulatedFleet::new(&world, 1, 100);
     fleet.run(&mut world, Millis::from_secs(10));
     (0..40).for_each(|_| fleet.kill(&mut world, FailureMode::Silent));
     fleet.run(&mut world, Millis::from_secs(60));

@@ -14,7 +14,7 @@ use riftmesh_membership::{
     NodeIdentity, NodeMetadata, NodeState,
 };
 use riftmesh_transport::Target;
-use riftmesh_transport::relayed::{self, Route};
+use riftmesh_transport::relayed::{self, RelayRoute};
 
 use super::view_table::ViewTable;
 
@@ -528,7 +528,7 @@ impl World {
     }
 
     /// Sends through a relay, which delivers only if the recipient is still attached to it.
-    fn send_through(&mut self, from: NodeId, route: Route, delivery: Delivery) {
+    fn send_through(&mut self, from: NodeId, route: RelayRoute, delivery: Delivery) {
         let relay = route
             .relay
             .and_then(|relay| self.listeners.get(&relay))

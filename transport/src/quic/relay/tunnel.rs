@@ -21,7 +21,7 @@ use super::super::frame::{self as stream_frame, Kind, Outcome};
 use super::super::pool::{Class, Dialled, Pool};
 use super::{Arrival, FRAME_BYTES_MAX, STREAM_TIMEOUT, frame, open, pass};
 use crate::link::{Attachment, CallError, Target};
-use crate::relayed::{self, Route};
+use crate::relayed::{self, RelayRoute};
 
 /// Maximum open tunnels. A packet that would need another one is dropped.
 const TUNNELS_MAX: usize = 256;
@@ -85,7 +85,7 @@ impl Tunnels {
     }
 
     /// Sends a packet through a relay, best effort.
-    pub(super) fn send(self: &Arc<Self>, route: Route, packet: Bytes) {
+    pub(super) fn send(self: &Arc<Self>, route: RelayRoute, packet: Bytes) {
         let Some(relay) = route.relay else {
             return;
         };
