@@ -32,7 +32,7 @@ mod recent_log;
 pub mod redact;
 mod rotated_file;
 mod router;
-mod service;
+pub mod service;
 mod sessions;
 mod trace;
 pub mod trust;

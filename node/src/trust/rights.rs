@@ -43,9 +43,12 @@ pub fn founding_setting() -> Body {
 /// Validates a write to one of this module's settings. Other settings pass.
 ///
 /// # Errors
-/// Fails if the value is not a boolean.
+/// Fails if the value is not a boolean, or if a deletion would widen the workers' rights.
 pub fn check_access_setting(write: &SettingWrite) -> Result<(), String> {
     match (write.key.as_str(), write.value.as_deref()) {
+        (MAY_ORDER, None) => Err(format!(
+            "deleting {MAY_ORDER} would let workers order; set it to true or false"
+        )),
         (_, None | Some("true" | "false")) => Ok(()),
         (key @ (MAY_ORDER | STRICT), _) => Err(format!("setting {key}: expected true or false")),
         _ => Ok(()),
@@ -308,5 +311,15 @@ mod tests {
                 .unwrap_err()
                 .contains("learning loop")
         );
+    }
+
+    #[test]
+    fn the_limit_on_workers_cannot_be_deleted() {
+        let Body::WriteSetting(mut write) = founding_setting() else {
+            panic!("not a setting")
+        };
+        assert_eq!(check_access_setting(&write), Ok(()));
+        write.value = None;
+        assert!(check_access_setting(&write).is_err());
     }
 }
