@@ -220,9 +220,14 @@ fn fails_everything(
     });
     let successes: usize = successes.sum();
     (successes >= ATTEMPTS_JUDGED).then(|| NodeFault {
-code: ProblemCode::NodeFailing,
-reason: format!("it failed {} jobs in a row while other nodes completed {successes} like them, last {}: {}", failed.len(), job.id, last.end),
-})
+        code: ProblemCode::NodeFailing,
+        reason: format!(
+            "it failed {} jobs in a row while other nodes completed {successes} like them, last {}: {}",
+            failed.len(),
+            job.id,
+            last.end
+        ),
+    })
 }
 
 fn is_similar(one: &StoredJob, other: &StoredJob) -> bool {

@@ -130,9 +130,14 @@ async fn forward(
     request: Parts,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let permit = Arc::clone(&forwarder.permits).try_acquire_owned().map_err(|_| {
-try_later("busy", format!("this node is working on {FORWARDED_MAX} moves; try again, or run `riftmesh serve`"))
-})?;
+    let permit = Arc::clone(&forwarder.permits)
+        .try_acquire_owned()
+        .map_err(|_| {
+            try_later(
+                "busy",
+                format!("this node is working on {FORWARDED_MAX} moves; try again, or run `riftmesh serve`"),
+            )
+        })?;
     let answer = async {
         let url = forwarder.child_url().await?;
         let agent = forwarder.agent.clone();
