@@ -57,8 +57,11 @@ impl SegmentIndex {
         let (mut bounds, end, rows, hash) = match footer_start(&file.read(trailer..range.end)?) {
             Some(end) => {
                 let at = start.saturating_add(end as u64).min(trailer);
-                let footer: Footer = unseal(FOOTER, &file.record(at..trailer)?)
-                    .map_err(|error| damaged(at, error))?;
+                let record = file.record(at..trailer)?;
+                if at + record.len() as u64 != trailer {
+                    return Err(damaged(at, "the footer is not where it should be"));
+                }
+                let footer: Footer = unseal(FOOTER, &record).map_err(|error| damaged(at, error))?;
                 (footer.starts, end, footer.rows, Some(footer.hash))
             }
             None => {

@@ -7,7 +7,6 @@ use rayon::prelude::*;
 use crate::checkpoint::DataRange;
 use crate::game_validation::{GameValidationReport, GameValidator};
 use crate::replay::{GameDefect, replay};
-
 use crate::segment::{SegmentError, SegmentIndex};
 use crate::window::WindowGame;
 
@@ -47,7 +46,7 @@ fn sampled_share(job: &TrainJob, window_rows: u64) -> f64 {
     (needed.max(SAMPLE_ROWS_MIN) / window_rows as f64).min(1.0)
 }
 
-/// Indexes the segments that fit the job's configuration.
+/// Indexes the intact segments that fit the job's configuration. Damaged ones must not take up room in the window.
 fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, SegmentError> {
     let mut segments = Vec::new();
     for path in &job.segments {
@@ -56,11 +55,18 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
                 .unwrap_or_default(),
         );
     }
-    segments.retain(|segment| {
-        gate.admit_segment(&segment.header, job.configuration)
-            .is_ok()
-    });
-    Ok(segments)
+    let checks: Vec<_> = segments.par_iter().map(SegmentIndex::verify).collect();
+    let mut intact = Vec::new();
+    for (segment, check) in segments.into_iter().zip(checks) {
+        if gate.unless_damaged(check)?.is_some()
+            && gate
+                .admit_segment(&segment.header, job.configuration)
+                .is_ok()
+        {
+            intact.push(segment);
+        }
+    }
+    Ok(intact)
 }
 
 /// Reads and validates a random `share` of the window's games, on all cores. The result does not depend on them.
