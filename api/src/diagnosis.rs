@@ -1,4 +1,4 @@
-//! What a single node tells about itself: `GET /v1/nodes/{node}/...`.
+//! The logs and diagnosis of a single node: `GET /v1/nodes/{node}/...`.
 
 use std::collections::BTreeMap;
 

@@ -152,9 +152,9 @@ pub struct Problem {
     pub severity: Severity,
     /// The name of the affected node, job, configuration or setting, or `cluster`.
     pub subject: String,
-    /// What is wrong, and why.
+    /// A description of the problem and its cause.
     pub summary: String,
-    /// What to do, with commands between backticks.
+    /// The remedy, with commands between backticks.
     pub advice: String,
     /// The time at which the problem was first seen, as RFC 3339, if known.
     pub since: Option<String>,

@@ -116,7 +116,7 @@ pub struct NodeConfig {
     pub log_engine: Option<LogKind>,
     /// The operator's name for the machine's location.
     pub zone: Option<String>,
-    /// What the cluster learns at first, if this node is its first leader.
+    /// The cluster's initial learning settings, used if this node is its first leader.
     pub learning: StartOptions,
 }
 

@@ -46,7 +46,7 @@ struct ThreadHandle {
     load: Arc<AtomicUsize>,
 }
 
-/// What a thread needs beside the task itself.
+/// A task's model, arrival time, reply channel and place in the queue.
 pub(super) struct TaskContext {
     /// The model at the request's arrival. A new champion does not affect a running search.
     pub model: Arc<LoadedModel>,

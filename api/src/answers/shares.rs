@@ -50,7 +50,7 @@ pub struct LearningValue {
     pub value: String,
     /// The place that the value comes from.
     pub source: ValueSource,
-    /// What the scheduler makes of it now, for values that depend on speeds, workers or data.
+    /// The scheduler's current choice, for values that depend on speeds, workers or data.
     pub chosen: Option<String>,
 }
 

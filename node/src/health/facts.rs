@@ -17,7 +17,7 @@ use super::settings::HealthSettings;
 use crate::gossip::MeshState;
 use crate::trust::workers_may_order;
 
-/// What a voter knows from Raft, gossip and the scheduler.
+/// The inputs of a health check that come from Raft, gossip and the scheduler.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// The time since this voter started.
@@ -30,7 +30,7 @@ pub struct Surroundings {
     pub term: Option<u64>,
     /// The error that stopped Raft on this voter.
     pub raft_error: Option<String>,
-    /// What autopilot is waiting for.
+    /// The reason why autopilot is blocked.
     pub autopilot: Option<String>,
     /// A warning if the certificate authority expires soon.
     pub authority: Option<String>,
@@ -41,7 +41,7 @@ pub struct Surroundings {
     pub invalid: Vec<(String, String)>,
 }
 
-/// What gossip says of a node.
+/// A node's state according to gossip.
 #[derive(Debug, Clone, Default)]
 pub struct GossipFacts {
     /// `None` if gossip does not know the node.

@@ -1,4 +1,4 @@
-//! What a voter remembers between two checks. It does no I/O, so tests can run it through days in seconds.
+//! The state kept between health checks. It does no I/O, so tests can run it through days in seconds.
 
 use std::collections::BTreeMap;
 

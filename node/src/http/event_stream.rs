@@ -266,7 +266,7 @@ fn encode(id: Option<EventId>, event: &StreamEvent) -> serde_json::Result<String
 /// Events, each with the position from which a client resumes after it.
 type Events = Vec<(Option<EventId>, StreamEvent)>;
 
-/// What a stream has sent so far.
+/// A stream's cursor, which records the events already sent.
 struct Position {
     query: EventPageQuery,
     jobs: BTreeMap<JobId, JobStatus>,

@@ -20,7 +20,7 @@ const OTHER_TENANTS: &str = "(other)";
 /// The range of buckets, in seconds.
 const JOB_TIMES: RangeInclusive<f64> = 0.1..=50_000.0;
 
-/// What happened to jobs while this node led.
+/// Job statistics for the time in which this node led.
 #[derive(Debug, Clone, Default)]
 pub struct JobMetrics {
     jobs: BTreeMap<(JobKind, JobPhase), u64>,

@@ -20,7 +20,7 @@ use crate::output::{eprint_line, json, print_line};
 /// Options of `key create`.
 #[derive(Debug, Args)]
 pub struct NewKeyArgs {
-    /// What the key may do: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
+    /// The rights to grant: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
     #[arg(long)]
     scope: Scope,
     /// Tenant of the key's jobs; the key cannot change other tenants' jobs
