@@ -132,11 +132,20 @@ impl Report {
         view: &mut View,
         begin: Instant,
     ) -> bool {
-        let Some(progress) = progress(asker, &self.settings, interrupts) else {
+        let (all, first) = (progress(asker, interrupts), &self.settings.configuration);
+        let Some(progress) = all.iter().find(|progress| progress.configuration == *first) else {
             view.event("report: unavailable, because no node answers");
             return false;
         };
-        summary(&progress).iter().for_each(|line| view.event(line));
+        let has_others = all.len() > 1;
+        all.iter()
+            .flat_map(|progress| summary(progress, has_others))
+            .for_each(|line| view.event(&line));
+        if has_others {
+            view.event(&format!(
+                "report: the matches are for {first}; `match --cluster` plays any other"
+            ));
+        }
         let games = if self.settings.match_simulations < 8 {
             20
         } else {
@@ -149,13 +158,13 @@ impl Report {
             (
                 format!("champion at n = {strong} against random"),
                 goals.strong,
-                champion(&progress, strong),
+                champion(progress, strong),
                 Player::Random,
             ),
             (
                 "champion's bare policy against random".to_owned(),
                 goals.bare,
-                champion(&progress, 0),
+                champion(progress, 0),
                 Player::Random,
             ),
             (
@@ -164,7 +173,7 @@ impl Report {
                     self.settings.match_simulations
                 ),
                 "goal 65 % lower bound",
-                champion(&progress, self.settings.match_simulations),
+                champion(progress, self.settings.match_simulations),
                 Player::Untrained {
                     simulations: self.settings.match_simulations,
                 },
@@ -286,23 +295,17 @@ fn champion(progress: &ProgressAnswer, simulations: u32) -> Player {
     }
 }
 
-fn progress(
-    asker: &Asker,
-    settings: &LoopSettings,
-    interrupts: &Receiver<()>,
-) -> Option<ProgressAnswer> {
+/// Returns the progress of all configurations, or nothing if no node answers.
+fn progress(asker: &Asker, interrupts: &Receiver<()>) -> Vec<ProgressAnswer> {
     for _ in 0..15 {
-        if let Ok(envelope) = asker.get::<Vec<ProgressAnswer>>("/v1/progress") {
-            return envelope
-                .answer
-                .into_iter()
-                .find(|progress| progress.configuration == settings.configuration);
+        if let Ok(envelope) = asker.get("/v1/progress") {
+            return envelope.answer;
         }
         if interrupts.recv_timeout(Duration::from_secs(1)).is_ok() {
-            return None;
+            break;
         }
     }
-    None
+    Vec::new()
 }
 
 /// Returns a match's wins and losses, or `None` until all its jobs are done.
@@ -341,9 +344,14 @@ fn results(asker: &Asker, wanted: &Match) -> anyhow::Result<Option<(u32, u32)>> 
     Ok(Some((wins, losses)))
 }
 
-fn summary(progress: &ProgressAnswer) -> Vec<String> {
+fn summary(progress: &ProgressAnswer, is_named: bool) -> Vec<String> {
+    let name = if is_named {
+        format!("{}: ", progress.configuration)
+    } else {
+        String::new()
+    };
     let mut lines = vec![format!(
-        "report: {} self-play games, {} rows",
+        "report: {name}{} self-play games, {} rows",
         progress.games, progress.rows
     )];
     for verdict in &progress.verdicts {
