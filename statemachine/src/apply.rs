@@ -142,6 +142,8 @@ impl State {
                 configuration,
                 verb,
             } => self.change_data(context, configuration, verb),
+            Body::SetQuotas { quotas } => self.set_quotas(quotas),
+            Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
             Body::Tick => Ok(Reply::Done),
             Body::DrainNode { node, grace: None } => self.drain(context, *node, true),
             Body::DrainNode {

@@ -251,6 +251,7 @@ impl State {
             self.preemptions.forget(record.id);
             self.attempts.forget_job(record.id);
             self.options.forget(record.id);
+            self.slicing.forget(record.id);
             self.archive.open.push(record);
             if self.archive.is_due() {
                 let link = self.archive.close(self.head.cluster, context.now);

@@ -31,6 +31,10 @@ pub const CANCEL_GRACE: Millis = Millis(60_000);
 pub const PREEMPTION_GRACE: Millis = Millis(60_000);
 /// The maximum number of job classes that are considered for a preemption, which bounds the cost per entry.
 pub const PREEMPTION_CLASSES_MAX: usize = 16;
+/// The maximum number of configurations that take turns by time slicing.
+pub const QUOTAS_MAX: usize = 64;
+/// The maximum number of attempts in one report of processor time. A worker may hold more jobs than slots.
+pub const REPORTED_ATTEMPTS_MAX: usize = 16_384;
 /// The number of recent attempts that are kept per job.
 pub const ATTEMPTS_KEPT: usize = 8;
 /// The maximum length of an attempt's error. The job's note holds the last error and may be longer.

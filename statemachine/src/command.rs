@@ -15,6 +15,7 @@ use crate::note::{ModelReason, Note};
 use crate::preemption::JobCheckpoint;
 use crate::roster::NodeRecord;
 use crate::setting::SettingWrite;
+use crate::slicing::{AttemptTime, TimeQuotas};
 use crate::submission::Submission;
 use crate::terms::{Offer, TenantShare};
 use crate::trust::TrustVerb;
@@ -349,6 +350,18 @@ pub enum Body {
         configuration: ConfigurationName,
         /// The change.
         verb: DataVerb,
+    },
+    /// Replaces the accounts for time slicing with empty ones. Needs level 8.
+    SetQuotas {
+        /// At most `QUOTAS_MAX`. Without any, time slicing is off.
+        quotas: TimeQuotas,
+    },
+    /// Charges processor time to the accounts, which the reply carries. Needs level 8.
+    ReportTime {
+        /// The reporting session. Attempts that it does not hold are ignored, because they may just have ended.
+        session: SessionId,
+        /// At most `REPORTED_ATTEMPTS_MAX`.
+        attempts: Vec<AttemptTime>,
     },
 }
 

@@ -212,6 +212,16 @@ impl Display for Body {
                 configuration,
                 verb,
             } => write!(f, "{verb} of {configuration}"),
+            Self::SetQuotas { quotas } => {
+                let quotas = quotas.iter().map(|(name, quota)| format!("{name}={quota}"));
+                write!(f, "set the quotas to {}", list(quotas))
+            }
+            Self::ReportTime { session, attempts } => {
+                let times = attempts
+                    .iter()
+                    .map(|time| format!("{} for {}", time.processor, time.job));
+                write!(f, "report the processor time of {session}: {}", list(times))
+            }
             Self::TimedOut { job, token } => {
                 write!(
                     f,
@@ -342,6 +352,12 @@ impl Display for Reply {
                     .iter()
                     .map(|(job, from)| format!("{job} from {from}"));
                 write!(f, "granted {}; {}", list(grants), list(from))
+            }
+            Self::Accounts { accounts } => {
+                let used = accounts
+                    .iter()
+                    .map(|(name, account)| format!("{name} {}", account.used));
+                write!(f, "recorded; used: {}", list(used))
             }
             Self::Yield { job, until } => write!(f, "recorded; release {job} by {until}"),
             Self::GrantedWith {

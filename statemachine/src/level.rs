@@ -5,8 +5,8 @@
 //!
 //! - Level 7 is the behaviour of the first release, revision 4042944. Every log counts up from 1 to 7 in its first
 //!   entries, because that release expects it; the lower levels behave like level 7.
-//! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, and purposes of jobs.
-//!   Notes, verdicts and refusals are stored as values instead of sentences.
+//! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, purposes of jobs and time
+//!   slicing. Notes, verdicts and refusals are stored as values instead of sentences.
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,11 @@ pub const BASE_LEVEL: u32 = 7;
 fn needs_level_8(body: &Body) -> bool {
     match body {
         Body::Submit(submission) => submission.needs_level_8(),
-        Body::TimedOut { .. } | Body::Data { .. } | Body::Trust(TrustVerb::Key(_)) => true,
+        Body::TimedOut { .. }
+        | Body::Data { .. }
+        | Body::SetQuotas { .. }
+        | Body::ReportTime { .. }
+        | Body::Trust(TrustVerb::Key(_)) => true,
         Body::RejectModel { reason, .. } | Body::Rollback { reason, .. } => {
             reason.value().is_some()
         }

@@ -42,6 +42,7 @@ pub mod roster;
 pub mod rotation;
 pub mod script;
 pub mod setting;
+pub mod slicing;
 mod snapshot;
 mod state;
 pub mod submission;

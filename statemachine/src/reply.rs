@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::job::Grant;
 use crate::models::Verdict;
 use crate::preemption::JobCheckpoint;
+use crate::slicing::TimeAccounts;
 use crate::submission::{JobOption, time_limit};
 use crate::trust::JoinFault;
 
@@ -84,6 +85,11 @@ pub enum Reply {
         checkpoints: Vec<(JobId, JobCheckpoint)>,
         /// The options of the jobs that have any.
         options: Vec<(JobId, Vec<JobOption>)>,
+    },
+    /// A worker's report of processor time was recorded.
+    Accounts {
+        /// The accounts, including that time.
+        accounts: TimeAccounts,
     },
 }
 

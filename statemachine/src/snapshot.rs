@@ -14,6 +14,7 @@ use crate::attempt::table::Attempts;
 use crate::dates::Dates;
 use crate::invariants::Violation;
 use crate::level::LEVEL;
+use crate::slicing::Slicing;
 use crate::trust::keys::KeyTable;
 
 use crate::state::State;
@@ -44,7 +45,9 @@ const SECTIONS: [&str; 15] = [
 ];
 /// Optional sections of version 6, written in this order and only if they are not empty. Adding a section needs no new
 /// version: a build that lacks it reads snapshots without it, and names it in the error otherwise.
-const OPTIONAL_SECTIONS: [&str; 6] = ["attempts", "options", "dates", "purposes", "curves", "keys"];
+const OPTIONAL_SECTIONS: [&str; 7] = [
+    "attempts", "options", "dates", "purposes", "curves", "keys", "slicing",
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SectionHeader {
@@ -131,6 +134,7 @@ impl State {
             dates: self.dates.clone(),
             curves: self.curves.clone(),
             purposes: self.purposes.clone(),
+            slicing: self.slicing.clone(),
         })
     }
 
@@ -161,6 +165,7 @@ impl State {
             used(&self.purposes),
             used(&self.curves),
             used(&self.keys),
+            used(&self.slicing),
         ];
         let later = OPTIONAL_SECTIONS.into_iter().zip(later);
         let later = later.filter_map(|(name, bytes)| Some((name, bytes?)));
@@ -229,6 +234,7 @@ impl State {
             dates: Dates::default(),
             curves: BTreeMap::new(),
             purposes: BTreeMap::new(),
+            slicing: Slicing::default(),
         };
         let mut known = OPTIONAL_SECTIONS.into_iter();
         for header in later {
@@ -245,6 +251,7 @@ impl State {
                 "options" => state.options = section(header, &mut rest)?,
                 "curves" => state.curves = section(header, &mut rest)?,
                 "dates" => state.dates = section(header, &mut rest)?,
+                "slicing" => state.slicing = section(header, &mut rest)?,
                 _ => state.purposes = section(header, &mut rest)?,
             }
         }

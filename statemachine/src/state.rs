@@ -24,6 +24,7 @@ use crate::roster::drains::Drains;
 use crate::roster::table::Nodes;
 use crate::rotation::table::Authorities;
 use crate::setting::table::Settings;
+use crate::slicing::Slicing;
 use crate::submission::JobOptions;
 use crate::tenants::Tenants;
 use crate::trust::keys::KeyTable;
@@ -54,6 +55,7 @@ pub struct State {
     pub(crate) options: JobOptions,
     pub(crate) dates: Dates,
     pub(crate) curves: Curves,
+    pub(crate) slicing: Slicing,
     /// The purposes of the unfinished jobs that the scheduler submitted.
     pub(crate) purposes: BTreeMap<JobId, JobPurpose>,
 }
@@ -139,6 +141,7 @@ impl State {
             dates: Dates::default(),
             curves: Curves::new(),
             purposes: BTreeMap::new(),
+            slicing: Slicing::default(),
         }
     }
 

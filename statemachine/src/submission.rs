@@ -13,7 +13,7 @@ use crate::order::Ordered;
 use crate::purpose::JobPurpose;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
-use crate::terms::{JobRequest, Terms};
+use crate::terms::JobRequest;
 
 /// Jobs that are submitted atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,9 +170,7 @@ impl State {
             check_options(&job.options)?;
         }
         let entered = self.queue.entered();
-        let jobs = submission.jobs.iter().map(|job| &job.request);
-        let jobs: Vec<(_, &Terms)> = jobs.map(|job| (&job.spec, &job.terms)).collect();
-        let reply = self.submit(context, &jobs)?;
+        let reply = self.submit(context, &submission.jobs)?;
         let Reply::Submitted { jobs: ids } = &reply else {
             return Ok(reply);
         };

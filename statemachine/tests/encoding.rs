@@ -138,6 +138,8 @@ fn name(body: &Body) -> &'static str {
         Body::UpgradeTo { .. } => "UpgradeTo",
         Body::Trust(_) => "Trust",
         Body::Checkpoint { .. } => "Checkpoint",
+        Body::SetQuotas { .. } => "SetQuotas",
+        Body::ReportTime { .. } => "ReportTime",
         Body::Data { .. } => "Data",
         Body::UndrainNode { .. } => "UndrainNode",
         Body::TimedOut { .. } => "TimedOut",

@@ -106,9 +106,9 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
             let mut reserved = VOTER_ONLY_SETTINGS.into_iter();
             !reserved.any(|prefix| write.key.starts_with(prefix))
         }
-        Body::ExpireSession { session, .. } | Body::Claim { session, .. } => {
-            is_own(worker, *session, owner)
-        }
+        Body::ExpireSession { session, .. }
+        | Body::Claim { session, .. }
+        | Body::ReportTime { session, .. } => is_own(worker, *session, owner),
         // A worker may report only its own progress in an authority rotation.
         Body::Trust(TrustVerb::Rotate(RotationVerb::Adopt { node, .. })) => *node == worker,
         // The fencing token authorizes these.
@@ -135,6 +135,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::DrainNode { .. }
         | Body::UndrainNode { .. }
         | Body::ReportMatch { .. }
+        | Body::SetQuotas { .. }
         | Body::Tick
         | Body::UpgradeTo { .. }
         | Body::Trust(_) => false,

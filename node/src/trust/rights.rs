@@ -76,6 +76,7 @@ pub fn is_order(body: &Body) -> bool {
             | Body::OpenSession { .. }
             | Body::ExpireSession { .. }
             | Body::Claim { .. }
+            | Body::ReportTime { .. }
             | Body::AddHolder { .. }
             | Body::Data {
                 verb: DataVerb::Merge(_),

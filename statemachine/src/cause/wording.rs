@@ -210,6 +210,8 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
         Quantity::Labels => format!("there are {value} labels"),
         Quantity::NameBytes(kind) => format!("{kind} has {value} bytes"),
         Quantity::LabelBytes(kind) => format!("{kind} has {value} bytes"),
+        Quantity::Quotas => format!("{value} configurations have a quota"),
+        Quantity::ReportedAttempts => format!("the report has {value} attempts"),
         Quantity::Outputs => format!("the job has {value} outputs"),
         Quantity::CheckpointBytes => format!("the checkpoint has {value} bytes"),
         Quantity::ShapeBytes => format!("the name of the network shape has {value} bytes"),

@@ -16,6 +16,7 @@ use crate::note::{ModelReason, Note};
 use crate::preemption::JobCheckpoint;
 use crate::roster::NodeRecord;
 use crate::setting::SettingWrite;
+use crate::slicing::{AttemptTime, TimeQuotas};
 use crate::submission::Submission;
 use crate::terms::{JobRequest, Offer, TenantShare, Terms};
 use crate::trust::TrustVerb;
@@ -152,6 +153,13 @@ pub(super) enum EncodedBody {
         configuration: ConfigurationName,
         verb: DataVerb,
     },
+    SetQuotas {
+        quotas: TimeQuotas,
+    },
+    ReportTime {
+        session: SessionId,
+        attempts: Vec<AttemptTime>,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -196,7 +204,9 @@ macro_rules! convert {
             UpgradeTo { level, advertised },
             Trust(inner),
             TimedOut { job, token },
-            Data { configuration, verb }
+            Data { configuration, verb },
+            SetQuotas { quotas },
+            ReportTime { session, attempts }
         )
     };
     ($from:ident, $value:ident, { $($arms:tt)* }, $($variant:ident $fields:tt),*) => {

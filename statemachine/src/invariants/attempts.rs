@@ -5,6 +5,7 @@ use crate::attempt::table::Attempts;
 use crate::bounds::ATTEMPTS_KEPT;
 use crate::dates::Dates;
 use crate::job::JobPhase;
+use crate::slicing::Slicing;
 
 use crate::state::State;
 use crate::submission::JobOptions;
@@ -15,6 +16,7 @@ impl State {
         let is_empty = *attempts == Attempts::default()
             && self.options == JobOptions::default()
             && self.dates == Dates::default()
+            && self.slicing == Slicing::default()
             && self.purposes.is_empty();
         if !self.has_level_8() && !is_empty {
             found.push(Violation::TooEarly(self.level()));
@@ -31,6 +33,7 @@ impl State {
         let orphans = self
             .options
             .jobs()
+            .chain(self.slicing.jobs())
             .filter(|job| self.queue.get(*job).is_none());
         found.extend(orphans.map(Violation::Attempts));
         for (job, until) in attempts.preferences() {

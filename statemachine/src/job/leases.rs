@@ -94,6 +94,8 @@ impl State {
         let record = self.queue.get(job)?;
         claimant.reserve(job, record.spec.needs, &record.terms);
         let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
+        // A guest is granted ahead of the tenant whose turn it is.
+        let in_turn = in_turn && slots > 0;
         self.tenants.charge(&tenant, slots, in_turn, &self.queue);
         self.queue.change(job, context.now, |record| {
             record.state = JobState::Leased(lease);

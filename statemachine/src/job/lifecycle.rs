@@ -14,6 +14,7 @@ use crate::note::JobEvent;
 use crate::order::Ordered;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, Configuration, State};
+use crate::submission::NewJob;
 use crate::tenants::check_terms;
 use crate::terms::{AfterPolicy, Terms};
 
@@ -22,11 +23,14 @@ impl State {
     pub(crate) fn submit(
         &mut self,
         context: &mut ApplyContext,
-        specs: &[(&JobSpec, &Terms)],
+        jobs: &[NewJob],
     ) -> Result<Reply, Cause> {
-        Quantity::SubmittedJobs.check(specs.len())?;
-        for (spec, terms) in specs {
-            check_job(spec, terms)?;
+        Quantity::SubmittedJobs.check(jobs.len())?;
+        let requests = jobs.iter().map(|job| &job.request);
+        let specs: &Vec<_> = &requests.map(|job| (&job.spec, &job.terms)).collect();
+        for (job, (spec, terms)) in jobs.iter().zip(specs) {
+            check_spec(spec, job.purpose.is_some())?;
+            check_terms(spec, terms)?;
             self.check_after(spec, terms.after)?;
         }
         self.check_room(specs)?;
@@ -275,16 +279,19 @@ pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
 /// # Errors
 /// Fails if a field is invalid or out of range.
 pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
-    check_spec(spec)?;
+    check_spec(spec, false)?;
     check_terms(spec, terms)
 }
 
-fn check_spec(spec: &JobSpec) -> Result<(), Cause> {
+fn check_spec(spec: &JobSpec, is_scheduled: bool) -> Result<(), Cause> {
     let key_bytes = spec.unique_key.as_ref().map_or(0, String::len);
     Quantity::PayloadBytes.check(spec.payload.len())?;
     Quantity::UniqueKeyBytes.check(key_bytes)?;
     Quantity::Dependencies.check(spec.after.len())?;
-    Quantity::JobSlots.check(spec.needs.slots)?;
+    // Only the scheduler may submit a guest, which holds no slot and takes turns with its other jobs.
+    if !(is_scheduled && spec.needs.slots == 0) {
+        Quantity::JobSlots.check(spec.needs.slots)?;
+    }
     Quantity::Attempts.check(spec.retry.attempts_max)
 }
 

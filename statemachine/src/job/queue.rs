@@ -420,7 +420,7 @@ impl Queue {
     ///
     /// If that job needs more slots than are free, no later job is granted, so that small jobs cannot starve it. In the
     /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
-    /// blocks that tenant's later jobs.
+    /// blocks that tenant's later jobs. Guests go first, because they take no slot from anyone.
     ///
     /// Up to [`SKIPPED_JOBS_MAX`] jobs per class are skipped because they prefer to run `elsewhere`.
     pub fn head_for(
@@ -442,7 +442,7 @@ impl Queue {
                 Some((tenants.pass(&class.tenant), first(class, jobs)?, class))
             })
             .collect();
-        heads.sort_unstable_by_key(|(pass, head, _)| (*pass, *head));
+        heads.sort_unstable_by_key(|(pass, head, class)| (class.slots > 0, *pass, *head));
         let mut device = true;
         for (_, first, class) in heads {
             if !self.may_hold(class, tenants) || is_behind(awaiting, class, &first) {

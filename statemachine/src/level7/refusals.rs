@@ -200,6 +200,9 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
             "{} has {value} bytes, at most {max} are allowed",
             name(kind)
         ),
+        Quantity::Quotas | Quantity::ReportedAttempts => {
+            format!("{value} entries, at most {max} are allowed")
+        }
         Quantity::Outputs => format!("{value} outputs, at most {max} are allowed"),
         Quantity::CheckpointBytes => {
             format!("a checkpoint of {value} bytes: {min} to {max} are allowed")

@@ -59,6 +59,7 @@ fn answer(reply: Reply) -> Answer {
             let blobs = checkpoints.into_iter().map(|(job, from)| (job, from.blob));
             Answer::GrantedFrom(plain_grants(grants), blobs.collect())
         }
+        Reply::Accounts { .. } => unreachable!("not generated; see tests/slicing.rs"),
         Reply::GrantedWith {
             grants,
             checkpoints,

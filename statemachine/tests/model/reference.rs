@@ -196,6 +196,9 @@ impl Reference {
             Body::Release { reason, .. } if reason.is_return() && self.level < 8 => Err("conflict"),
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
+            Body::SetQuotas { .. } | Body::ReportTime { .. } => {
+                unreachable!("not generated; see tests/slicing.rs")
+            }
             Body::Data { .. } => unreachable!("not generated; see tests/data_changes.rs"),
             Body::Submit(all)
                 if self.level < 8 && all.jobs.iter().any(|job| !job.options.is_empty()) =>

@@ -1,0 +1,149 @@
+//! The accounts for time slicing, in which a worker holds more learning jobs than slots and runs them in turns.
+//!
+//! The scheduler gives each configuration a quota. Workers report the processor time of their jobs and get the accounts
+//! in reply, from which they choose the jobs to run. The state does not know which jobs are suspended at any moment.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, SessionId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Cause, Quantity};
+use crate::reply::Reply;
+use crate::state::State;
+
+/// Each configuration's part of the CPU slots, in thousandths of a slot.
+pub type TimeQuotas = BTreeMap<ConfigurationName, NonZeroU32>;
+
+/// The accounts of the configurations that take turns. Empty while time slicing is off.
+pub type TimeAccounts = BTreeMap<ConfigurationName, TimeAccount>;
+
+/// The processor time that a configuration should get, and has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TimeAccount {
+    /// Its part of the CPU slots, in thousandths of a slot.
+    pub quota: NonZeroU32,
+    /// The processor time of its jobs since the quotas were set.
+    pub used: Millis,
+}
+
+impl TimeAccount {
+    /// Returns the time in which the quota pays for the used time and `more`. It is equal for all accounts if the
+    /// shares are met exactly.
+    pub fn virtual_time(&self, more: Millis) -> Millis {
+        Millis((self.used + more).0.saturating_mul(1_000) / u64::from(self.quota.get()))
+    }
+}
+
+/// The times of an attempt so far. They are totals, so that a lost or repeated report does no harm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptTime {
+    /// The job's id.
+    pub job: JobId,
+    /// The fencing token of the attempt.
+    pub token: FencingToken,
+    /// The processor time of all its threads.
+    pub processor: Millis,
+    /// The time for which it was suspended.
+    pub suspended: Millis,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Slicing {
+    accounts: TimeAccounts,
+    /// The cluster time at which the quotas were set.
+    since: Millis,
+    /// The last report about each job in the queue, with its cluster time.
+    reports: BTreeMap<JobId, (AttemptTime, Millis)>,
+}
+
+impl Slicing {
+    pub fn jobs(&self) -> impl Iterator<Item = JobId> {
+        self.reports.keys().copied()
+    }
+
+    /// Drops the times of a job that has left the queue.
+    pub fn forget(&mut self, job: JobId) {
+        self.reports.remove(&job);
+    }
+}
+
+impl State {
+    /// Returns the accounts for time slicing.
+    pub fn time_accounts(&self) -> &TimeAccounts {
+        &self.slicing.accounts
+    }
+
+    /// Returns the times of a job's latest attempt, if it took part in time slicing.
+    pub fn attempt_time(&self, job: JobId) -> Option<AttemptTime> {
+        let (time, _) = self.slicing.reports.get(&job)?;
+        (self.queue.get(job)?.last_token == Some(time.token)).then_some(*time)
+    }
+
+    /// Returns the time for which a job's latest attempt was suspended.
+    pub fn time_suspended(&self, job: JobId) -> Millis {
+        self.attempt_time(job)
+            .map_or(Millis(0), |time| time.suspended)
+    }
+
+    pub(crate) fn set_quotas(&mut self, quotas: &TimeQuotas) -> Result<Reply, Cause> {
+        Quantity::Quotas.check(quotas.len())?;
+        let used = Millis(0);
+        let accounts = quotas
+            .iter()
+            .map(|(name, &quota)| (name.clone(), TimeAccount { quota, used }));
+        self.slicing.accounts = accounts.collect();
+        self.slicing.since = self.head.now;
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn report_time(
+        &mut self,
+        session: SessionId,
+        attempts: &[AttemptTime],
+    ) -> Result<Reply, Cause> {
+        Quantity::ReportedAttempts.check(attempts.len())?;
+        if !self.nodes.sessions.contains_key(&session) {
+            return Err(Cause::SessionOver(session));
+        }
+        for time in attempts {
+            self.charge_time(session, *time);
+        }
+        Ok(Reply::Accounts {
+            accounts: self.slicing.accounts.clone(),
+        })
+    }
+
+    fn charge_time(&mut self, session: SessionId, time: AttemptTime) {
+        let Some(record) = self.queue.get(time.job) else {
+            return;
+        };
+        let lease = record.state.lease();
+        let Some(lease) =
+            lease.filter(|lease| (lease.session, lease.token) == (session, time.token))
+        else {
+            return;
+        };
+        let (slicing, now) = (&mut self.slicing, self.head.now);
+        let (charged, charged_at) = match slicing.reports.get(&time.job) {
+            Some((last, at)) if last.token == time.token => (last.processor, *at),
+            _ => (Millis(0), lease.since),
+        };
+        if time.processor < charged {
+            return;
+        }
+        slicing.reports.insert(time.job, (time, now));
+        let mut added = time.processor.since(charged);
+        // Only the part after the change of quotas counts, on the assumption that the job ran evenly.
+        if charged_at < slicing.since {
+            added = Millis(
+                added.0.saturating_mul(now.since(slicing.since).0) / now.since(charged_at).0.max(1),
+            );
+        }
+        if let Some(account) = slicing.accounts.get_mut(&record.spec.configuration) {
+            account.used += added;
+        }
+    }
+}
