@@ -289,6 +289,8 @@ pub enum Response {
     },
     /// The answer to [`Request::Vitals`].
     Vitals(Vitals),
+    /// Like [`Response::KeptAlive`], while time slicing is on. Only workers that announce the ability get it.
+    KeptAliveSlicing { stop: Vec<JobId> },
 }
 
 /// The only version of [`JoinRequest`] so far.

@@ -28,6 +28,12 @@ pub struct JobAnswer {
     /// The most recent attempts, oldest first, including the running one.
     #[serde(default)]
     pub attempts: Vec<AttemptAnswer>,
+    /// The processor time of the latest attempt in milliseconds, if it took turns with other learning jobs.
+    #[serde(default)]
+    pub processor_ms: Option<u64>,
+    /// The milliseconds for which that attempt waited for its turns.
+    #[serde(default)]
+    pub suspended_ms: Option<u64>,
 }
 
 /// An attempt at a job.

@@ -13,7 +13,7 @@ pub struct LearningAnswer {
     pub weight: u32,
     /// The share of time that follows from the weights and the effort rules, from 0 to 1.
     pub share: f64,
-    /// The share of time that its ended jobs took since the shares last changed, within the last hour.
+    /// The share of time that its jobs have taken, counted from the last change of shares at the earliest.
     pub used: Option<f64>,
     /// The explanation of the state or share, for people.
     pub reason: String,

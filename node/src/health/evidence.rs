@@ -62,7 +62,14 @@ impl RecentAttempts {
             })
         });
         let jobs = jobs.map(|job| {
-            let attempts = state.attempts(job.id).to_vec();
+            let mut attempts = state.attempts(job.id).to_vec();
+            // A job that waited for its turns was not slow.
+            if let Some(done) = attempts
+                .last_mut()
+                .filter(|last| last.end == AttemptEnd::Done)
+            {
+                done.began += state.time_suspended(job.id);
+            }
             (job, attempts)
         });
         Self(jobs.collect())
@@ -127,7 +134,7 @@ impl RecentAttempts {
                 let group = (
                     &spec.configuration,
                     spec.kind,
-                    spec.needs.slots,
+                    spec.needs.slots.max(1),
                     spec.needs.device == DeviceNeed::Cuda,
                 );
                 groups

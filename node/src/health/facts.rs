@@ -112,7 +112,8 @@ pub struct HealthFacts {
     pub settings: HealthSettings,
     pub workers_may_order: bool,
     pub nodes: Vec<NodeFacts>,
-    pub running: Vec<Arc<StoredJob>>,
+    /// The leased jobs, each with the time for which it has waited for its turns.
+    pub running: Vec<(Millis, Arc<StoredJob>)>,
     pub counts: Vec<JobCount>,
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
     pub dead: Vec<(DeadJobs, Millis)>,
@@ -137,7 +138,11 @@ impl HealthFacts {
             settings: HealthSettings::of(state),
             workers_may_order: workers_may_order(state),
             nodes: nodes(state, &around),
-            running: state.shared_jobs(&leased),
+            running: state
+                .shared_jobs(&leased)
+                .into_iter()
+                .map(|job| (state.time_suspended(job.id), job))
+                .collect(),
             counts: state.job_counts(),
             dead: dead.collect(),
             unschedulable: state.stranded(),

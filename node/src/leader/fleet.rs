@@ -9,24 +9,30 @@ use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_label};
 
 use super::facts::OwnJob;
+use super::jobs::is_planned;
 use super::settings::DevicePolicy;
 
 /// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
 /// a tied training cannot resume elsewhere.
 const CLEARLY_FASTER: f64 = 1.3;
 
+/// A worker with a session.
 #[derive(Debug, Clone)]
-struct Worker {
-    session: SessionRecord,
+pub struct FleetWorker {
+    pub session: SessionRecord,
     /// False while the node is draining, down or failing its jobs.
-    is_reliable: bool,
-    has_free_slot: bool,
+    pub is_reliable: bool,
+    /// False while the node is draining, down or in a cooldown.
+    gets_jobs: bool,
+    free_slots: u32,
+    /// The slots that other people's jobs neither hold nor are about to get.
+    pub learning_slots: u32,
     /// The trainings that it runs or that are tied to it.
     trainings: u32,
     speed: f64,
 }
 
-impl Worker {
+impl FleetWorker {
     /// Returns the number of such jobs that the worker can run at once.
     fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
         let slots = match device {
@@ -36,7 +42,8 @@ impl Worker {
         u32::from(slots) * u32::from(self.session.takes(kind))
     }
 
-    fn offers(&self, labels: &[String]) -> bool {
+    /// True if the worker has all these labels.
+    pub fn offers(&self, labels: &[String]) -> bool {
         let own = node_label(self.session.node);
         labels
             .iter()
@@ -47,7 +54,7 @@ impl Worker {
 /// The workers with a session.
 #[derive(Debug, Clone)]
 pub struct Fleet {
-    workers: Vec<Worker>,
+    workers: Vec<FleetWorker>,
     /// True if the state machine knows the labels that sessions imply.
     has_implied_labels: bool,
 }
@@ -66,9 +73,21 @@ impl Fleet {
             let own = trainings
                 .iter()
                 .filter(|job| session.jobs.contains(&job.id) || job.terms.labels.contains(&label));
-            Some(Worker {
-                is_reliable: !row.node.draining && !gone.contains(&node) && !is_failing,
-                has_free_slot: session.slots_used < session.record.slots,
+            let is_present = !row.node.draining && !gone.contains(&node);
+            let held = session.jobs.iter().filter_map(|job| state.job_record(*job));
+            let foreign = held
+                .chain(state.work_for(node, &JobKind::ALL))
+                .filter(|job| !is_planned(&job.spec));
+            let foreign_slots = foreign.map(|job| u32::from(job.spec.needs.slots)).sum();
+            Some(FleetWorker {
+                is_reliable: is_present && !is_failing,
+                gets_jobs: is_present && state.node_cooldown(node).is_none(),
+                free_slots: session
+                    .record
+                    .slots
+                    .saturating_sub(session.slots_used)
+                    .into(),
+                learning_slots: u32::from(session.record.slots).saturating_sub(foreign_slots),
                 trainings: own.count() as u32,
                 speed: speeds.get(&node).copied().unwrap_or(1.0),
                 session: session.record,
@@ -92,7 +111,7 @@ impl Fleet {
             .sum()
     }
 
-    fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &Worker> {
+    fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
         self.workers
             .iter()
             .filter(move |worker| worker.is_reliable && worker.capacity(kind, device) > 0)
@@ -130,10 +149,33 @@ impl Fleet {
         (is_mixed && self.has_implied_labels).then(|| CPU_LABEL.to_owned())
     }
 
-    /// True if a match would use a slot that self-play cannot use.
-    pub fn has_idle_judge(&self, device: DeviceNeed) -> bool {
-        let mut judges = self.reliable(JobKind::Evaluate, device);
-        judges.any(|worker| worker.has_free_slot && !worker.session.takes(JobKind::Selfplay))
+    /// Returns the free slots for such jobs that self-play cannot use.
+    pub fn idle_slots(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        let idle = self
+            .reliable(kind, device)
+            .filter(|worker| !worker.session.takes(JobKind::Selfplay));
+        idle.map(|worker| worker.free_slots).sum()
+    }
+
+    fn slicing(&self) -> impl Iterator<Item = &FleetWorker> {
+        let players = self
+            .workers
+            .iter()
+            .filter(|worker| worker.session.takes(JobKind::Selfplay));
+        players.filter(|worker| self.has_implied_labels && worker.session.slices_time())
+    }
+
+    /// Returns the slots for self-play on workers that slice time.
+    pub fn sliced_slots(&self) -> u32 {
+        self.slicing()
+            .map(|worker| u32::from(worker.session.slots))
+            .sum()
+    }
+
+    /// Returns the workers that can take guests now.
+    pub fn hosts(&self) -> impl Iterator<Item = &FleetWorker> {
+        self.slicing()
+            .filter(|worker| worker.gets_jobs && worker.learning_slots > 0)
     }
 
     /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
@@ -146,7 +188,7 @@ impl Fleet {
         let free = || {
             trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
         };
-        let by_speed = |a: &&Worker, b: &&Worker| a.speed.total_cmp(&b.speed);
+        let by_speed = |a: &&FleetWorker, b: &&FleetWorker| a.speed.total_cmp(&b.speed);
         let idle = free().filter(|worker| !worker.session.takes(JobKind::Selfplay));
         let best = idle.max_by(by_speed).or_else(|| free().max_by(by_speed))?;
         let slowest = trainers().min_by(by_speed)?;
@@ -163,7 +205,7 @@ impl Fleet {
 
     /// True if a queued job waits for workers that are gone, while a job planned now would find one.
     pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
-        if job.kind == JobKind::Selfplay {
+        if job.kind == JobKind::Selfplay && !job.is_guest {
             let has_players = self.capacity(job.kind, DeviceNeed::Any) > 0;
             return has_players && self.selfplay_slots(policy, job.device) == 0;
         }

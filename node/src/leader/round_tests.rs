@@ -8,11 +8,11 @@ use riftmesh_statemachine::job::{DeviceNeed, ModelRecord};
 use super::*;
 use crate::leader::overview::overview;
 use crate::leader::transfer::due_transfers;
-use crate::leader::virtual_cluster::{VirtualCluster, VirtualRun};
+use crate::leader::virtual_cluster::VirtualCluster;
 
-const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
+pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
 
-fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
+pub fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
     let found = ["hex8_2p", "square8_2p", "hexagonal_4p"].map(|name| cluster.share(name, seconds));
     let is_close = |(found, share): (&f64, f64)| (found - share).abs() <= tolerance * share;
     assert!(
@@ -21,16 +21,14 @@ fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], toler
     );
 }
 
-fn seconds(run: &VirtualRun) -> u64 {
-    run.ends.since(run.began).0 / 1_000
-}
-
 #[test]
 fn weights_are_shares_of_time_whatever_a_game_costs() {
-    for slots in [1, 4] {
-        let mut cluster = VirtualCluster::new(THREE).cpu(slots, 1.0);
+    for (slots, slices_time, tolerance) in [(1, true, 0.01), (1, false, 0.1), (4, false, 0.1)] {
+        let mut cluster = VirtualCluster::new(THREE);
+        cluster.slices_time = slices_time;
+        let mut cluster = cluster.cpu(slots, 1.0);
         cluster.run(1_200);
-        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], 0.1);
+        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], tolerance);
         assert!(
             cluster
                 .state
@@ -38,21 +36,6 @@ fn weights_are_shares_of_time_whatever_a_game_costs() {
                 .is_some()
         );
     }
-}
-
-#[test]
-fn a_changed_weight_counts_within_a_minute_and_makes_up_for_nothing() {
-    let mut cluster = VirtualCluster::new(THREE).cpu(1, 1.0);
-    cluster.run(300);
-    cluster.set("hex8_2p.weight", "1");
-    cluster.set("hexagonal_4p.weight", "3");
-    cluster.run(60);
-    let share = cluster.share("hexagonal_4p", 60);
-    assert!((0.45..0.7).contains(&share), "{share}");
-    // A training on this board takes a minute, which the others would get back only after the end.
-    cluster.set("hexagonal_4p.training-rows", "1000000");
-    cluster.run(440);
-    assert_shares(&cluster, 500, [0.2, 0.2, 0.6], 0.1);
 }
 
 #[test]
@@ -84,7 +67,7 @@ fn a_new_leader_with_other_options_plans_the_same_jobs() {
 }
 
 #[test]
-fn among_twelve_no_training_waits_longer_than_one_job() {
+fn among_twelve_every_training_starts_within_seconds() {
     let mut cluster = VirtualCluster::new("all").cpu(2, 1.0);
     cluster.set("training-rows", "2000");
     cluster.run(900);
@@ -95,17 +78,19 @@ fn among_twelve_no_training_waits_longer_than_one_job() {
         .collect();
     assert_eq!(trained.len(), 12);
     for training in trainings {
-        let due = training.began.since(training.waited);
-        let between = |run: &&VirtualRun| run.began > due && run.ends <= training.began;
-        assert_eq!(
-            cluster.runs.iter().filter(between).count(),
-            0,
+        let start = training
+            .slices
+            .first()
+            .copied()
+            .unwrap_or(cluster.state.now());
+        assert!(
+            training.waited + start.since(training.began) < Millis::from_secs(3),
             "{training:?}"
         );
     }
     for name in Configuration::ALL {
         let share = 12.0 * cluster.share(&name.to_string(), 900);
-        assert!((0.85..1.15).contains(&share), "{name}: {share}");
+        assert!((0.98..1.02).contains(&share), "{name}: {share}");
     }
 }
 
@@ -209,7 +194,7 @@ fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
             .into_iter()
             .rfind(|run| run.node == node)
             .unwrap();
-        assert!((13..28).contains(&seconds(last)), "{last:?}");
+        assert!((13..28).contains(&(last.length.0 / 1_000)), "{last:?}");
     }
     cluster.lose(NodeId(2));
     cluster.run(400);
@@ -320,7 +305,7 @@ fn a_window_of_many_files_is_named_as_a_list_or_sampled_at_level_7() {
     for level in [7, 8] {
         let mut cluster = VirtualCluster::at_level("hex8_2p", level).cpu(1, 1.0);
         cluster.set("games", "3");
-        cluster.run(50);
+        cluster.run(60);
         let payload = &cluster.of_kind(JobKind::Train)[0].grant.spec.payload;
         let Ok(Payload::Train(order)) = Payload::from_json(payload) else {
             panic!("{payload}")

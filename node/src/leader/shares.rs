@@ -2,12 +2,16 @@
 //!
 //! All configurations share one short backlog of self-play. Its next job goes to the configuration that has used the
 //! least time for its share. CPUs and GPUs are accounted separately, because their seconds are not comparable.
+//!
+//! With time slicing the workers divide the time, and the backlog only keeps the mix of jobs near the shares.
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
 
+use super::guests::GuestPlacement;
 use super::jobs::PlannedJob;
 use super::plan::{backoff_until, selfplay_job};
+use super::quotas::quotas;
 use super::round::{LoopInput, RoundInput};
 use super::sizing::Sizing;
 
@@ -21,11 +25,15 @@ struct Account<'a> {
     input: &'a LoopInput,
     sizing: Sizing<'a>,
     device: DeviceNeed,
+    /// True if the workers divide the time.
+    is_sliced: bool,
+    /// The unfinished jobs of all kinds.
+    jobs: u32,
     /// The milliseconds used, including the expected length of unfinished jobs.
     charged: f64,
     /// The number of self-play jobs that it may have.
     backlog_max: u32,
-    /// Its unfinished self-play jobs.
+    /// Its unfinished self-play jobs, without guests.
     selfplay: u32,
     /// Those of them that wait for a retry, and so keep no slot busy.
     delayed: u32,
@@ -33,7 +41,12 @@ struct Account<'a> {
 }
 
 impl<'a> Account<'a> {
-    fn open(round: &'a RoundInput, input: &'a LoopInput, device: DeviceNeed) -> Self {
+    fn open(
+        round: &'a RoundInput,
+        input: &'a LoopInput,
+        device: DeviceNeed,
+        is_sliced: bool,
+    ) -> Self {
         let (copy, sizing) = (&input.copy, input.sizing(&round.fleet));
         let jobs = || copy.own_jobs.iter().filter(|job| job.device == device);
         let unfinished = jobs().map(|job| {
@@ -44,9 +57,11 @@ impl<'a> Account<'a> {
                 .since(began.max(round.since))
                 .0 as f64
         });
-        let selfplay = || jobs().filter(|job| job.kind == JobKind::Selfplay);
+        let selfplay = || jobs().filter(|job| job.kind == JobKind::Selfplay && !job.is_guest);
         let slots = sizing.slots(device);
         Self {
+            is_sliced,
+            jobs: jobs().count() as u32,
             charged: input.usage.spent(device) + unfinished.sum::<f64>(),
             backlog_max: slots + slots.div_ceil(SLOTS_PER_SPARE_JOB),
             selfplay: selfplay().count() as u32,
@@ -64,6 +79,14 @@ impl<'a> Account<'a> {
     fn virtual_time(&self, jobs: f64) -> f64 {
         (self.charged + jobs * self.sizing.job_cost(JobKind::Selfplay, self.device))
             / self.input.effort.share
+    }
+
+    /// Returns the place in line. Comparing the middle of the next job favours neither long nor short jobs.
+    fn turn(&self) -> f64 {
+        match self.is_sliced {
+            true => (f64::from(self.jobs) + 0.5) / self.input.effort.share,
+            false => self.virtual_time(0.5),
+        }
     }
 
     /// True if the configuration can use the time that others leave to it.
@@ -88,7 +111,10 @@ impl<'a> Account<'a> {
                 .fleet
                 .selfplay_label(settings.selfplay_device, device),
         );
-        job.is_preemptible &= cost >= PREEMPTIBLE_FROM.0 as f64;
+        // Even a short job may hold its slot for long while it is suspended.
+        job.is_preemptible =
+            self.is_sliced || (job.is_preemptible && cost >= PREEMPTIBLE_FROM.0 as f64);
+        self.jobs += 1;
         self.charged += cost;
         self.selfplay += 1;
         self.delayed += u32::from(self.not_before > Millis(0));
@@ -99,22 +125,59 @@ impl<'a> Account<'a> {
 /// Returns the jobs to submit: the trainings that are `due`, the matches that their configurations can afford, and
 /// self-play to fill the backlog.
 pub fn share_out(round: &RoundInput, due: Vec<PlannedJob>) -> Vec<PlannedJob> {
-    let (on_gpu, on_any): (Vec<_>, Vec<_>) = due
+    let (on_gpu, on_any) = due
         .into_iter()
         .partition(|job| job.spec.needs.device == DeviceNeed::Cuda);
-    let mut jobs = Vec::new();
-    for (device, due) in [(DeviceNeed::Cuda, on_gpu), (DeviceNeed::Any, on_any)] {
-        let mut accounts: Vec<_> = round
-            .learning()
-            .map(|input| Account::open(round, input, device))
-            .collect();
-        let is_spare = round.fleet.has_idle_judge(device);
-        jobs.extend(
-            due.into_iter()
-                .filter(|job| admit(&mut accounts, job, is_spare)),
-        );
-        while let Some(account) = next_to_play(&mut accounts) {
-            jobs.push(account.add_selfplay());
+    let mut jobs = share_by_jobs(round, DeviceNeed::Cuda, on_gpu);
+    jobs.extend(match quotas(round).is_empty() {
+        true => share_by_jobs(round, DeviceNeed::Any, on_any),
+        false => share_by_slices(round, on_any),
+    });
+    jobs
+}
+
+fn share_by_jobs(
+    round: &RoundInput,
+    device: DeviceNeed,
+    mut jobs: Vec<PlannedJob>,
+) -> Vec<PlannedJob> {
+    let mut accounts: Vec<_> = round
+        .learning()
+        .map(|input| Account::open(round, input, device, false))
+        .collect();
+    let is_spare = round.fleet.idle_slots(JobKind::Evaluate, device) > 0;
+    jobs.retain(|job| admit(&mut accounts, job, is_spare));
+    while let Some(account) = next_to_play(&mut accounts) {
+        jobs.push(account.add_selfplay());
+    }
+    jobs
+}
+
+fn share_by_slices(round: &RoundInput, due: Vec<PlannedJob>) -> Vec<PlannedJob> {
+    let mut accounts: Vec<_> = round
+        .learning()
+        .map(|input| Account::open(round, input, DeviceNeed::Any, true))
+        .collect();
+    let competing = accounts
+        .iter()
+        .filter(|account| account.competes())
+        .map(|account| account.input);
+    let competing: Vec<_> = competing
+        .filter(|input| !input.usage.is_failing(JobKind::Selfplay))
+        .collect();
+    let mut guests = GuestPlacement::new(round, &competing);
+    let mut jobs: Vec<_> = due
+        .into_iter()
+        .filter_map(|job| guests.admit(job))
+        .collect();
+    while let Some(account) = next_to_play(&mut accounts) {
+        jobs.push(account.add_selfplay());
+    }
+    for account in &mut accounts {
+        while let Some(host) = guests.reserve_selfplay(&account.input.effort.name) {
+            let mut job = account.add_selfplay();
+            job.make_guest(&host);
+            jobs.push(job);
         }
     }
     jobs
@@ -149,6 +212,5 @@ fn next_to_play<'a, 'b>(accounts: &'a mut [Account<'b>]) -> Option<&'a mut Accou
     let open = accounts
         .iter_mut()
         .filter(|account| has_room && account.selfplay < account.backlog_max);
-    // Comparing the middle of the next job favours neither long nor short jobs.
-    open.min_by(|a, b| a.virtual_time(0.5).total_cmp(&b.virtual_time(0.5)))
+    open.min_by(|a, b| a.turn().total_cmp(&b.turn()))
 }

@@ -10,11 +10,11 @@ use super::plan::EVIDENCE_GAMES_MAX;
 use super::settings::LoopSettings;
 use super::usage::LoopUsage;
 
-/// A job takes this long per slot of the cluster, so that some slot becomes free at this interval. One slot can then
-/// follow the weights within a minute.
-const JOB_TIME_PER_SLOT: Millis = Millis::from_secs(4);
-/// After this time all running self-play was planned with the current weights.
-const JOB_TIME_MAX: Millis = Millis::from_secs(60);
+/// The time from the start of a job to its end. After it, all running self-play was planned with the current settings.
+pub const JOB_TIME: Millis = Millis::from_secs(60);
+/// Per CPU slot of the cluster, a job plays at most this part of the rows between two trainings. On a few cores, longer
+/// jobs would delay each training and play on with the network that it replaces.
+const TRAINING_ROWS_PER_SLOT: f64 = 0.1;
 /// Keeps a job's games small enough to reach the trainer within the deadline of a transfer.
 const SEGMENT_BYTES_MAX: f64 = 64e6;
 /// The cost of a match game in self-play games, until it is measured. Matches search every decision fully.
@@ -25,20 +25,24 @@ const PLAY_PER_VERDICT: f64 = 2.0;
 /// The inputs for sizing the jobs of one configuration.
 pub struct Sizing<'a> {
     pub settings: &'a LoopSettings,
+    /// The configuration's share of the time, from 0 to 1.
+    pub share: f64,
     pub usage: &'a LoopUsage,
     pub ledger: LedgerTotals,
     pub fleet: &'a Fleet,
 }
 
 impl Sizing<'_> {
-    /// Returns the time that a job should take. A GPU needs many games at once, so its jobs are always long.
+    /// Returns the time for which a job should run. It is shorter if the configuration gets only part of a CPU slot.
+    /// A GPU needs many games at once, so its jobs are always long.
     pub fn job_time(&self, device: DeviceNeed) -> Millis {
-        self.settings.job_time.unwrap_or_else(|| match device {
-            DeviceNeed::Any => {
-                Millis(JOB_TIME_PER_SLOT.0 * u64::from(self.slots(device).max(1))).min(JOB_TIME_MAX)
-            }
-            DeviceNeed::Cuda => JOB_TIME_MAX,
-        })
+        let part = match device {
+            DeviceNeed::Any => (self.share * f64::from(self.slots(device).max(1))).min(1.0),
+            DeviceNeed::Cuda => 1.0,
+        };
+        self.settings
+            .job_time
+            .unwrap_or(Millis((JOB_TIME.0 as f64 * part).round() as u64))
     }
 
     /// Returns the expected length of a job in milliseconds.
@@ -63,20 +67,28 @@ impl Sizing<'_> {
         };
         let measured = self.usage.unit_cost(JobKind::Selfplay, device).map(|cost| {
             let by_time = self.job_time(device).0 as f64 / cost;
-            // Running jobs should not hold more than half a window, or training would see only outdated play.
-            let window = settings.window(self.ledger.rows).max(settings.window_floor) as f64;
-            let by_window = window
-                / 2.0
-                / f64::from(self.slots(device).max(1))
-                / self.per_game(self.ledger.rows);
+            let by_rows = self.job_rows_max(device) / self.per_game(self.ledger.rows);
             let by_size = SEGMENT_BYTES_MAX / self.per_game(self.ledger.bytes);
             let games = match settings.job_time {
                 Some(_) => by_time,
-                None => by_time.min(by_window.max(first.into())),
+                None => by_time.min(by_rows.max(first.into())),
             };
             (games.min(by_size).round() as u32).clamp(1, GAMES_MAX)
         });
         settings.games_per_job.or(measured).unwrap_or(first)
+    }
+
+    fn job_rows_max(&self, device: DeviceNeed) -> f64 {
+        let (settings, slots) = (self.settings, f64::from(self.slots(device).max(1)));
+        // Running jobs should not hold more than half a window, or training would see only outdated play.
+        let by_window =
+            settings.window(self.ledger.rows).max(settings.window_floor) as f64 / 2.0 / slots;
+        match device {
+            DeviceNeed::Any => {
+                by_window.min(settings.rows_step as f64 * TRAINING_ROWS_PER_SLOT * slots)
+            }
+            DeviceNeed::Cuda => by_window,
+        }
     }
 
     /// Returns the games of the next evaluation job, an even number. With a fixed size of self-play and no job time,

@@ -38,7 +38,10 @@ pub fn job(state: &State, record: JobRecord) -> JobAnswer {
         ended: None,
         ended_date: None,
     });
+    let time = state.attempt_time(record.id);
     JobAnswer {
+        processor_ms: time.map(|time| time.processor.0),
+        suspended_ms: time.map(|time| time.suspended.0),
         submitted_date: date(state, record.submitted),
         changed_date: date(state, record.changed),
         time_limit_ms: state.time_limit(record.id).map(|limit| limit.0),

@@ -241,31 +241,34 @@ impl VoterService {
             return self.not_leader();
         }
         let look = |_: LogIndex, state: &State| {
-            let open = state.session(session).is_some();
+            let Some(open) = state.session(session) else {
+                return Response::SessionOver;
+            };
             let over = |(job, token): &(JobId, FencingToken)| {
                 let lease = state.job_record(*job).map(|record| &record.state);
                 !matches!(lease, Some(JobState::Leased(lease)) if lease.token == *token)
             };
-            (
-                open,
-                held.iter()
-                    .filter(|one| over(one))
-                    .map(|(job, _)| *job)
-                    .collect::<Vec<_>>(),
-            )
+            let stop = held
+                .iter()
+                .filter(|one| over(one))
+                .map(|(job, _)| *job)
+                .collect();
+            match open.record.slices_time() && !state.time_accounts().is_empty() {
+                true => Response::KeptAliveSlicing { stop },
+                false => Response::KeptAlive { stop },
+            }
         };
-        let (open, stop) = self.raft.read(look);
-        if open && stop.is_empty() {
-            return Response::KeptAlive { stop };
+        let response = self.raft.read(look);
+        if let Response::KeptAlive { stop } | Response::KeptAliveSlicing { stop } = &response
+            && stop.is_empty()
+        {
+            return response;
         }
         // Stop jobs only after a read barrier, because a new leader may not have applied all entries.
         if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return self.not_leader();
         }
-        match self.raft.read(look) {
-            (true, stop) => Response::KeptAlive { stop },
-            (false, _) => Response::SessionOver,
-        }
+        self.raft.read(look)
     }
 
     /// Reads linearizably, because a stale state could make nodes trust a retired authority.

@@ -16,7 +16,9 @@ use super::GrantedJob;
 use super::devices::BoundDevice;
 use super::process::{ChildEnd, JobChild, JobProgram};
 use super::report::{GrantEnd, report};
+use super::slicer::TimeSlicer;
 use super::supervise::SupervisionEnd;
+use super::suspend::SuspendableProcess;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
@@ -38,6 +40,8 @@ pub struct GrantRunner {
     pub device: BoundDevice,
     /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
+    /// The session's slicer, if this job may have to take turns.
+    pub slicer: Option<Arc<TimeSlicer>>,
 }
 
 /// A signal from the session to a grant's runner.
@@ -99,7 +103,7 @@ impl GrantRunner {
         };
         let assignment = &prepared.assignment;
         let started = tokio::select! {
-            started = JobChild::start(&self.program, assignment) => started,
+            started = JobChild::start(&self.program, assignment, self.slicer.is_some()) => started,
             _ = signal.changed() => return Ok(GrantEnd::Stopped),
         };
         let mut child = match started {
@@ -109,10 +113,19 @@ impl GrantRunner {
             }
         };
         tracing::info!(job = %granted.grant.job, pid = child.pid(), "job process started");
+        let sliced = self
+            .slicer
+            .as_ref()
+            .zip(child.pid().and_then(SuspendableProcess::new));
+        let ticket = sliced.map(|(slicer, process)| slicer.enter(&granted.grant, process));
         let supervised = tokio::select! {
-            supervised = self.supervise(granted, &prepared.unlisted, &mut child) => supervised,
+            supervised = self.supervise(granted, &prepared.unlisted, &mut child, ticket.as_ref()) => supervised,
             _ = signal.changed() => SupervisionEnd::GrantOver,
         };
+        // A job that is about to be killed drops its ticket here, and waits for no report.
+        if let Some(ticket) = ticket.filter(|_| matches!(supervised, SupervisionEnd::Ended(_))) {
+            ticket.report().await;
+        }
         let end = match supervised {
             SupervisionEnd::Ended(end) => return self.conclude(granted, assignment, end).await,
             SupervisionEnd::GrantOver => GrantEnd::Stopped,

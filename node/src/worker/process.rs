@@ -101,8 +101,17 @@ impl JobChild {
     ///
     /// # Errors
     /// Fails if the process cannot start or does not read the assignment.
-    pub async fn start(program: &JobProgram, assignment: &Assignment) -> anyhow::Result<Self> {
-        let mut process = Command::new(&program.file)
+    pub async fn start(
+        program: &JobProgram,
+        assignment: &Assignment,
+        is_suspendable: bool,
+    ) -> anyhow::Result<Self> {
+        let mut command = Command::new(&program.file);
+        if is_suspendable {
+            // When the shell that started the node exits, the kernel hangs up a whole group that has a stopped member.
+            command.process_group(0);
+        }
+        let mut process = command
             // Show a recognizable name in process lists.
             .arg0("riftmesh")
             .args(&program.arguments)

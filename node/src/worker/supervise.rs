@@ -16,6 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use super::GrantedJob;
 use super::grant::GrantRunner;
 use super::process::{ChildEnd, ChildEvent, JobChild};
+use super::slicer::TurnTicket;
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
 use crate::client::{NodeClient, deadlines};
 use crate::job::wire::{ChildLine, Saved};
@@ -55,6 +56,7 @@ impl GrantRunner {
         granted: &GrantedJob,
         unlisted: &[BlobHash],
         child: &mut JobChild,
+        ticket: Option<&TurnTicket<'_>>,
     ) -> SupervisionEnd {
         let grant = &granted.grant;
         // Aborted on return. The next training job on this node registers any remaining segments.
@@ -65,7 +67,10 @@ impl GrantRunner {
             unlisted.to_vec(),
         ));
         let begin = Instant::now();
-        let clock = || Millis::from(begin.elapsed());
+        // A job that waits for its turn is not hung.
+        let suspended = || ticket.map_or(Duration::ZERO, TurnTicket::time_suspended);
+        let clock = || Millis::from(begin.elapsed().saturating_sub(suspended()));
+        let stop_taking_turns = || ticket.into_iter().for_each(TurnTicket::release_process);
         let limits = JobLimits {
             silence: self.silence,
             time: granted.time_limit,
@@ -92,7 +97,10 @@ impl GrantRunner {
                         ChildEvent::Line(ChildLine::Saved { saved }) => {
                             self.record_checkpoint(grant, saved, &mut last_checkpoint).await;
                         }
-                        event => return SupervisionEnd::Ended(child.end(event).await),
+                        event => {
+                            stop_taking_turns();
+                            return SupervisionEnd::Ended(child.end(event).await);
+                        }
                     }
                 }
                 // A preempted job has its own deadline.
@@ -108,7 +116,10 @@ impl GrantRunner {
                     }
                 },
                 _ = rounds.tick() => {
-                    if asked || (done == said.0 && said.1.elapsed() < PROGRESS_RESEND_INTERVAL) {
+                    // A suspended job has no progress to report, but must learn soon if its slot is needed.
+                    let shares_its_slot = grant.spec.needs.slots > 0 && !suspended().is_zero();
+                    let is_due = done != said.0 || shares_its_slot || said.1.elapsed() >= PROGRESS_RESEND_INTERVAL;
+                    if asked || !is_due {
                         continue;
                     }
                     said = (done, Instant::now());
@@ -117,6 +128,7 @@ impl GrantRunner {
                         Instruction::Stop => return SupervisionEnd::GrantOver,
                         Instruction::Preempt => {
                             asked = true;
+                            stop_taking_turns();
                             child.ask_to_save().await;
                             save.as_mut().reset(Instant::now() + SAVE_MAX);
                         }

@@ -161,6 +161,19 @@ impl Fixture {
         program: JobProgram,
         time_limit: Option<Millis>,
     ) -> Body {
+        self.run_grant(payload, program, time_limit, FencingToken(3), None)
+            .await;
+        self.leader.proposed().pop().unwrap()
+    }
+
+    async fn run_grant(
+        &self,
+        payload: &Payload,
+        program: JobProgram,
+        time_limit: Option<Millis>,
+        token: FencingToken,
+        slicer: Option<Arc<TimeSlicer>>,
+    ) {
         let spec = JobSpec::plain(
             payload.kind(),
             "hex8_2p".parse().unwrap(),
@@ -174,13 +187,14 @@ impl Fixture {
             program,
             work_dir: self.folder.path().join("work"),
             optimizers: self.folder.path().join("optimizers"),
-            device: self.devices.bind(FencingToken(3), spec.needs, now),
+            device: self.devices.bind(token, spec.needs, now),
             silence: Millis(300),
+            slicer,
         };
         let granted = GrantedJob {
             grant: Grant {
                 job: JobId(7),
-                token: FencingToken(3),
+                token,
                 attempt: 1,
                 losses: 0,
                 spec,
@@ -190,7 +204,6 @@ impl Fixture {
         };
         let (_signal, signalled) = watch::channel(GrantSignal::Continue);
         runner.run(granted, signalled).await;
-        self.leader.proposed().pop().unwrap()
     }
 
     fn is_in_cooldown(&self) -> bool {
@@ -297,6 +310,43 @@ async fn hung_process_is_killed_and_its_job_released() {
     );
     assert!(fixture.is_in_cooldown());
     assert!(!is_running(&pid));
+}
+
+/// The second job waits for longer than the stall timeout, and fails if it gets far before the first is done.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_waits_for_its_turn_is_neither_running_nor_hung() {
+    let fixture = Fixture::new(Leader::default());
+    let slicer = Arc::new(TimeSlicer::new(SessionId(1), fixture.client()));
+    let (payload, mark) = (a_match(), fixture.folder.path().join("first is done"));
+    let job = |token, steps: u32, last: &str| {
+        let script = format!(
+            r#"read job
+            for _ in $(seq {steps}); do echo '{{"say":"working"}}'; sleep 0.1; done
+            {last} '{}' && echo '{{"say":"done","made":{{"made":"match","wins":3,"losses":1}}}}'"#,
+            mark.display()
+        );
+        let shell = JobProgram::new("/bin/sh", ["-c", &script]);
+        fixture.run_grant(
+            &payload,
+            shell,
+            None,
+            FencingToken(token),
+            Some(Arc::clone(&slicer)),
+        )
+    };
+    tokio::select! {
+        () = slicer.run() => unreachable!(),
+        _ = futures::future::join(job(1, 35, "touch"), job(2, 15, "test -e")) => {}
+    }
+    let proposed = fixture.leader.proposed();
+    let done = proposed
+        .iter()
+        .filter(|body| matches!(body, Body::Complete { .. }));
+    assert_eq!(done.count(), 2, "{proposed:?}");
+    let [.., Body::ReportTime { attempts, .. }, Body::Complete { .. }] = proposed.as_slice() else {
+        panic!("{proposed:?}")
+    };
+    assert!(attempts[0].suspended > Millis(0));
 }
 
 fn is_running(pid: &Path) -> bool {
@@ -409,9 +459,9 @@ async fn a_worker_leaves_within_a_second() {
         silence: Millis::from_secs(900),
     };
     let client = Arc::new(fixture.client());
-    let no_jobs = || -> NodeClient { panic!("nothing is granted") };
+    let unused = Fixture::new(Leader::default());
     let blobs = Arc::clone(&fixture.blobs);
-    let agent = WorkerAgent::new(config, client, Box::new(no_jobs), blobs);
+    let agent = WorkerAgent::new(config, client, Box::new(move || unused.client()), blobs);
     let (stop, stopping) = watch::channel(false);
     let agent = tokio::spawn(agent.run(stopping));
     let claims = |body: &Body| matches!(body, Body::Claim { .. });

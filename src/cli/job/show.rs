@@ -54,6 +54,13 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         _ => {}
     }
     say("progress", progress(record));
+    if let Some((processor, suspended)) = job.processor_ms.zip(job.suspended_ms) {
+        let (processor, suspended) = (Millis(processor), Millis(suspended));
+        say(
+            "time",
+            format!("{processor} of processor time, {suspended} suspended"),
+        );
+    }
     let attempts_max = spec.retry.attempts_max;
     let (failures, losses) = (record.failures, record.losses);
     say("failures", format!("{failures} of {attempts_max} attempts"));
@@ -65,9 +72,12 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         DeviceNeed::Any => "any device",
         DeviceNeed::Cuda => "a CUDA device",
     };
+    let slots = match spec.needs.slots {
+        0 => "turns on a slot".to_owned(),
+        slots => count(slots.into(), "slot"),
+    };
     // `Terms` is displayed in parentheses, or as an empty string.
-    let (slots, terms) = (count(spec.needs.slots.into(), "slot"), &record.terms);
-    say("needs", format!("{slots}, {device}{terms}"));
+    say("needs", format!("{slots}, {device}{}", record.terms));
     if !spec.after.is_empty() {
         let after: Vec<_> = spec.after.iter().map(ToString::to_string).collect();
         say("after", after.join(", "));
@@ -146,6 +156,8 @@ mod tests {
             changed_date: None,
             time_limit_ms: None,
             trace: None,
+            processor_ms: None,
+            suspended_ms: None,
             attempts: Vec::new(),
         }
     }
