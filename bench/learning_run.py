@@ -1,4 +1,4 @@
-"""Runs `riftmesh up` with one slot and one thread, and reads its jobs' processor time from /proc."""
+"""Runs `riftmesh up` with one worker, and reads the processor time of each job process from /proc."""
 
 import argparse
 import contextlib
@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-POLL_SECONDS = 0.1
+POLL_SECONDS = 0.05
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
-ONE_THREAD = {**os.environ, "RAYON_NUM_THREADS": "1"}
+PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 @dataclass
@@ -47,9 +47,10 @@ def children(pid: int) -> list[int]:
     return found
 
 
-def processor_seconds(pid: int, of_children: bool) -> float:
+def seconds_and_bytes(pid: int) -> tuple[float, int]:
+    """Returns the processor time and the resident memory of a process."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[13:15] if of_children else fields[11:13])) / TICKS_PER_SECOND
+    return sum(map(int, fields[11:13])) / TICKS_PER_SECOND, int(fields[21]) * PAGE_BYTES
 
 
 class Run:
@@ -64,6 +65,9 @@ class Run:
         self.configurations: dict[str, str] = {}
         self.total = 0.0
         self.worker = 0
+        self.peak_bytes = 0
+        self.jobs: dict[int, str] = {}
+        self.counted: dict[int, float] = {}
 
     def elapsed(self) -> float:
         return time.monotonic() - self.began
@@ -95,19 +99,27 @@ class Run:
     def measure(self, is_over: Callable[[], bool]) -> None:
         """Charges processor time to jobs and exports new champions, until `is_over`."""
         while not is_over():
-            for _ in range(30):
+            for _ in range(20):
                 time.sleep(POLL_SECONDS)
-                with contextlib.suppress(OSError):  # The job has just ended; the next poll counts it.
-                    self.poll(self.worker)
+                self.poll()
             self.loads.append(os.getloadavg()[0])
             self.export_champions()
 
-    def poll(self, worker: int) -> None:
-        total = processor_seconds(worker, True) + sum(processor_seconds(pid, False) for pid in children(worker))
-        job = re.search(r"j\d+", " ".join(os.listdir(self.folder / "w1/work")))
-        if job and total > self.total:
-            self.charges.append(Charge(self.elapsed(), job[0], total - self.total))
-            self.total = total
+    def poll(self) -> None:
+        pids, resident = children(self.worker), 0
+        self.counted = {pid: self.counted.get(pid, 0) for pid in pids}
+        if 0 in self.counted.values():
+            started = re.findall(r"job process started.* job=(j\d+) pid=(\d+)", (self.folder / "w1.log").read_text())
+            self.jobs = {int(pid): job for job, pid in started}
+        for pid in self.jobs.keys() & pids:
+            with contextlib.suppress(OSError):  # The job has just ended.
+                seconds, size = seconds_and_bytes(pid)
+                resident += size
+                if added := seconds - self.counted[pid]:
+                    self.charges.append(Charge(self.elapsed(), self.jobs[pid], added))
+                    self.counted[pid] = seconds
+                    self.total += added
+        self.peak_bytes = max(self.peak_bytes, resident)
 
     def used(self, since: float = 0, until: float = float("inf")) -> dict[str, float]:
         """Returns each configuration's processor seconds in a period."""
@@ -132,13 +144,14 @@ class Run:
             "cores": os.cpu_count(),
             "median_load": round(statistics.median(self.loads), 1),
             "cores_used_by_jobs": round(self.total / self.elapsed(), 2),
+            "peak_megabytes_of_jobs": round(self.peak_bytes / 1e6),
         }
 
 
 @contextlib.contextmanager
 def running(words: list[str], log: Path) -> Iterator[int]:
     with open(log, "w") as file:
-        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=ONE_THREAD)
+        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
     try:
         yield process.pid
     finally:
@@ -153,7 +166,8 @@ def cluster(options: argparse.Namespace, configurations: str, voters: int = 1) -
     folder.mkdir(parents=True)
     first, own = f"127.0.0.1:{port}", f"127.0.0.1:{port + voters}"
     up = f"up --configuration {configurations} --voters {voters} --workers 0 --port {port} --seed {options.seed}"
-    worker = f"node run --role worker --name w1 --slots 1 --seeds {first} --listen {own} --http {own}".split()
+    worker = f"node run --role worker --name w1 --seeds {first} --listen {own} --http {own}".split()
+    worker += ["--slots", str(options.slots)]
     worker += ["--dir", str(folder / "w1"), "--credential", str(folder / "data/cluster.credential")]
     with running([options.binary, *up.split(), "--dir", str(folder / "data")], folder / "up.log") as pid:
         run = Run(options.binary, folder, first, pid)

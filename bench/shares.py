@@ -5,20 +5,23 @@
     python3 bench/shares.py target/release/riftmesh alone --dir runs/b --configuration hex8_2p --seconds 700
     python3 bench/shares.py target/release/riftmesh twelve --dir runs/c
 
-together  weights 3:1:1 with the leader killed halfway, then 1:1:3 for three minutes: the shares of processor time,
-          and the strength of the champions of the first part, with transfer on
+together  weights 3:1:1 with the leader killed halfway, then other weights each minute: the shares of processor
+          time, and the strength of the champions of the first part, with transfer on
 alone     one configuration, and so without transfer, for the processor seconds that `together` reported for it
-twelve    all configurations: the time that each training waits, and the jobs that ran meanwhile
+twelve    all configurations: the time that each training waits for its start and for its turns
 """
 
 import argparse
+import itertools
 import json
 import statistics
 import subprocess
 from pathlib import Path
 from typing import Any
 
-from learning_run import ONE_THREAD, Champion, Run, cluster
+from learning_run import Champion, Run, cluster
+
+CHANGES = [(1, 1, 3), (1, 3, 1), (3, 1, 1), (1, 1, 1), (1, 1, 3)]
 
 
 def report(result: str, **figures: Any) -> None:
@@ -32,6 +35,16 @@ def report_shares(result: str, run: Run, since: float, until: float) -> None:
     report(result, percent=percent, seconds={name: round(seconds) for name, seconds in used}, **run.machine())
 
 
+def deviation(used: dict[str, float], weights: dict[str, int]) -> float:
+    """Returns the largest distance of a share from its target, in percent of that target."""
+    per_weight = sum(used.values()) / sum(weights.values())
+    return round(max(100 * abs(used.get(name, 0) / per_weight / weight - 1) for name, weight in weights.items()), 1)
+
+
+def report_deviations(result: str, percent: list[float]) -> None:
+    report(result, median=statistics.median(percent), worst=max(percent), percent_of_target=percent)
+
+
 def report_strength(binary: str, champions: list[Champion]) -> None:
     """Plays 200 games against the heuristic: the last two-player champion, and all others for their curves."""
     last = {champion.configuration: champion for champion in champions}
@@ -40,7 +53,7 @@ def report_strength(binary: str, champions: list[Champion]) -> None:
         if name.endswith("_2p") and champion is not last[name]:
             continue
         words = [binary, "match", name, f"{champion.folder}@16", "heuristic", "--games", "200", "--json"]
-        played = json.loads(subprocess.run(words, check=True, capture_output=True, env=ONE_THREAD).stdout)
+        played = json.loads(subprocess.run(words, check=True, capture_output=True).stdout)
         report(
             "strength",
             configuration=name,
@@ -50,9 +63,18 @@ def report_strength(binary: str, champions: list[Champion]) -> None:
         )
 
 
+def change_weights(run: Run, weights: dict[str, int]) -> float:
+    """Returns the deviation in the minute that starts with the command."""
+    changed, listed = (run.elapsed(), ",".join(f"{name}={weight}" for name, weight in weights.items()))
+    run.command("learn", "add", listed)
+    run.measure(lambda: run.elapsed() >= changed + 60)
+    report_shares(listed, run, changed, changed + 60)
+    return deviation(run.used(changed, changed + 60), weights)
+
+
 def together(options: argparse.Namespace) -> None:
-    first, second, third = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
-    with cluster(options, f"{first}=3,{second},{third}", 3) as run:
+    names = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
+    with cluster(options, "{}=3,{},{}".format(*names), 3) as run:
         run.command("learn", "set", "all", "transfer", "on")
         run.measure(lambda: run.elapsed() >= options.seconds / 2)
         report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
@@ -60,11 +82,11 @@ def together(options: argparse.Namespace) -> None:
         run.measure(lambda: run.elapsed() >= options.seconds)
         report_shares("3:1:1", run, 0, run.elapsed())
         champions = list(run.champions.values())
-        run.command("learn", "add", f"{first}=1,{third}=3")
-        changed = run.elapsed()
-        run.measure(lambda: run.elapsed() >= changed + 180)
-        for seconds in (60, 120, 180):
-            report_shares(f"1:1:3 for {seconds} s", run, changed, changed + seconds)
+        weights = dict(zip(names, (3, 1, 1), strict=True))
+        minutes = range(0, int(options.seconds), 60)
+        report_deviations("each minute", [deviation(run.used(at, at + 60), weights) for at in minutes])
+        changes = [change_weights(run, dict(zip(names, change, strict=True))) for change in CHANGES]
+        report_deviations("the minute after each change", changes)
     report_strength(options.worker_binary, champions)
 
 
@@ -91,11 +113,14 @@ def twelve(options: argparse.Namespace) -> None:
     waits = [(job["submitted"], job["attempts"][0]["began"]) for job in trainings]
     if not waits:
         raise SystemExit("no training was due: raise --seconds or lower --training-rows")
+    turns = [[charge.at for charge in run.charges if charge.job == f"j{job['id']}"] for job in trainings]
+    pauses = [max((later - at for at, later in itertools.pairwise(times)), default=0) for times in turns]
     report(
         "waiting",
         training_wait_seconds=spread([started - due for due, started in waits]),
         job_seconds=spread([ended - began for began, ended in spans]),
-        most_jobs_waited_for=max(sum(b < started and e > due for b, e in spans) for due, started in waits),
+        longest_pause_seconds=spread([round(1000 * pause) for pause in pauses]),
+        configurations_trained=len({job["spec"]["configuration"] for job in trainings}),
     )
 
 
@@ -108,6 +133,7 @@ def main() -> None:
     parser.add_argument("--configuration", help="three for `together`, one for `alone`")
     parser.add_argument("--seconds", type=float, default=1200)
     parser.add_argument("--training-rows", type=int, default=1000, help="for `twelve`")
+    parser.add_argument("--slots", type=int, default=2)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--port", type=int, default=7900)
     parser.add_argument("--worker-binary", help="another build for the worker and the final matches")
