@@ -12,10 +12,13 @@ export const holderOf = ({ state }) => (typeof state === "string" ? undefined : 
 /** @param {Job} job */
 export const kindOf = ({ spec }) => (spec.kind === "selfplay" ? "Self-play" : capitalize(spec.kind));
 
+/** @param {Job} job */
+const operatorLabels = ({ terms }) => terms.labels.filter((label) => !label.startsWith("riftmesh."));
+
 /** @type {(job: Job, place: string | undefined) => HTMLElement[]} */
 const describe = (job, place) => [
   html("span", { title: job.spec.unique_key }, `${kindOf(job)} ${job.spec.configuration}`),
-  details(job.id, place, job.terms.tenant, ...job.terms.labels, job.note),
+  details(job.id, place, job.terms.tenant, ...operatorLabels(job), job.note),
 ];
 
 /**

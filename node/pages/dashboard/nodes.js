@@ -70,10 +70,11 @@ function load({ report, state }) {
  */
 function work({ slots, jobs, resting, work }, running) {
   const kinds = [...new Set(running.map((job) => `${kindOf(job)} ${job.spec.configuration}`))];
+  const doing = jobs > slots ? `${count(jobs)} jobs take turns` : kinds.join(", ");
   const counts = Object.entries({ done: work?.done, failed: work?.failed, lost: work?.lost, slow: work?.slow });
   const trouble = work?.drained_for ?? resting ?? work?.trouble;
   return [
-    slots > 0 && (kinds.join(", ") || (jobs ? "Busy" : "Idle")),
+    slots > 0 && (doing || (jobs ? "Busy" : "Idle")),
     details(
       slots && `${slots} ${slots === 1 ? "slot" : "slots"}`,
       ...counts.map(([name, value]) => value && `${count(value)} ${name}`),
