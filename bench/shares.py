@@ -42,7 +42,7 @@ def deviation(used: dict[str, float], weights: dict[str, int]) -> float:
 
 
 def report_deviations(result: str, percent: list[float]) -> None:
-    report(result, median=statistics.median(percent), worst=max(percent), percent_of_target=percent)
+    report(result, median=round(statistics.median(percent), 1), worst=max(percent), percent_of_target=percent)
 
 
 def report_strength(binary: str, champions: list[Champion]) -> None:
@@ -113,8 +113,8 @@ def twelve(options: argparse.Namespace) -> None:
     waits = [(job["submitted"], job["attempts"][0]["began"]) for job in trainings]
     if not waits:
         raise SystemExit("no training was due: raise --seconds or lower --training-rows")
-    turns = [[charge.at for charge in run.charges if charge.job == f"j{job['id']}"] for job in trainings]
-    pauses = [max((later - at for at, later in itertools.pairwise(times)), default=0) for times in turns]
+    turns = [[charge.at for charge in run.charges if charge.job == job["id"]] for job in trainings]
+    pauses = [max(later - at for at, later in itertools.pairwise(times)) for times in turns if len(times) > 1]
     report(
         "waiting",
         training_wait_seconds=spread([started - due for due, started in waits]),
