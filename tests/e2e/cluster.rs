@@ -147,7 +147,9 @@ impl Cluster {
     pub fn leader(&self) -> Option<(String, u64)> {
         let answer = self.ask("/v1/leader")?;
         let confirmed = answer["confirmed"].as_bool()?;
-        let name = answer["name"].as_str().filter(|_| confirmed)?;
+        // A new cluster calls its leader by its id until the roster has its name.
+        let is_named = answer["name"] != answer["node"];
+        let name = answer["name"].as_str().filter(|_| confirmed && is_named)?;
         Some((name.to_owned(), answer["term"].as_u64()?))
     }
 

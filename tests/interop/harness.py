@@ -95,6 +95,12 @@ class Server:
         return riftmesh(*args, "--addr", self.address)
 
 
+def knows_leader(server: Server) -> bool:
+    """A new cluster calls its leader by its id until the roster has its name."""
+    leader = server.ask("/v1/leader")
+    return bool(leader["confirmed"] and leader["name"] != leader["node"])
+
+
 class Launcher:
     """Starts servers in one directory, and stops them all at the end."""
 
@@ -134,7 +140,7 @@ class Launcher:
         seeds = [f"127.0.0.1:{port + n}" for n in range(count)]
         options = ("--bootstrap-expect", str(count), *options)
         voters = [self._node(f"v{n + 1}", port + n, seeds, *options) for n in range(count)]
-        wait_for("a leader", lambda: all(voter.ask("/v1/leader")["confirmed"] for voter in voters))
+        wait_for("a leader", lambda: all(knows_leader(voter) for voter in voters))
         return voters
 
     def up(self, *options: str | Path) -> Server:
@@ -142,7 +148,7 @@ class Launcher:
         port = free_port(8)
         place = ("--port", str(port), "--dir", str(self.directory / "up"))
         up = self.start("up", f"127.0.0.1:{port}", "up", "--preset", "smoke", "--slots", "1", *place, *options)
-        wait_for("a leader", lambda: up.ask("/v1/leader")["confirmed"])
+        wait_for("a leader", lambda: knows_leader(up))
         return up
 
     def close(self) -> None:
