@@ -24,6 +24,8 @@ const PRIORITY_MATCH: u8 = 150;
 const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
+/// Time-sliced self-play may hold a slot for minutes. Jobs of the default priority preempt it until it is 200 s old.
+pub const PRIORITY_SLICED_SELFPLAY: u8 = 80;
 
 /// The memory for the rows that one training draws, which it keeps until it ends.
 pub const TRAINING_BYTES_MAX: u64 = 2_000_000_000;

@@ -10,7 +10,7 @@ use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
 
 use super::guests::GuestPlacement;
 use super::jobs::PlannedJob;
-use super::plan::{backoff_until, selfplay_job};
+use super::plan::{PRIORITY_SLICED_SELFPLAY, backoff_until, selfplay_job};
 use super::quotas::quotas;
 use super::round::{LoopInput, RoundInput};
 use super::sizing::Sizing;
@@ -111,9 +111,13 @@ impl<'a> Account<'a> {
                 .fleet
                 .selfplay_label(settings.selfplay_device, device),
         );
-        // Even a short job may hold its slot for long while it is suspended.
-        job.is_preemptible =
-            self.is_sliced || (job.is_preemptible && cost >= PREEMPTIBLE_FROM.0 as f64);
+        if self.is_sliced {
+            // Even a short job may hold its slot for long while it is suspended.
+            job.is_preemptible = true;
+            job.spec.priority = PRIORITY_SLICED_SELFPLAY;
+        } else {
+            job.is_preemptible &= cost >= PREEMPTIBLE_FROM.0 as f64;
+        }
         self.jobs += 1;
         self.charged += cost;
         self.selfplay += 1;

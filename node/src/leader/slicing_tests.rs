@@ -69,7 +69,8 @@ fn the_guests_of_a_lost_or_drained_host_move_on() {
         node: NodeId(2),
         grace: None,
     });
-    cluster.run(200);
+    // The last job on the draining worker has a slot to itself, and its configuration must first pay that time back.
+    cluster.run(240);
     assert_eq!(cluster.state.stranded(), None);
     let holders = cluster
         .state
@@ -101,6 +102,35 @@ fn no_guest_joins_a_worker_that_is_full_of_other_peoples_jobs() {
 }
 
 #[test]
+fn a_job_of_default_priority_starts_within_a_second() {
+    for (configurations, workers) in [
+        (THREE, &[1][..]),
+        (THREE, &[2]),
+        ("all", &[2]),
+        ("all", &[4, 2, 1]),
+    ] {
+        let mut cluster = cpus(configurations, workers);
+        cluster.run(30);
+        let payload = cluster.of_kind(JobKind::Selfplay)[0]
+            .grant
+            .spec
+            .payload
+            .clone();
+        let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), payload);
+        for _ in 0..10 {
+            cluster.apply(Body::submit(vec![spec.clone()]));
+            cluster.run(37);
+        }
+        let own = cluster.runs.iter().filter(|run| run.grant.spec == spec);
+        let waits: Vec<_> = own.map(|run| run.waited.0).collect();
+        assert!(
+            waits.len() == 10 && waits.iter().all(|wait| *wait <= 1_000),
+            "{configurations} on {workers:?}: {waits:?}"
+        );
+    }
+}
+
+#[test]
 fn a_starved_job_does_not_keep_its_slot_from_other_people() {
     let mut cluster = cpus("hexagonal_2p=9,square19_2p", &[1]);
     cluster.set("floor", "off");
@@ -118,10 +148,7 @@ fn a_starved_job_does_not_keep_its_slot_from_other_people() {
         "square19_4p".parse().unwrap(),
         holder.spec.payload.clone(),
     );
-    cluster.apply(Body::submit(vec![JobSpec {
-        priority: 110,
-        ..spec
-    }]));
+    cluster.apply(Body::submit(vec![spec]));
     cluster.run(1);
     assert_eq!(phase(&cluster), JobPhase::Cancelling);
     // These workers do not release a cancelled job before its grace period ends.

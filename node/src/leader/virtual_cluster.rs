@@ -172,6 +172,7 @@ impl VirtualCluster {
             for session in &sessions {
                 has_changed |= self.report_time(session);
             }
+            has_changed |= self.release_preempted();
             has_changed |= self.finish();
         }
     }
@@ -360,6 +361,23 @@ impl VirtualCluster {
                 )
             }
         }
+    }
+
+    /// Returns true if a job was asked to give up its slot.
+    fn release_preempted(&mut self) -> bool {
+        let Some((job, token)) = self
+            .state
+            .yielding()
+            .map(|request| (request.job, request.token))
+        else {
+            return false;
+        };
+        self.apply(Body::Release {
+            job,
+            token,
+            reason: Loss::Left,
+        });
+        true
     }
 
     /// Returns true if an attempt has ended.
