@@ -11,7 +11,7 @@ use riftmesh_base::{JobId, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::submission::{Submission, time_limit};
+use riftmesh_statemachine::submission::{NewJob, Submission, time_limit};
 
 use crate::reference::{Answered, PlainJob, PlainSession, Reference};
 
@@ -25,6 +25,11 @@ fn reported(word: &str) -> &str {
 
 impl Reference {
     pub fn submit_with_options(&mut self, submission: &Submission) -> Answered {
+        let is_foreign_guest =
+            |job: &NewJob| job.request.spec.needs.slots == 0 && job.purpose.is_none();
+        if submission.jobs.iter().any(is_foreign_guest) {
+            return Err("invalid");
+        }
         let entered = self.entered;
         let jobs = submission.jobs.iter().map(|job| job.request.clone());
         let answer = self.submit_requests(&jobs.collect::<Vec<_>>(), submission.yielding)?;

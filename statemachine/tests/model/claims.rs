@@ -21,6 +21,7 @@ impl Reference {
             };
             let token = FencingToken::new(LogIndex(self.index), self.ordinal);
             self.ordinal += 1;
+            self.slicing.granted.insert(token, self.now);
             let in_turn = self
                 .reservation
                 .is_none_or(|(reservation, _)| reservation != id);
@@ -65,7 +66,14 @@ impl Reference {
             .filter(|job| kinds.contains(&job.spec.kind) && self.suits(session, job))
             .filter(|job| !self.prefers_other_node(job, session.node))
             .collect();
-        line.sort_by_key(|job| (self.pass(&job.terms.tenant), -self.urgency(job), job.id));
+        line.sort_by_key(|job| {
+            (
+                job.spec.needs.slots > 0,
+                self.pass(&job.terms.tenant),
+                -self.urgency(job),
+                job.id,
+            )
+        });
         let used: u16 = self.held_by(session.id).map(|j| j.spec.needs.slots).sum();
         let mut blocked = false;
         for job in line {
@@ -147,7 +155,7 @@ impl Reference {
         let (tenant, slots) = (job.terms.tenant.clone(), u64::from(job.spec.needs.slots));
         let weight = self.shares.get(&tenant).map_or(1, |share| share.weight);
         let pass = self.pass(&tenant);
-        if in_turn {
+        if in_turn && slots > 0 {
             self.min_pass = pass;
         }
         self.passes

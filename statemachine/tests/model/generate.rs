@@ -17,6 +17,7 @@ use riftmesh_statemachine::job::{
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::note::{ModelReason, Note};
 use riftmesh_statemachine::preemption::JobCheckpoint;
+use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::submission::{JobOption, NewJob, Submission};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
@@ -24,6 +25,7 @@ use riftmesh_statemachine::trust::TrustVerb;
 
 use crate::reference::Reference;
 use crate::services::{ServiceAction, service_action, service_body};
+use crate::slicing::{SlicingAction, slicing_action, slicing_body};
 use crate::trust::trust_verb;
 
 mod prologue;
@@ -137,6 +139,7 @@ pub enum Action {
         known: bool,
     },
     Service(ServiceAction),
+    Slicing(SlicingAction),
     Trust(TrustVerb),
 }
 
@@ -162,7 +165,10 @@ fn kind() -> impl Strategy<Value = JobKind> {
 }
 
 fn spec() -> impl Strategy<Value = JobSpec> {
-    let needs = (1u16..4, prop::bool::weighted(0.2));
+    let needs = (
+        prop_oneof![1 => Just(0u16), 6 => 1u16..4],
+        prop::bool::weighted(0.2),
+    );
     let retry = (1u32..4, prop_oneof![Just(0u64), Just(500), Just(30_000)]);
     let key = prop::option::weighted(0.2, 0u8..3);
     (kind(), 0u8..4, key, needs, retry).prop_map(
@@ -287,6 +293,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(Action::Tick),
         2 => (0u32..3, prop::bool::weighted(0.8)).prop_map(|(ahead, known)| Action::Upgrade { ahead, known }),
         8 => service_action().prop_map(Action::Service),
+        6 => slicing_action().prop_map(Action::Slicing),
         4 => trust_verb().prop_map(Action::Trust),
     ]
 }
@@ -376,7 +383,7 @@ fn held_job(pick: u64, reference: &Reference) -> JobId {
     }
 }
 
-fn session(pick: u64, reference: &Reference) -> SessionId {
+pub fn session(pick: u64, reference: &Reference) -> SessionId {
     match usize::try_from(pick)
         .unwrap()
         .checked_rem(reference.sessions.len())
@@ -585,21 +592,22 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             if terms.gpu_memory_mib % 5 > 0 {
                 spec.needs.device = DeviceNeed::Cuda;
             }
-            if let Some(limit) = limit {
-                let terms = *terms;
-                let job = NewJob {
-                    request: JobRequest { spec, terms },
-                    options: vec![JobOption::TimeLimit(Millis(limit))],
-                    purpose: None,
-                };
-                return Body::Submit(Submission {
-                    jobs: vec![job; copies],
-                    yielding: yields,
-                    ordered_at: None,
-                });
-            }
-            let terms = *terms;
-            Body::submit_with(vec![JobRequest { spec, terms }; copies], yields)
+            // Most guests have a purpose, because they are refused otherwise.
+            let purpose =
+                (spec.needs.slots == 0 && spec.priority > 100).then_some(JobPurpose::Selfplay);
+            let job = NewJob {
+                request: JobRequest {
+                    spec,
+                    terms: *terms,
+                },
+                options: Vec::from_iter(limit.map(Millis).map(JobOption::TimeLimit)),
+                purpose,
+            };
+            Body::Submit(Submission {
+                jobs: vec![job; copies],
+                yielding: yields,
+                ordered_at: None,
+            })
         }
         Action::Claim {
             session: pick,
@@ -656,6 +664,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             advertised: vec![NodeId(if known { 1 } else { 2 })],
         },
         Action::Service(action) => service_body(&action, &reference.services),
+        Action::Slicing(action) => slicing_body(&action, reference),
         Action::Trust(verb) => Body::Trust(verb),
     }
 }

@@ -15,6 +15,7 @@ mod preemption;
 mod reference;
 mod rotation;
 mod services;
+mod slicing;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +60,7 @@ fn answer(reply: Reply) -> Answer {
             let blobs = checkpoints.into_iter().map(|(job, from)| (job, from.blob));
             Answer::GrantedFrom(plain_grants(grants), blobs.collect())
         }
-        Reply::Accounts { .. } => unreachable!("not generated; see tests/slicing.rs"),
+        Reply::Accounts { accounts } => Answer::Accounts(accounts),
         Reply::GrantedWith {
             grants,
             checkpoints,
@@ -161,6 +162,7 @@ fn compare(state: &State, reference: &Reference) {
     compare_models(state, reference, &name);
     compare_preemptions(state, reference);
     reference.compare_attempts(state);
+    reference.compare_slicing(state);
     let delayed = jobs.iter().filter(|job| job.phase == JobPhase::Delayed);
     let locks = reference.services.locks.iter();
     let cancelling = jobs.iter().filter(|job| job.phase == JobPhase::Cancelling);
@@ -254,6 +256,19 @@ fn variant(value: &impl Debug) -> String {
     text[..end].to_owned()
 }
 
+/// Counts the states that time slicing leads to, because it has no effects of its own.
+fn tally_slicing(state: &State, tally: &mut Tally) {
+    let is_charged = state
+        .time_accounts()
+        .values()
+        .any(|account| account.used > Millis(0));
+    let has_guest = state
+        .scheduled_jobs()
+        .any(|(job, _)| job.spec.needs.slots == 0 && job.state.lease().is_some());
+    *tally.entry("TimeCharged".to_owned()).or_default() += usize::from(is_charged);
+    *tally.entry("GuestLeased".to_owned()).or_default() += usize::from(has_guest);
+}
+
 /// Runs the steps on the state and the reference, and returns the resulting log.
 fn run(entries: &[(u64, Vec<Step>)], tally: &mut Tally) -> Vec<Batch> {
     let mut state = State::with_bounds(bounds());
@@ -291,6 +306,7 @@ fn run(entries: &[(u64, Vec<Step>)], tally: &mut Tally) -> Vec<Batch> {
             batch.commands
         );
         compare(&state, &reference);
+        tally_slicing(&state, tally);
         log.push(batch);
     }
     log
@@ -390,7 +406,7 @@ fn random_commands_reach_everything() {
     ];
     let refusals = refusals.map(|word| format!("Refused({word:?})"));
     let wanted = effects.map(str::to_owned).into_iter().chain(refusals);
-    for name in wanted.chain(["Cancelled".to_owned()]) {
+    for name in wanted.chain(["Cancelled", "TimeCharged", "GuestLeased"].map(str::to_owned)) {
         let seen = tally.get(&name).copied().unwrap_or(0);
         assert!(seen >= 5, "{name}: {seen} times in 300 runs");
     }

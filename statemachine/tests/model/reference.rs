@@ -25,6 +25,7 @@ pub use plain::{
 };
 
 use crate::services::Services;
+use crate::slicing::PlainSlicing;
 use crate::trust::PlainTrust;
 
 #[derive(Debug, Default)]
@@ -54,6 +55,7 @@ pub struct Reference {
     pub champions: Vec<BlobHash>,
     match_names: Vec<BlobHash>,
     pub services: Services,
+    pub slicing: PlainSlicing,
     pub trust: PlainTrust,
     pub shares: BTreeMap<String, TenantShare>,
     pub level: u32,
@@ -196,12 +198,16 @@ impl Reference {
             Body::Release { reason, .. } if reason.is_return() && self.level < 8 => Err("conflict"),
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
-            Body::SetQuotas { .. } | Body::ReportTime { .. } => {
-                unreachable!("not generated; see tests/slicing.rs")
-            }
+            Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
+            Body::SetQuotas { quotas } => Ok(self.slicing.set_quotas(quotas, self.now)),
+            Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
             Body::Data { .. } => unreachable!("not generated; see tests/data_changes.rs"),
             Body::Submit(all)
-                if self.level < 8 && all.jobs.iter().any(|job| !job.options.is_empty()) =>
+                if self.level < 8
+                    && all
+                        .jobs
+                        .iter()
+                        .any(|job| !job.options.is_empty() || job.purpose.is_some()) =>
             {
                 Err("conflict")
             }

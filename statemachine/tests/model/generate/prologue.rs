@@ -26,7 +26,7 @@ fn fill_workers() -> Vec<Action> {
     vec![submit, claim(4), claim(5)]
 }
 
-/// Returns the first worker gives five jobs back, one after the other, because it cannot start them.
+/// Makes the first worker give five jobs back, one after the other, because it cannot start them.
 fn return_five_jobs() -> Vec<Action> {
     let submit = Action::Submit {
         spec: Box::new(JobSpec::plain(JobKind::Train, configuration(), "{}")),

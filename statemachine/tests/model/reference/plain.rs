@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, NodeId, SessionId};
 use riftmesh_statemachine::job::{JobPhase, JobSpec, Output};
+use riftmesh_statemachine::slicing::TimeAccounts;
 use riftmesh_statemachine::terms::Terms;
 
 /// A reply without its message text.
@@ -28,6 +29,7 @@ pub enum Answer {
     ),
     /// The preempted job and its deadline.
     Yield(JobId, u64),
+    Accounts(TimeAccounts),
     Refused(&'static str),
 }
 
