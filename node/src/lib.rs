@@ -23,6 +23,7 @@ mod inspector;
 pub mod job;
 pub mod leader;
 pub mod logging;
+mod loop_progress;
 pub mod metrics;
 mod open_files;
 mod protocol;

@@ -49,6 +49,7 @@ use crate::http::events::Watchers;
 use crate::http::mesh::MeshHandler;
 use crate::http::models::ModelHandler;
 use crate::inspector::{InspectedService, Inspector};
+use crate::loop_progress::LoopProgress;
 use crate::metrics::HttpMetrics;
 use crate::metrics::node::NodeMetrics;
 use crate::queries::forward::QueryForwarder;
@@ -107,6 +108,7 @@ pub(super) struct Parts {
     pub work: Handle,
     pub stopping: watch::Receiver<bool>,
     pub failed: watch::Sender<Option<String>>,
+    pub progress: LoopProgress,
     pub data: DataDir,
 }
 
@@ -200,6 +202,7 @@ pub async fn start(
         work: work.clone(),
         stopping,
         failed,
+        progress: LoopProgress::default(),
         data,
     };
     let started = match parts.config.role {

@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::connections;
 use super::error::{ApiError, with_json_errors};
 use super::route::{Access, Route};
+use crate::loop_progress::LoopProgress;
 use crate::service::QueryService;
 
 /// The time within which a loop must respond.
@@ -39,6 +40,7 @@ pub(crate) struct ProbedParts {
     pub queries: Arc<dyn QueryService>,
     pub membership: Membership,
     pub consensus: Handle,
+    pub progress: LoopProgress,
     /// The failure of a component. Raft's watchdog reports a stuck core here.
     pub failures: watch::Receiver<Option<String>>,
     pub stopping: watch::Receiver<bool>,
@@ -48,6 +50,10 @@ impl ProbedParts {
     async fn check_loops(&self) -> Finding {
         if self.failures.borrow().is_some() {
             return Err("a component has failed; see the node's log".to_owned());
+        }
+        // These loops end at the stop signal.
+        if !*self.stopping.borrow() {
+            self.progress.check()?;
         }
         responds("the consensus runtime", async {
             self.consensus.spawn(async {}).await.is_ok()

@@ -27,7 +27,9 @@ use super::transfer::due_transfers;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::gossip::SharedMesh;
+use crate::loop_progress::LoopProgress;
 
+const LOOP_NAME: &str = "the scheduler";
 /// The minimum interval between rounds. Followers check for leadership at this interval too.
 const ROUND: Duration = Duration::from_millis(250);
 /// The maximum wait on an idle log, because certificate expiry and gossip can also make work due.
@@ -44,6 +46,7 @@ pub struct Scheduler {
     start: StartOptions,
     blobs: Arc<BlobAccess>,
     client: NodeClient,
+    progress: LoopProgress,
     /// True if this leader founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
     judged: Judged,
@@ -62,6 +65,7 @@ impl Scheduler {
         start: StartOptions,
         blobs: Arc<BlobAccess>,
         client: NodeClient,
+        progress: LoopProgress,
     ) -> Self {
         Self {
             leadership: Leadership::new(raft.clone()),
@@ -72,6 +76,7 @@ impl Scheduler {
             blobs,
             transfers: BTreeSet::new(),
             client,
+            progress,
             founding: false,
             judged: Judged::new(),
             planned: (None, LogIndex(0)),
@@ -91,6 +96,7 @@ impl Scheduler {
         let mut applied = self.raft.applied();
         loop {
             let begun = Instant::now();
+            self.progress.record(LOOP_NAME);
             applied.mark_unchanged();
             let rest = self.round().await;
             sleep_until(begun + ROUND).await;
@@ -223,6 +229,8 @@ impl Scheduler {
 
     /// Proposes a command. Returns true if it was committed, even if it was refused.
     async fn propose(&self, body: Body) -> bool {
+        // A round with many proposals can be long without hanging.
+        self.progress.record(LOOP_NAME);
         let words = format!("{body:?}");
         match self
             .raft

@@ -1,0 +1,67 @@
+//! Records when a voter's periodic loops last made progress, so that `/healthz` can name one that hangs.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Far above the deadline of any step, so that a lost quorum does not make a supervisor restart the remaining voters.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The time of each loop's last step. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct LoopProgress(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
+
+impl LoopProgress {
+    /// Records a step of the loop `name`, which is watched from then on.
+    pub fn record(&self, name: &'static str) {
+        self.steps().insert(name, Instant::now());
+    }
+
+    /// Checks that every watched loop has made a step recently.
+    ///
+    /// # Errors
+    /// Returns a sentence that names a loop that hangs.
+    pub fn check(&self) -> Result<(), String> {
+        match self
+            .steps()
+            .iter()
+            .find(|(_, at)| at.elapsed() > SILENCE_MAX)
+        {
+            Some((name, at)) => Err(format!(
+                "{name} has made no progress for {}s",
+                at.elapsed().as_secs()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn steps(&self) -> MutexGuard<'_, BTreeMap<&'static str, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_loop_is_named_until_its_next_step() {
+        let progress = LoopProgress::default();
+        progress.record("expiry");
+        progress.record("planning");
+        advance(SILENCE_MAX).await;
+        assert_eq!(progress.check(), Ok(()));
+        progress.record("expiry");
+        advance(Duration::from_secs(1)).await;
+        assert_eq!(
+            progress.check(),
+            Err("planning has made no progress for 61s".to_owned())
+        );
+        progress.record("planning");
+        assert_eq!(progress.check(), Ok(()));
+    }
+}
