@@ -18,23 +18,31 @@ import subprocess
 import sys
 import tempfile
 import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import numpy
 import onnx
 import onnxruntime
+from numpy.typing import NDArray
 from onnx import TensorProto, helper, numpy_helper
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "docs" / "python"))
+
+Array = NDArray[Any]
+# The board's geometry and actions, as `measured make` writes them to frame.json.
+Frame = dict[str, Any]
 
 TOLERANCE = 1e-4
 BATCHES = [1, 8, 32, 128]
 PLANES, GLOBALS = 36, 66
 
 
-def read_weights(path):
+def read_weights(path: Path) -> dict[str, Array]:
     """Reads a safetensors file into {name: array}."""
-    data = Path(path).read_bytes()
+    data = path.read_bytes()
     length = int.from_bytes(data[:8], "little")
     header, body = json.loads(data[8 : 8 + length]), data[8 + length :]
     header.pop("__metadata__", None)
@@ -47,20 +55,21 @@ def read_weights(path):
 class Graph:
     """Builds the ONNX inference graph, from `planes` and `globals` to spatial, special and value logits."""
 
-    def __init__(self, weights, frame):
+    def __init__(self, weights: dict[str, Array], frame: Frame) -> None:
         self.weights, self.frame = weights, frame
-        self.nodes, self.constants = [], {}
+        self.nodes: list[onnx.NodeProto] = []
+        self.constants: dict[str, TensorProto] = {}
         self.full = frame["cells"] == frame["side"] ** 2
 
-    def constant(self, name, array):
+    def constant(self, name: str, array: Array) -> str:
         self.constants[name] = numpy_helper.from_array(numpy.ascontiguousarray(array), name)
         return name
 
-    def node(self, kind, inputs, output, **attributes):
+    def node(self, kind: str, inputs: list[str], output: str, **attributes: Any) -> str:
         self.nodes.append(helper.make_node(kind, inputs, [output], **attributes))
         return output
 
-    def conv(self, name, x):
+    def conv(self, name: str, x: str) -> str:
         weight = self.weights[name + ".weight"]
         if weight.ndim == 2:
             weight, pads = weight[:, :, None, None], [0, 0, 0, 0]
@@ -69,28 +78,28 @@ class Graph:
         names = [self.constant(name + ".w", weight), self.constant(name + ".b", self.weights[name + ".bias"])]
         return self.node("Conv", [x, *names], name, kernel_shape=list(weight.shape[2:]), pads=pads)
 
-    def linear(self, name, x):
+    def linear(self, name: str, x: str) -> str:
         names = [self.constant(name + ".w", self.weights[name + ".weight"])]
         names.append(self.constant(name + ".b", self.weights[name + ".bias"]))
         return self.node("Gemm", [x, *names], name)
 
-    def relu(self, x):
+    def relu(self, x: str) -> str:
         return self.node("Relu", [x], x + ".relu")
 
-    def masked(self, x):
+    def masked(self, x: str) -> str:
         return x if self.full else self.node("Mul", [x, "mask"], x + ".masked")
 
-    def mean(self, x, flat):
+    def mean(self, x: str, flat: str) -> str:
         """Averages over the board's cells. Squares outside the board are zero."""
         mean = self.node("GlobalAveragePool", [x], x + ".mean")
         if not self.full:
             mean = self.node("Mul", [mean, "share"], mean + ".cells")
         return self.node("Flatten", [mean], flat)
 
-    def wide(self, x, name):
+    def wide(self, x: str, name: str) -> str:
         return self.node("Reshape", [x, "wide"], name)
 
-    def model(self, blocks):
+    def model(self, blocks: int) -> onnx.ModelProto:
         side, cells, channels = self.frame["side"], self.frame["cells"], len(self.weights["stem.conv.bias"])
         mask = numpy.zeros(side * side, dtype="f4")
         mask[self.frame["squares"]] = 1
@@ -107,7 +116,9 @@ class Graph:
             inner = self.masked(self.conv(name + "conv2", inner))
             squeezed = self.relu(self.linear(name + "squeeze", self.mean(inner, name + "pooled")))
             excited = self.linear(name + "excite", squeezed)
-            self.nodes.append(helper.make_node("Split", [excited], [name + "gain", name + "shift"], axis=1, num_outputs=2))
+            self.nodes.append(
+                helper.make_node("Split", [excited], [name + "gain", name + "shift"], axis=1, num_outputs=2)
+            )
             gain = self.wide(self.node("Sigmoid", [name + "gain"], name + "gate"), name + "gain.wide")
             shift = self.wide(name + "shift", name + "shift.wide")
             branch = self.node("Mul", [inner, gain], name + "scaled")
@@ -121,7 +132,11 @@ class Graph:
         shapes = {"planes": ["batch", PLANES, side, side], "globals": ["batch", GLOBALS]}
         inputs = [helper.make_tensor_value_info(name, TensorProto.FLOAT, shape) for name, shape in shapes.items()]
         planes, specials = len(self.weights["policy.conv2.bias"]), len(self.weights["policy.special.bias"])
-        shapes = {"policy.conv2": ["batch", planes, side, side], "policy.special": ["batch", specials], "value.out": ["batch", 4]}
+        shapes = {
+            "policy.conv2": ["batch", planes, side, side],
+            "policy.special": ["batch", specials],
+            "value.out": ["batch", 4],
+        }
         outputs = [helper.make_tensor_value_info(name, TensorProto.FLOAT, shape) for name, shape in shapes.items()]
         graph = helper.make_graph(self.nodes, "riftmesh", inputs, outputs, list(self.constants.values()))
         model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 18)], ir_version=9)
@@ -132,37 +147,41 @@ class Graph:
 class Ours:
     name = "ours"
 
-    def __init__(self, program, folder, inputs):
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self.process = subprocess.Popen([program, "serve", folder, inputs], **pipes)
+    def __init__(self, program: str, folder: str, inputs: str) -> None:
+        command = [program, "serve", folder, inputs]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    def ask(self, question):
+    def ask(self, question: str) -> Any:
+        assert self.process.stdin is not None and self.process.stdout is not None
         self.process.stdin.write(question + "\n")
         self.process.stdin.flush()
         return json.loads(self.process.stdout.readline())
 
-    def outputs(self, batch):
+    def outputs(self, batch: int) -> tuple[Array, Array]:
         answer = self.ask(f"outputs {batch}")
         return numpy.array(answer["logits"]), numpy.array(answer["values"])
 
-    def rate(self, batch, seconds):
-        return self.ask(f"run {batch} {seconds}")["per_processor_second"]
+    def rate(self, batch: int, seconds: float) -> float:
+        return float(self.ask(f"run {batch} {seconds}")["per_processor_second"])
 
-    def close(self):
-        self.process.stdin.close()
-        self.process.wait()
+    def close(self) -> None:
+        self.process.communicate()
 
 
-class Library:
-    """An in-process engine. `compute(batch)` returns the spatial, special and value logits."""
+class Library(ABC):
+    """An in-process engine."""
 
-    def __init__(self, frame):
+    name: str
+
+    def __init__(self, frame: Frame) -> None:
         self.frame = frame
 
-    def outputs(self, batch):
+    def outputs(self, batch: int) -> tuple[Array, Array]:
         spatial, special, value = self.compute(batch)
         cells, squares = self.frame["cells"], self.frame["squares"]
-        policy = numpy.concatenate([spatial.reshape(batch, -1, self.frame["side"] ** 2)[:, :, squares].reshape(batch, -1), special], 1)
+        policy = numpy.concatenate(
+            [spatial.reshape(batch, -1, self.frame["side"] ** 2)[:, :, squares].reshape(batch, -1), special], 1
+        )
         assert policy.shape[1] == spatial.shape[1] * cells + special.shape[1]
         players = self.frame["players"]
         chances = numpy.zeros((batch, 4))
@@ -170,7 +189,7 @@ class Library:
         chances[:, :players] = shares / shares.sum(1, keepdims=True)
         return policy[:, self.frame["actions"]], chances
 
-    def rate(self, batch, seconds):
+    def rate(self, batch: int, seconds: float) -> float:
         self.compute(batch)
         begin, busy, done = time.monotonic(), time.process_time(), 0
         while time.monotonic() - begin < seconds:
@@ -178,44 +197,47 @@ class Library:
             done += batch
         return done / (time.process_time() - busy)
 
-    def close(self):
-        pass
+    @abstractmethod
+    def compute(self, batch: int) -> list[Array]:
+        """Returns the spatial, special and value logits."""
 
 
 class OnnxRuntime(Library):
     name = "onnxruntime"
 
-    def __init__(self, model, frame, planes, globals_):
+    def __init__(self, model: onnx.ModelProto, frame: Frame, planes: Array, globals_: Array) -> None:
         super().__init__(frame)
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = options.inter_op_num_threads = 1
         options.graph_optimization_level = onnxruntime.GraphOptimizationLevel.ORT_ENABLE_ALL
-        self.session = onnxruntime.InferenceSession(model.SerializeToString(), options, providers=["CPUExecutionProvider"])
+        self.session = onnxruntime.InferenceSession(
+            model.SerializeToString(), options, providers=["CPUExecutionProvider"]
+        )
         self.feeds = {batch: {"planes": planes[:batch], "globals": globals_[:batch]} for batch in BATCHES}
 
-    def compute(self, batch):
-        return self.session.run(["policy.conv2", "policy.special", "value.out"], self.feeds[batch])
+    def compute(self, batch: int) -> list[Array]:
+        return list(self.session.run(["policy.conv2", "policy.special", "value.out"], self.feeds[batch]))
 
 
 class PyTorch(Library):
     name = "pytorch"
 
-    def __init__(self, weights, frame, planes, globals_):
+    def __init__(self, weights: Path, frame: Frame, planes: Array, globals_: Array) -> None:
         super().__init__(frame)
         import network
         import torch
 
         torch.set_num_threads(1)
         self.torch = torch
-        self.network = network.Network(network.read_weights(weights), frame)
+        self.network = network.Network(network.read_weights(str(weights)), frame)
         self.planes, self.globals = torch.from_numpy(planes), torch.from_numpy(globals_)
 
-    def compute(self, batch):
+    def compute(self, batch: int) -> list[Array]:
         with self.torch.inference_mode():
             return [part.numpy() for part in self.network.logits(self.planes[:batch], self.globals[:batch])]
 
 
-def positions(frame, count):
+def positions(frame: Frame, count: int) -> tuple[Array, Array]:
     """Returns random inputs with binary planes, because most real planes are binary."""
     generator = numpy.random.default_rng(7)
     side = frame["side"]
@@ -225,7 +247,7 @@ def positions(frame, count):
     return planes.reshape(count, PLANES, side, side), globals_
 
 
-def measure(program, configuration, shape, rounds, seconds):
+def measure(program: str, configuration: str, shape: str, rounds: int, seconds: float) -> Iterator[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run([program, "make", configuration, shape, folder], check=True)
         frame = json.loads(Path(folder, "frame.json").read_text())
@@ -236,29 +258,34 @@ def measure(program, configuration, shape, rounds, seconds):
         blocks = sum(name.endswith(".conv1.weight") and name.startswith("block.") for name in weights)
         model = Graph(weights, frame).model(blocks)
         ours = Ours(program, folder, str(inputs))
-        engines = [ours, OnnxRuntime(model, frame, planes, globals_)]
+        engines: list[Ours | Library] = [ours, OnnxRuntime(model, frame, planes, globals_)]
         try:
             engines.append(PyTorch(Path(folder, "weights"), frame, planes, globals_))
         except ImportError as error:
             print(f"PyTorch is not measured: {error}", file=sys.stderr)
         expected = ours.outputs(8)
         for engine in engines[1:]:
-            differ = max(float(numpy.abs(a - b).max()) for a, b in zip(engine.outputs(8), expected))
+            differ = max(float(numpy.abs(a - b).max()) for a, b in zip(engine.outputs(8), expected, strict=True))
             if differ > TOLERANCE:
                 sys.exit(f"{configuration} {shape}: {engine.name} differs from ours by {differ}")
         for batch in BATCHES:
-            rates = {engine.name: [] for engine in engines}
+            rates: dict[str, list[float]] = {engine.name: [] for engine in engines}
             for _ in range(rounds):
                 for engine in engines:
                     rates[engine.name].append(engine.rate(batch, seconds))
             medians = {name: statistics.median(values) for name, values in rates.items()}
             best = max(rate for name, rate in medians.items() if name != "ours")
-            yield {"configuration": configuration, "shape": shape, "batch": batch, **medians, "ratio": medians["ours"] / best}
-        for engine in engines:
-            engine.close()
+            yield {
+                "configuration": configuration,
+                "shape": shape,
+                "batch": batch,
+                **medians,
+                "ratio": medians["ours"] / best,
+            }
+        ours.close()
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the example `measured`, built for release")
     parser.add_argument("--rounds", type=int, default=5)
@@ -274,8 +301,11 @@ def main():
         for shape in args.shapes:
             for line in measure(args.program, configuration, shape, args.rounds, args.seconds):
                 lines.append(line)
-                texts = [f"{name} {rate:.0f}" for name, rate in line.items() if isinstance(rate, float) and name != "ratio"]
-                print(f"{configuration} {shape} batch {line['batch']}: {', '.join(texts)} per processor second; ratio {line['ratio']:.2f}")
+                texts = [
+                    f"{name} {rate:.0f}" for name, rate in line.items() if isinstance(rate, float) and name != "ratio"
+                ]
+                case = f"{configuration} {shape} batch {line['batch']}"
+                print(f"{case}: {', '.join(texts)} per processor second; ratio {line['ratio']:.2f}")
     if args.json:
         args.json.write_text(json.dumps(lines, indent=1) + "\n")
 

@@ -9,13 +9,28 @@ to return with its old id. After `up` exits, it restarts the cluster, kills all 
 Prints one JSON object on stdout, and exits with 1 if a check failed.
 """
 
-import argparse, json, os, random, re, signal, subprocess, sys, tempfile, time, urllib.request
+import argparse
+import json
+import os
+import random
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 PORT = 7800
 NAMES = ("v1", "v2", "v3", "w1")  # node i answers HTTP on PORT + i
 
 
-def envelope(path, port):
+def envelope(path: str, port: int) -> Any:
     """Returns one node's response with its envelope, or None."""
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=2) as answer:
@@ -24,67 +39,77 @@ def envelope(path, port):
         return None
 
 
-def ask(path, ports):
+def ask(path: str, ports: range) -> Any:
     """The first answer of any node, without its envelope."""
     return next((found["answer"] for port in ports if (found := envelope(path, port))), None)
 
 
+def status_number(pid: int, field: str) -> int:
+    """Returns a number from /proc/PID/status, or 0 if the process has exited."""
+    try:
+        found = re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+    except OSError:
+        return 0
+    return int(found[1]) if found else 0
+
+
 class Run:
-    def __init__(self, options):
+    def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
         self.data = os.path.join(options.dir or tempfile.mkdtemp(prefix="plugs-"), "data")
         os.makedirs(os.path.dirname(self.data), exist_ok=True)
         self.ports = range(PORT, PORT + len(NAMES))
         self.random = random.Random(options.seed)
-        self.memory, self.failed, self.notes = {}, [], []
+        self.memory: dict[str, int] = {}
+        self.failed: list[str] = []
+        self.notes: list[str] = []
 
-    def say(self, text):
+    def say(self, text: str) -> None:
         line = f"[{time.strftime('%H:%M:%S')}] {text}"
         self.notes.append(line)
         print(line, file=sys.stderr, flush=True)
 
-    def check(self, holds, text):
+    def check(self, holds: object, text: str) -> None:
         self.say(("ok      " if holds else "FAILED  ") + text)
         if not holds:
             self.failed.append(text)
 
-    def start(self, *until):
-        log = open(self.data + ".out", "a")
+    def start(self, *until: str) -> subprocess.Popen[bytes]:
         command = [self.options.binary, "up", "--dir", self.data, "--port", str(PORT), *until]
         if self.options.configuration:
             command += ["--configuration", self.options.configuration]
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        with open(self.data + ".out", "a") as log:
+            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def processes(self):
+    def processes(self) -> dict[int, tuple[list[str], int]]:
         """Returns {pid: (arguments, parent)} for all processes of this cluster."""
         found = {}
         for entry in filter(str.isdigit, os.listdir("/proc")):
             try:
-                args = open(f"/proc/{entry}/cmdline").read().split("\0")
-                parent = int(re.search(r"PPid:\s+(\d+)", open(f"/proc/{entry}/status").read())[1])
+                args = Path(f"/proc/{entry}/cmdline").read_text().split("\0")
             except OSError:
                 continue
             if os.path.basename(args[0]) == "riftmesh":
-                found[int(entry)] = (args, parent)
+                found[int(entry)] = (args, status_number(int(entry), "PPid"))
         ours = {pid for pid, (args, _) in found.items() if any(arg.startswith(self.data) for arg in args)}
         ours |= {pid for pid, (_, parent) in found.items() if parent in ours}
         return {pid: found[pid] for pid in ours}
 
-    def node(self, name):
+    def node(self, name: str) -> int | None:
         place = os.path.join(self.data, "nodes", name)
         return next((pid for pid, (args, _) in self.processes().items() if place in args), None)
 
-    def children(self):
+    def children(self) -> list[int]:
         return [pid for pid, (args, _) in self.processes().items() if "exec" in args]
 
-    def leader(self):
+    def leader(self) -> tuple[str, int] | None:
         answer = ask("/v1/leader", self.ports) or {}
         return (answer["name"], answer["term"]) if answer.get("confirmed") and answer.get("name") else None
 
-    def members(self):
+    def members(self) -> dict[str, Any]:
         return {m["name"]: m for m in ask("/v1/members", self.ports) or []}
 
-    def wait(self, seconds, look):
+    def wait(self, seconds: float, look: Callable[[], T]) -> tuple[T | None, float]:
         """Polls `look`. Returns its first truthy result (None on timeout) and the elapsed time."""
         begin = time.monotonic()
         while time.monotonic() - begin < seconds:
@@ -93,29 +118,27 @@ class Run:
             time.sleep(0.05)
         return None, seconds
 
-    def watch_memory(self):
+    def watch_memory(self) -> None:
         for pid, (args, _) in self.processes().items():
             name = next((arg for arg in args if re.fullmatch(r"[vw]\d+", arg)), "child")
             if "up" in args[1:2]:
                 name = "up"
-            try:
-                peak = int(re.search(r"VmHWM:\s+(\d+)", open(f"/proc/{pid}/status").read())[1]) // 1024
-                self.memory[name] = max(self.memory.get(name, 0), peak)
-            except (OSError, TypeError):
-                pass
+            self.memory[name] = max(self.memory.get(name, 0), status_number(pid, "VmHWM") // 1024)
 
-    def kill_node(self, name, why):
+    def kill_node(self, name: str, why: str) -> None:
         before = self.members()
         was, pid = self.leader(), self.node(name)
+        if was is None or pid is None:
+            return self.check(False, f"no leader or no process before killing {name}")
         os.kill(pid, signal.SIGKILL)
-        lead = was and was[0] == name
+        lead = was[0] == name
         found, took = self.wait(20, lambda: (now := self.leader()) and (not lead or now[1] > was[1]) and now)
         self.check(found and took <= 3, f"{why} {name} killed: leader {was} -> {found} after {took:.2f} s")
-        found, took = self.wait(60, lambda: self.back(name, pid, before[name]))
-        same = found and found["node"] == before[name]["node"]
+        member, took = self.wait(60, lambda: self.back(name, pid, before[name]))
+        same = member and member["node"] == before[name]["node"]
         self.check(same, f"{name} is back under its id after {took:.1f} s")
 
-    def back(self, name, killed, before):
+    def back(self, name: str, killed: int, before: dict[str, Any]) -> Any:
         """Returns the node's record once it has restarted: a voter must respond, a worker must have a new session."""
         if self.node(name) in (None, killed):
             return None
@@ -126,10 +149,11 @@ class Run:
             return envelope("/v1/status", PORT + NAMES.index(name))
         return member.get("session") not in (None, before["session"]) and member
 
-    def pull(self, plug):
-        if not self.wait(60, self.leader)[0]:
+    def pull(self, plug: str) -> None:
+        elected, _ = self.wait(60, self.leader)
+        if elected is None:
             return self.check(False, f"no leader before killing the {plug}")
-        leader = self.leader()[0]
+        leader = elected[0]
         if plug == "leader":
             self.kill_node(leader, "leader")
         elif plug == "follower":
@@ -138,18 +162,20 @@ class Run:
             self.kill_node("w1", "worker")
         else:
             children, _ = self.wait(60, self.children)
+            if children is None:
+                return self.check(False, "no job process to kill")
             before = self.losses()
             os.kill(self.random.choice(children), signal.SIGKILL)
             found, took = self.wait(60, lambda: self.losses() > before)
             self.check(found, f"a job's child killed: a loss is recorded after {took:.1f} s")
 
-    def jobs(self):
+    def jobs(self) -> list[Any]:
         return ask("/v1/jobs?limit=1000", self.ports) or []
 
-    def losses(self):
+    def losses(self) -> int:
         return sum(job["losses"] for job in self.jobs())
 
-    def check_game_counts(self):
+    def check_game_counts(self) -> Any:
         """Checks that each finished self-play job has its own segment, and that their games add up to the total."""
         for _ in range(50):
             progress = ask("/v1/progress", self.ports)[0]
@@ -159,13 +185,18 @@ class Run:
                 break
             time.sleep(0.1)
         hashes = {s["hash"] for s in segments}
-        self.check(len(hashes) == len(segments) == len(done), f"{len(done)} self-play jobs, as many segments, all different")
-        self.check(sum(s["games"] for s in segments) == progress["games"], f"their games add up to the cluster's {progress['games']}")
+        self.check(
+            len(hashes) == len(segments) == len(done), f"{len(done)} self-play jobs, as many segments, all different"
+        )
+        self.check(
+            sum(s["games"] for s in segments) == progress["games"],
+            f"their games add up to the cluster's {progress['games']}",
+        )
         burnt = [j["id"] for j in self.jobs() if j["losses"] and j["failures"]]
         self.check(not burnt, f"no lost job counted a failed attempt {burnt}")
         return progress
 
-    def main(self):
+    def main(self) -> int:
         minutes = self.options.minutes
         up = self.start("--for", f"{minutes}m")
         begin = time.monotonic()
@@ -181,14 +212,21 @@ class Run:
                 self.check_game_counts()
             time.sleep(2)
         self.check(up.returncode == 0, f"up exited with {up.returncode}")
-        report = [line.rstrip() for line in open(self.data + ".out")]
+        report = Path(self.data + ".out").read_text().splitlines()
         self.all_at_once()
-        result = {"minutes": minutes, "seed": self.options.seed, "peak_mib": self.memory, "failed": self.failed, "notes": self.notes, "dir": self.data}
+        result = {
+            "minutes": minutes,
+            "seed": self.options.seed,
+            "peak_mib": self.memory,
+            "failed": self.failed,
+            "notes": self.notes,
+            "dir": self.data,
+        }
         print("\n".join(report), file=sys.stderr)
         print(json.dumps(result, indent=1))
         return 1 if self.failed else 0
 
-    def all_at_once(self):
+    def all_at_once(self) -> None:
         up = self.start()
         self.wait(60, lambda: self.leader() and self.children())
         time.sleep(self.random.uniform(5, 20))
@@ -201,9 +239,14 @@ class Run:
         self.wait(60, self.leader)
         after = ask("/v1/progress", self.ports)[0]
         self.check(after["games"] >= before["games"], f"{after['games']} games survived")
-        self.check(after["verdicts"][:len(before["verdicts"])] == before["verdicts"], "the verdicts survived")
-        self.check(after["champion"] == before["champion"] or len(after["verdicts"]) > len(before["verdicts"]), f"champion {after['champion']}")
-        self.check(jobs <= {j["id"] for j in self.jobs() if j["state"] == "done"}, f"{len(jobs)} finished jobs survived")
+        self.check(after["verdicts"][: len(before["verdicts"])] == before["verdicts"], "the verdicts survived")
+        self.check(
+            after["champion"] == before["champion"] or len(after["verdicts"]) > len(before["verdicts"]),
+            f"champion {after['champion']}",
+        )
+        self.check(
+            jobs <= {j["id"] for j in self.jobs() if j["state"] == "done"}, f"{len(jobs)} finished jobs survived"
+        )
         self.wait(60, lambda: ask("/v1/progress", self.ports)[0]["games"] > after["games"])
         self.check_game_counts()
         up.send_signal(signal.SIGTERM)

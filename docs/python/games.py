@@ -14,13 +14,18 @@ import struct
 import sys
 import zipfile
 import zlib
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any
+
+Shape = tuple[int, ...]
 
 MAGIC = b"\x93NUMPY\x01\x00"
 # numpy's name of a type: the type code of the `array` module.
 CODES = {"<f4": "f", "|u1": "B", "<u4": "I", "<u8": "Q"}
 
 
-def read_array(data):
+def read_array(data: bytes) -> tuple[str, Shape, Sequence[Any]]:
     """Returns (dtype, shape, numbers) for an .npy file; texts come as a list of str."""
     if data[:8] != MAGIC:
         raise ValueError("not an .npy array of version 1.0")
@@ -40,7 +45,7 @@ def read_array(data):
     return dtype, head["shape"], numbers
 
 
-def read(path):
+def read(path: str) -> tuple[dict[str, tuple[Shape, Sequence[Any]]], dict[str, Any]]:
     """Returns ({name: (shape, numbers)}, description); every array is checked against the list in the archive."""
     with zipfile.ZipFile(path) as archive:
         listed = json.loads(archive.read("manifest.json"))
@@ -57,12 +62,12 @@ def read(path):
         return arrays, listed
 
 
-def summary(path):
+def summary(path: str) -> dict[str, Any]:
     """Returns summary statistics, and checks that each policy sums to 1."""
     arrays, listed = read(path)
     starts = arrays["policy_start"][1]
     probabilities = arrays["policy_probability"][1]
-    for row, (first, end) in enumerate(zip(starts, starts[1:])):
+    for row, (first, end) in enumerate(pairwise(starts)):
         total = sum(probabilities[first:end])
         if abs(total - 1.0) > 1e-3:
             raise ValueError(f"the policy of row {row} sums to {total}")

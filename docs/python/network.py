@@ -11,15 +11,20 @@ Needs torch and numpy.
 import json
 import struct
 import sys
+from typing import Any
 
 import numpy
 import torch
+from numpy.typing import NDArray
+from torch import Tensor
 from torch.nn import functional
+
+Array = NDArray[Any]
 
 TOLERANCE = 1e-4
 
 
-def read_weights(path):
+def read_weights(path: str) -> dict[str, Tensor]:
     """Returns {name: tensor} for a safetensors file: an 8-byte length, a JSON header, then the data."""
     with open(path, "rb") as file:
         (length,) = struct.unpack("<Q", file.read(8))
@@ -36,10 +41,10 @@ def read_weights(path):
 class Network:
     """Convolutions are [out, in, 3, 3] or, for 1x1, [out, in]; linear layers are [in, out]."""
 
-    def __init__(self, weights, description):
+    def __init__(self, weights: dict[str, Tensor], description: dict[str, Any]) -> None:
         self.weights = weights
         self.blocks = sum(name.endswith(".conv1.weight") and name.startswith("block.") for name in weights)
-        self.cells, side = description["cells"], description["side"]
+        self.cells, side = int(description["cells"]), int(description["side"])
         self.squares = torch.tensor(description["squares"])
         mask = torch.zeros(side * side)
         mask[self.squares] = 1.0
@@ -47,19 +52,19 @@ class Network:
         # Taps that connect no neighbours on this board carry no weight.
         self.taps = torch.tensor(description["taps"], dtype=torch.float32).reshape(1, 1, 3, 3)
 
-    def conv(self, name, x):
+    def conv(self, name: str, x: Tensor) -> Tensor:
         weight, bias = self.weights[name + ".weight"], self.weights[name + ".bias"]
         if weight.dim() == 2:
             return functional.conv2d(x, weight[:, :, None, None], bias)
         return functional.conv2d(x, weight * self.taps, bias, padding=1)
 
-    def linear(self, name, x):
+    def linear(self, name: str, x: Tensor) -> Tensor:
         return x @ self.weights[name + ".weight"] + self.weights[name + ".bias"]
 
-    def mean(self, x):
+    def mean(self, x: Tensor) -> Tensor:
         return x.sum((2, 3)) / self.cells
 
-    def trunk(self, planes, globals_):
+    def trunk(self, planes: Tensor, globals_: Tensor) -> Tensor:
         first = (globals_ @ self.weights["stem.globals.weight"])[:, :, None, None]
         x = torch.relu(self.conv("stem.conv", planes) + first) * self.mask
         for block in range(self.blocks):
@@ -71,7 +76,7 @@ class Network:
             x = torch.relu(x + inner * torch.sigmoid(gain)[:, :, None, None] + shift[:, :, None, None]) * self.mask
         return x
 
-    def logits(self, planes, globals_):
+    def logits(self, planes: Tensor, globals_: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         """Logits of the policy on the squares, [rows, action_planes, side, side], of the special actions, and of the
         four values."""
         x = self.trunk(planes, globals_)
@@ -80,7 +85,7 @@ class Network:
         hidden = torch.relu(self.linear("value.hidden", pooled))
         return spatial, self.linear("policy.special", pooled), self.linear("value.out", hidden)
 
-    def __call__(self, planes, globals_, players):
+    def __call__(self, planes: Tensor, globals_: Tensor, players: int) -> tuple[Tensor, Tensor]:
         """Logits of every action, [rows, action_planes * cells + specials], and the chances of the players, [rows, 4],
         starting with the player to move."""
         spatial, special, value = self.logits(planes, globals_)
@@ -90,7 +95,7 @@ class Network:
         return policy, values
 
 
-def evaluate(network, games, players):
+def evaluate(network: Network, games: dict[str, Array], players: int) -> tuple[list[Array], Array]:
     """One logit per entry of `policy_index`, and the values of every row."""
     starts, index = games["policy_start"].astype(numpy.int64), games["policy_index"].astype(numpy.int64)
     logits, values = [], []
@@ -98,13 +103,13 @@ def evaluate(network, games, players):
         rows = slice(first, min(first + 256, len(starts) - 1))
         planes, globals_ = torch.from_numpy(games["planes"][rows]), torch.from_numpy(games["globals"][rows])
         policy, value = network(planes, globals_, players)
-        for row, all_logits in zip(range(rows.start, rows.stop), policy):
+        for row, all_logits in zip(range(rows.start, rows.stop), policy, strict=True):
             logits.append(all_logits[torch.from_numpy(index[starts[row] : starts[row + 1]])].numpy())
         values.append(value.numpy())
     return logits, numpy.concatenate(values)
 
 
-def loss(logits, games):
+def loss(logits: list[Array], games: dict[str, Array]) -> float:
     """Mean cross-entropy of the network's policy against the search's."""
     starts, total = games["policy_start"].astype(numpy.int64), 0.0
     for row, logit in enumerate(logits):
@@ -113,7 +118,7 @@ def loss(logits, games):
     return total / len(logits)
 
 
-def main(weights, archive, expected=None):
+def main(weights: str, archive: str, expected: str | None = None) -> int:
     with numpy.load(archive, allow_pickle=False) as file:
         games = {name: file[name] for name in file.files if name != "manifest.json"}
         description = json.loads(file["manifest.json"])
