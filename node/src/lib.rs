@@ -23,7 +23,6 @@ mod inspector;
 pub mod job;
 pub mod leader;
 pub mod logging;
-mod loop_progress;
 pub mod metrics;
 mod open_files;
 mod protocol;
@@ -38,6 +37,7 @@ mod sessions;
 mod trace;
 pub mod trust;
 mod voter;
+mod watchdog;
 mod worker;
 
 use std::collections::BTreeSet;

@@ -49,12 +49,12 @@ use crate::http::events::Watchers;
 use crate::http::mesh::MeshHandler;
 use crate::http::models::ModelHandler;
 use crate::inspector::{InspectedService, Inspector};
-use crate::loop_progress::LoopProgress;
 use crate::metrics::HttpMetrics;
 use crate::metrics::node::NodeMetrics;
 use crate::queries::forward::QueryForwarder;
 use crate::reach::NodeAddresses;
 use crate::recent_log;
+use crate::watchdog::Watchdog;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
@@ -108,7 +108,7 @@ pub(super) struct Parts {
     pub work: Handle,
     pub stopping: watch::Receiver<bool>,
     pub failed: watch::Sender<Option<String>>,
-    pub progress: LoopProgress,
+    pub watchdog: Watchdog,
     pub data: DataDir,
 }
 
@@ -202,7 +202,7 @@ pub async fn start(
         work: work.clone(),
         stopping,
         failed,
-        progress: LoopProgress::default(),
+        watchdog: Watchdog::default(),
         data,
     };
     let started = match parts.config.role {

@@ -77,7 +77,7 @@ impl Parts {
             queries: Arc::clone(&handlers.queries),
             membership: self.membership.clone(),
             consensus: self.consensus.clone(),
-            progress: self.progress.clone(),
+            watchdog: self.watchdog.clone(),
             failures: self.failed.subscribe(),
             stopping: self.stopping.clone(),
         };

@@ -125,7 +125,7 @@ impl Parts {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
             keep_alives: service.keep_alives(),
-            progress: self.progress.clone(),
+            watchdog: self.watchdog.clone(),
         };
         let stopping = self.stopping.clone();
         let sessions = async move {
@@ -139,7 +139,7 @@ impl Parts {
             self.config.learning.clone(),
             Arc::clone(&self.blobs),
             clients.make(),
-            self.progress.clone(),
+            self.watchdog.clone(),
         );
         let stopping = self.stopping.clone();
         let scheduler = async move {

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout};
 use super::connections;
 use super::error::{ApiError, with_json_errors};
 use super::route::{Access, Route};
-use crate::loop_progress::LoopProgress;
 use crate::service::QueryService;
+use crate::watchdog::Watchdog;
 
 /// The time within which a loop must respond.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ pub(crate) struct ProbedParts {
     pub queries: Arc<dyn QueryService>,
     pub membership: Membership,
     pub consensus: Handle,
-    pub progress: LoopProgress,
+    pub watchdog: Watchdog,
     /// The failure of a component. Raft's watchdog reports a stuck core here.
     pub failures: watch::Receiver<Option<String>>,
     pub stopping: watch::Receiver<bool>,
@@ -53,7 +53,7 @@ impl ProbedParts {
         }
         // These loops end at the stop signal.
         if !*self.stopping.borrow() {
-            self.progress.check()?;
+            self.watchdog.check()?;
         }
         responds("the consensus runtime", async {
             self.consensus.spawn(async {}).await.is_ok()

@@ -27,7 +27,7 @@ use super::transfer::due_transfers;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::gossip::SharedMesh;
-use crate::loop_progress::LoopProgress;
+use crate::watchdog::Watchdog;
 
 const LOOP_NAME: &str = "the scheduler";
 /// The minimum interval between rounds. Followers check for leadership at this interval too.
@@ -46,7 +46,7 @@ pub struct Scheduler {
     start: StartOptions,
     blobs: Arc<BlobAccess>,
     client: NodeClient,
-    progress: LoopProgress,
+    watchdog: Watchdog,
     /// True if this leader founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
     judged: Judged,
@@ -65,7 +65,7 @@ impl Scheduler {
         start: StartOptions,
         blobs: Arc<BlobAccess>,
         client: NodeClient,
-        progress: LoopProgress,
+        watchdog: Watchdog,
     ) -> Self {
         Self {
             leadership: Leadership::new(raft.clone()),
@@ -76,7 +76,7 @@ impl Scheduler {
             blobs,
             transfers: BTreeSet::new(),
             client,
-            progress,
+            watchdog,
             founding: false,
             judged: Judged::new(),
             planned: (None, LogIndex(0)),
@@ -96,7 +96,7 @@ impl Scheduler {
         let mut applied = self.raft.applied();
         loop {
             let begun = Instant::now();
-            self.progress.record(LOOP_NAME);
+            self.watchdog.record(LOOP_NAME);
             applied.mark_unchanged();
             let rest = self.round().await;
             sleep_until(begun + ROUND).await;
@@ -230,7 +230,7 @@ impl Scheduler {
     /// Proposes a command. Returns true if it was committed, even if it was refused.
     async fn propose(&self, body: Body) -> bool {
         // A round with many proposals can be long without hanging.
-        self.progress.record(LOOP_NAME);
+        self.watchdog.record(LOOP_NAME);
         let words = format!("{body:?}");
         match self
             .raft

@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::rule::{OpenSessionFact, SessionWatch};
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::leader::Leadership;
-use crate::loop_progress::LoopProgress;
+use crate::watchdog::Watchdog;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,7 +69,7 @@ pub struct SessionKeeper {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
     pub keep_alives: Arc<KeepAlives>,
-    pub progress: LoopProgress,
+    pub watchdog: Watchdog,
 }
 
 impl SessionKeeper {
@@ -88,7 +88,7 @@ impl SessionKeeper {
         let mut leadership = Leadership::new(self.raft.clone());
         loop {
             checks.tick().await;
-            self.progress.record("the expiry of sessions");
+            self.watchdog.record("the expiry of sessions");
             if leadership.term().await.is_none() {
                 continue;
             }

@@ -11,9 +11,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The time of each loop's last step. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct LoopProgress(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
+pub struct Watchdog(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 
-impl LoopProgress {
+impl Watchdog {
     /// Records a step of the loop `name`, which is watched from then on.
     pub fn record(&self, name: &'static str) {
         self.steps().insert(name, Instant::now());
@@ -50,18 +50,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_loop_is_named_until_its_next_step() {
-        let progress = LoopProgress::default();
-        progress.record("expiry");
-        progress.record("planning");
+        let watchdog = Watchdog::default();
+        watchdog.record("expiry");
+        watchdog.record("planning");
         advance(SILENCE_MAX).await;
-        assert_eq!(progress.check(), Ok(()));
-        progress.record("expiry");
+        assert_eq!(watchdog.check(), Ok(()));
+        watchdog.record("expiry");
         advance(Duration::from_secs(1)).await;
         assert_eq!(
-            progress.check(),
+            watchdog.check(),
             Err("planning has made no progress for 61s".to_owned())
         );
-        progress.record("planning");
-        assert_eq!(progress.check(), Ok(()));
+        watchdog.record("planning");
+        assert_eq!(watchdog.check(), Ok(()));
     }
 }
