@@ -6,6 +6,7 @@
 use super::plan::{LoopFacts, ModelFact, SegmentFact, training_bytes};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
+use super::transfer::transferred_models;
 use crate::data::window::{TrainingInputs, UsableFiles, training_inputs};
 use crate::leader::promotion::baseline::{BaselineStatus, score};
 use crate::leader::promotion::gate::regression;
@@ -55,6 +56,8 @@ pub struct LoopCopy {
     pub window: TrainingInputs,
     /// The registered models, oldest first.
     pub models: Vec<StoredModel>,
+    /// The models that were adapted from a two-player network.
+    pub transferred: BTreeSet<BlobHash>,
     /// Candidates that a verdict would promote now.
     pub favoured: BTreeSet<BlobHash>,
     /// Voters, and workers with a session. Blobs on these nodes are not lost.
@@ -99,6 +102,7 @@ impl LoopCopy {
             window: training_inputs(state, name, settings.window(rows), gone),
             segments,
             models: state.models(name).cloned().collect(),
+            transferred: transferred_models(state, name),
             favoured: favoured.collect(),
             pairs: state.pairs(name),
             champion: state.champion(name),
@@ -235,6 +239,8 @@ fn model(
         hash,
         is_candidate,
         is_lost: !has_live_holder && copy.now.since(entry.registered) > LOST_AFTER,
+        was_promoted: matches!(entry.state, ModelState::Promoted | ModelState::Superseded),
+        is_transferred: copy.transferred.contains(&hash),
         shape: entry.record.shape.clone(),
         rows: entry.record.rows,
         lineage,

@@ -85,6 +85,10 @@ pub struct ModelFact {
     pub is_candidate: bool,
     /// True if no live node holds the weights.
     pub is_lost: bool,
+    /// True if the model is or was the champion.
+    pub was_promoted: bool,
+    /// True if the model is an adapted two-player network that has not been trained here.
+    pub is_transferred: bool,
     /// The network architecture.
     pub shape: String,
     /// Ledger rows when its training was planned.
@@ -265,9 +269,11 @@ fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item
 }
 
 /// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
-/// rejected. `None` starts from random weights.
+/// rejected. A transferred model would replace all training so far, so it must have won its match first. `None` starts
+/// from random weights.
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     of_shape(facts, shape)
+        .filter(|model| model.was_promoted || !model.is_transferred)
         .rfind(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
 }
 
@@ -328,10 +334,16 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let candidates = || facts.models.iter().filter(|model| model.is_candidate);
     let first =
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
-    let tried = facts.models.iter().filter(|model| model.was_tried(facts));
-    let seen = tried.map(|model| model.rows).max().unwrap_or(0);
+    let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
+    let seen = tried().map(|model| model.rows).max().unwrap_or(0);
+    // A transferred champion has never seen these games, so the first training can gain as much as from nothing.
+    let is_first_training = tried()
+        .next_back()
+        .is_some_and(|last| last.is_transferred && Some(last.hash) == facts.champion);
     let is_due = |model: &&ModelFact| {
-        facts.champion.is_none() || model.rows >= seen.saturating_add(facts.verdict_rows)
+        facts.champion.is_none()
+            || is_first_training
+            || model.rows >= seen.saturating_add(facts.verdict_rows)
     };
     first.or_else(|| candidates().next_back().filter(is_due))
 }

@@ -22,6 +22,8 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
         hash: hash(n),
         is_candidate,
         is_lost: false,
+        was_promoted: !is_candidate,
+        is_transferred: false,
         shape: "tiny".to_owned(),
         rows: u64::from(n) * 2_000,
         lineage: Lineage {
