@@ -6,8 +6,9 @@
     python3 bench/shares.py target/release/riftmesh twelve --dir runs/c
 
 together  weights 3:1:1 with the leader killed halfway, then other weights each minute: the shares of processor
-          time, and the strength of the champions of the first part, with transfer on
-alone     one configuration, and so without transfer, for the processor seconds that `together` reported for it
+          time, and the strength of the champions of the first part
+alone     one configuration for a number of processor seconds, such as those that `together` reported for it. It
+          starts from nothing, or by transfer from the two-player network in --source
 twelve    all configurations: the time that each training waits for its start and for its turns
 """
 
@@ -75,7 +76,6 @@ def change_weights(run: Run, weights: dict[str, int]) -> float:
 def together(options: argparse.Namespace) -> None:
     names = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
     with cluster(options, "{}=3,{},{}".format(*names), 3) as run:
-        run.command("learn", "set", "all", "transfer", "on")
         run.measure(lambda: run.elapsed() >= options.seconds / 2)
         report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
         run.kill_leader()
@@ -90,11 +90,23 @@ def together(options: argparse.Namespace) -> None:
     report_strength(options.worker_binary, champions)
 
 
+def crown(run: Run, name: str, network: str) -> None:
+    """Makes a network the champion of a configuration, which then gets no more time."""
+    run.command("learn", "add", name)
+    run.command("model", "import", network)
+    run.measure(lambda: any(champion.configuration == name for champion in run.champions.values()))
+    run.command("learn", "pause", name)
+
+
 def alone(options: argparse.Namespace) -> None:
-    with cluster(options, options.configuration or "hex8_2p") as run:
-        run.measure(lambda: run.total >= options.seconds)
+    name = options.configuration or "hex8_2p"
+    with cluster(options, name) as run:
+        if options.source:
+            crown(run, name.rpartition("_")[0] + "_2p", options.source)
+        run.measure(lambda: run.used().get(name, 0) >= options.seconds)
         report_shares("alone", run, 0, run.elapsed())
-    report_strength(options.worker_binary, list(run.champions.values()))
+    own = [champion for champion in run.champions.values() if champion.configuration == name]
+    report_strength(options.worker_binary, own)
 
 
 def spread(millis: list[int]) -> dict[str, float]:
@@ -132,6 +144,7 @@ def main() -> None:
     parser.add_argument("--dir", type=Path, required=True, help="a new directory for the cluster and its champions")
     parser.add_argument("--configuration", help="three for `together`, one for `alone`")
     parser.add_argument("--seconds", type=float, default=1200)
+    parser.add_argument("--source", help="for `alone`: the folder of a two-player network of the same board")
     parser.add_argument("--training-rows", type=int, default=1000, help="for `twelve`")
     parser.add_argument("--slots", type=int, default=2)
     parser.add_argument("--seed", type=int, default=1)
