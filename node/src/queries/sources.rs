@@ -237,21 +237,31 @@ impl Sources {
     }
 
     /// A model and its ancestors, as far as the registry knows them.
+    /// Returns a model and its ancestors, including those of the configuration that it was transferred from.
     fn lineage(&self, wanted: &str) -> Result<Vec<ModelAnswer>, AnswerError> {
         // List the models only once, because that may fit ratings.
         let models = self.models();
-        let model = named(&models, wanted)?;
-        let line: Vec<_> = self.raft.read(|_, state| {
-            let line = state.lineage(&model.configuration, model.entry.record.hash);
-            line.into_iter().map(|entry| entry.record.hash).collect()
-        });
-        let find = |hash| {
-            let mut models = models.iter();
-            models.find(|known| {
-                known.entry.record.hash == hash && known.configuration == model.configuration
-            })
-        };
-        Ok(line.into_iter().filter_map(find).cloned().collect())
+        let mut next = Some(named(&models, wanted)?);
+        let mut line: Vec<ModelAnswer> = Vec::new();
+        // Imported manifests name their own parents, so configurations could refer to each other in a cycle.
+        let mut visited = BTreeSet::new();
+        while let Some(model) = next.filter(|model| visited.insert(&model.configuration)) {
+            let name = &model.configuration;
+            let hashes: Vec<_> = self.raft.read(|_, state| {
+                let own = state.lineage(name, model.entry.record.hash);
+                own.into_iter().map(|entry| entry.record.hash).collect()
+            });
+            let with_hash = |hash| {
+                models
+                    .iter()
+                    .filter(move |known| known.entry.record.hash == hash)
+            };
+            let own = |hash| with_hash(hash).find(|known| known.configuration == *name);
+            line.extend(hashes.into_iter().filter_map(own).cloned());
+            let parent = line.last().and_then(|last| last.entry.record.parent);
+            next = parent.and_then(|parent| with_hash(parent).next());
+        }
+        Ok(line)
     }
 
     fn wrap<T: Serialize>(
