@@ -36,6 +36,13 @@ const DEADLINE: std::time::Duration = Millis(1_550).duration();
 /// The timeout for building a snapshot to download.
 const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
 
+/// Returns the error for a configuration that is not on the cluster's list.
+pub(super) fn not_learned(name: &ConfigurationName) -> AnswerError {
+    AnswerError::Invalid(format!(
+        "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
+    ))
+}
+
 /// Turns HTTP requests into commands for the leader. Runs on every node.
 pub struct CommandHandler {
     pub node: NodeId,
@@ -62,7 +69,7 @@ impl CommandHandler {
         let entry = list.or_start(&self.start).entry(name);
         entry
             .map(|entry| entry.settings)
-            .ok_or_else(|| AnswerError::Invalid(format!("this cluster does not learn {name}")))
+            .ok_or_else(|| not_learned(name))
     }
 
     async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {

@@ -11,6 +11,7 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::reply::Reply;
 
+use super::commands::not_learned;
 use super::{AnswerError, QueryService, to_json};
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
@@ -118,9 +119,7 @@ impl ModelHandler {
         let rows = learned.map(|learned| learned.rows);
         let rows =
             rows.or_else(|| (!is_listed && self.learns.contains(configuration)).then_some(0));
-        rows.ok_or_else(|| {
-            AnswerError::Invalid(format!("this cluster does not learn {configuration}"))
-        })
+        rows.ok_or_else(|| not_learned(configuration))
     }
 
     async fn is_new(&self, model: BlobHash) -> Result<bool, AnswerError> {
