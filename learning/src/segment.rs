@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::{GameRecord, SegmentHeader};
 
-pub use index::SegmentIndex;
+pub use index::{SegmentIndex, is_finished};
 pub use merged::{MERGED_MAGIC, merge, split};
 
 /// Version of the format.

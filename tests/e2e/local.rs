@@ -122,6 +122,23 @@ fn local_workflow_needs_no_cluster() {
     check_report(&work_dir);
 }
 
+#[test]
+fn a_segment_that_was_cut_short_is_named() {
+    let work_dir = WorkDir::new();
+    let played = work_dir.json("selfplay hex8_2p --games 4 --simulations 2 --out games");
+    let warnings = || {
+        let output = work_dir.output("data export games --out games.npz");
+        assert!(output.status.success(), "{output:?}");
+        fs::remove_file(work_dir.path("games.npz")).unwrap();
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert_eq!(warnings(), "");
+    let name = played["segments"][0].as_str().unwrap();
+    let bytes = fs::read(work_dir.path(name)).unwrap();
+    fs::write(work_dir.path(name), &bytes[..bytes.len() * 9 / 10]).unwrap();
+    assert!(warnings().starts_with(&format!("{name} is unfinished or cut short")));
+}
+
 /// Expects six games, two training runs, and four matches, one of which was played twice.
 fn check_report(work_dir: &WorkDir) {
     let report = work_dir.json("report runs");

@@ -138,6 +138,17 @@ impl SegmentIndex {
     }
 }
 
+/// True if a file of games ends with a trailer. Otherwise it is still being written, or was cut short.
+///
+/// # Errors
+/// Fails if the file cannot be read.
+pub fn is_finished(path: &Path) -> Result<bool, SegmentError> {
+    let file = Source::open(path)?;
+    let length = file.length()?;
+    let trailer = file.read(length.saturating_sub(TRAILER_BYTES as u64)..length)?;
+    Ok(footer_start(&trailer).is_some())
+}
+
 fn unseal<T: DeserializeOwned>(magic: [u8; 4], bytes: &[u8]) -> Result<T, DecodeError> {
     decode(open(magic, SEGMENT_VERSION, bytes)?.0)
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use riftmesh_learning::segment::SEGMENT_MAGIC;
+use riftmesh_learning::segment::{SEGMENT_MAGIC, is_finished};
 
 use crate::output::eprint_line;
 
@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 8;
 const FILES_MAX: usize = 200_000;
 
 /// Expands each folder in `given` to its segments, oldest first. Segments are recognized by their magic bytes, so a
-/// cluster's blobs are found too.
+/// cluster's blobs are found too. Warns of unfinished ones, because an interrupted copy looks the same.
 ///
 /// # Errors
 /// Fails if a path is missing or cannot be listed, or if no segment is found.
@@ -47,6 +47,16 @@ pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
             .collect::<Vec<_>>()
             .join(", ")
     );
+    // Errors are left to the caller, which reads the whole file.
+    let is_cut = |path: &&PathBuf| {
+        is_finished(path).is_ok_and(|is_whole| !is_whole) && starts_with(path, &SEGMENT_MAGIC)
+    };
+    for path in found.iter().filter(is_cut) {
+        eprint_line(&format!(
+            "{} is unfinished or cut short: only its complete games are read",
+            path.display()
+        ));
+    }
     Ok(found)
 }
 
