@@ -7,6 +7,9 @@ use plotters::prelude::*;
 /// Width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (900, 520);
 
+/// The colour of grid lines, pale enough to stay behind the data.
+const GRID: RGBColor = RGBColor(228, 228, 228);
+
 /// The maximum number of series with their own colour and legend entry. More would be indistinguishable.
 const NAMED_MAX: usize = 10;
 
@@ -112,11 +115,10 @@ fn extent(series: &[Series], diagonal: bool) -> (Range<f64>, Range<f64>) {
             .iter()
             .flat_map(|series| series.lines.iter().flatten())
     };
-    let highest = points().map(|point| point.1).fold(0.0, f64::max);
-    let lowest = points().map(|point| point.1).fold(0.0, f64::min);
+    // An axis from zero would flatten a loss, which moves by a few percent.
     (
         range(points().map(|point| point.0), 1.0),
-        1.05 * lowest..1.05 * highest.max(0.1),
+        range(points().map(|point| point.1), 0.1),
     )
 }
 
@@ -131,7 +133,7 @@ fn draw_lines(
     let mut ends = series
         .iter()
         .filter_map(|series| series.lines.first()?.last());
-    let ends_high = ends.any(|end| end.1 > 0.75 * y.end);
+    let ends_high = ends.any(|end| end.1 > y.start.midpoint(y.end));
     let mut chart = ChartBuilder::on(area)
         .caption(&axes.title, ("sans-serif", 22))
         .margin(12)
@@ -140,6 +142,8 @@ fn draw_lines(
         .build_cartesian_2d(x, y)?;
     chart
         .configure_mesh()
+        .max_light_lines(0)
+        .bold_line_style(GRID)
         .x_desc(axes.x)
         .y_desc(axes.y)
         .draw()?;
@@ -198,6 +202,8 @@ fn draw_bars(area: &Area<'_>, axes: &Axes, bars: &[(f64, f64, u64)]) -> anyhow::
         .build_cartesian_2d(range(ends, 1.0), 0.0..1.05 * highest)?;
     chart
         .configure_mesh()
+        .max_light_lines(0)
+        .bold_line_style(GRID)
         .x_desc(axes.x)
         .y_desc(axes.y)
         .draw()?;
@@ -232,6 +238,8 @@ fn draw_spreads(area: &Area<'_>, axes: &Axes, spreads: &[Spread]) -> anyhow::Res
         .build_cartesian_2d(range(ends, 100.0), count..0.0)?;
     chart
         .configure_mesh()
+        .max_light_lines(0)
+        .bold_line_style(GRID)
         .x_desc(axes.x)
         .disable_y_mesh()
         .y_labels(0)
@@ -313,6 +321,19 @@ mod tests {
                 "{number}: {svg}"
             );
         }
+    }
+
+    #[test]
+    fn a_small_change_fills_the_vertical_axis() {
+        let loss = Series {
+            name: "training".to_owned(),
+            lines: vec![vec![(0.0, 2.9), (9.0, 2.7)]],
+        };
+        let (_, y) = extent(&[loss], false);
+        assert!(
+            (2.6..2.7).contains(&y.start) && (2.9..3.0).contains(&y.end),
+            "{y:?}"
+        );
     }
 
     /// Only the first series get legend entries; the rest are drawn unnamed.
