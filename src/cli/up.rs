@@ -55,7 +55,7 @@ pub struct UpArgs {
     /// Random seed of the training run [default: 1]
     #[arg(long)]
     seed: Option<u64>,
-    /// Exit once the first trained network has been promoted or rejected
+    /// Exit once the first trained network of any configuration has been promoted or rejected
     #[arg(long, conflicts_with = "duration")]
     once: bool,
     /// Print a report and exit after this time, such as `90s`, `15m`, `2h`

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::Seed;
 use riftmesh_learning::device::{Backend, DeviceChoice};
-use riftmesh_node::leader::list::LearningList;
-use riftmesh_node::leader::settings::{LoopSettings, Preset};
+use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::start::{StartOptions, WeightedConfigurations};
 use riftmesh_node::leader::tuning::Tuning;
 use riftmesh_storage::format::is_user_file;
@@ -76,18 +75,6 @@ impl ClusterLayout {
             tuning: self.tuning,
             seed: Seed(self.seed),
         }
-    }
-
-    /// Returns the settings of the first configuration, which the final report is about.
-    ///
-    /// # Errors
-    /// Fails if there is no configuration.
-    pub fn learning(&self) -> anyhow::Result<LoopSettings> {
-        let list = LearningList::new(std::iter::empty()).or_start(&self.start());
-        let first = self.configuration.names().find_map(|name| list.entry(name));
-        Ok(first
-            .context("--configuration names nothing to learn")?
-            .settings)
     }
 }
 
@@ -375,10 +362,10 @@ mod tests {
         more.tuning.budget = Some(64);
         let again = prepare(&more).unwrap();
         assert!(again.resumed);
-        let learning = again.layout.learning().unwrap();
+        let tuning = again.layout.start().tuning;
         assert_eq!(
-            (learning.shape, learning.match_simulations),
-            (NetShape::Small, 64)
+            (tuning.shape, tuning.budget),
+            (Some(NetShape::Small), Some(64))
         );
         assert_eq!(
             again.layout,

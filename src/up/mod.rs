@@ -5,6 +5,7 @@
 mod block;
 mod layout;
 mod logs;
+mod matches;
 mod options;
 mod ports;
 mod program;
@@ -12,6 +13,7 @@ mod report;
 mod supervise;
 mod view;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -78,7 +80,7 @@ pub enum Until {
     Interrupted,
     /// After a time, with a report.
     Elapsed(Duration),
-    /// After the first verdict, with a report.
+    /// After the first verdict in any configuration, with a report.
     FirstVerdict,
 }
 
@@ -96,7 +98,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
     let nodes = start(&prepared, &notices)?;
     welcome(&prepared);
-    let outcome = watch(&prepared, until, &interrupts, &noticed);
+    let is_complete = watch(&prepared, until, &interrupts, &noticed);
     eprint_line("stopping the nodes");
     // Stop the workers first, so that they can return their jobs while there is still a leader.
     let (voters, workers) = nodes;
@@ -109,7 +111,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
         "everything is kept in {}; the same command resumes",
         options.dir.display()
     ));
-    outcome.map(|done| done && clean)
+    Ok(is_complete && clean)
 }
 
 /// Stops the nodes concurrently. Returns true if none had to be killed.
@@ -259,7 +261,7 @@ fn watch(
     until: Until,
     interrupts: &Receiver<()>,
     notices: &Receiver<Notice>,
-) -> anyhow::Result<bool> {
+) -> bool {
     let addresses: Vec<_> = prepared
         .nodes
         .iter()
@@ -267,11 +269,10 @@ fn watch(
         .collect();
     let asker = Asker::new(&addresses);
     let mut view = View::new(is_ansi_terminal());
-    let first = prepared.layout.learning()?;
-    let mut report = Report::new(first.clone());
+    let mut report = Report::new(&asker, prepared.layout.start());
     let mut has_options = !prepared.resumed;
     let begin = Instant::now();
-    let mut verdicts_before = None;
+    let mut verdicts_before = BTreeMap::new();
     loop {
         let status = asker.get::<StatusAnswer>("/v1/status");
         notices
@@ -294,30 +295,26 @@ fn watch(
                 .map_err(|error| view.event(&format!("the options are not applied yet: {error}")))
                 .is_ok();
         }
-        let mut all = status
-            .into_iter()
-            .flat_map(|envelope| envelope.answer.progress);
-        let progress = all.find(|progress| progress.configuration == first.configuration);
-        if let Some(progress) = &progress {
-            for line in report.advance(begin.elapsed(), progress, &asker) {
-                view.event(&line);
-            }
+        if let Some(line) = report.advance(begin.elapsed()) {
+            view.event(&line);
         }
         let over = match until {
             Until::Interrupted => false,
             Until::Elapsed(limit) => begin.elapsed() >= limit,
-            Until::FirstVerdict => progress.is_some_and(|progress| {
-                let numbers = progress.verdicts.iter().map(|verdict| verdict.number);
-                let now = numbers.max();
-                now > *verdicts_before.get_or_insert(now)
+            Until::FirstVerdict => status.is_ok_and(|status| {
+                status.answer.progress.iter().any(|progress| {
+                    let now = progress.verdicts.iter().map(|verdict| verdict.number).max();
+                    let name = progress.configuration.clone();
+                    now > *verdicts_before.entry(name).or_insert(now)
+                })
             }),
         };
         if over {
-            return Ok(report.finish(&asker, interrupts, &mut view, begin));
+            return report.finish(interrupts, &mut view, begin);
         }
         match interrupts.recv_timeout(view.pause()) {
             Err(RecvTimeoutError::Timeout) => {}
-            Ok(()) | Err(RecvTimeoutError::Disconnected) => return Ok(true),
+            Ok(()) | Err(RecvTimeoutError::Disconnected) => return true,
         }
     }
 }

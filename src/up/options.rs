@@ -1,4 +1,5 @@
-//! Passes changed options of a resumed `up` on to its cluster, which ignores the options of its nodes.
+//! Reads the cluster's learning settings, and passes on the changed options of a resumed `up`. A cluster ignores the
+//! options of its nodes.
 
 use riftmesh_api::answers::SettingAnswer;
 use riftmesh_api::client::{AskError, Asker};
@@ -8,11 +9,15 @@ use riftmesh_node::leader::list::LearningList;
 use riftmesh_node::leader::start::StartOptions;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
+/// Fetches the learning settings. `start` counts until the cluster has recorded its start options.
+pub fn learning_list(asker: &Asker, start: &StartOptions) -> Result<LearningList, AskError> {
+    let settings = asker.get::<Vec<SettingAnswer>>("/v1/settings")?.answer;
+    Ok(LearningList::new(settings.iter().map(|setting| &setting.record)).or_start(start))
+}
+
 /// Replaces the cluster's start options if they differ from `start`.
 pub fn update_start(asker: &Asker, start: &StartOptions) -> Result<(), AskError> {
-    let settings = asker.get::<Vec<SettingAnswer>>("/v1/settings")?.answer;
-    let list = LearningList::new(settings.iter().map(|setting| &setting.record));
-    if list.or_start(start).start().as_ref() == Some(start) {
+    if learning_list(asker, start)?.start().as_ref() == Some(start) {
         return Ok(());
     }
     let order = Order::WriteSetting(SettingWrite {

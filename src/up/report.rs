@@ -1,22 +1,27 @@
-//! The report of `up`: runs evaluation matches as cluster jobs and prints the results with Wilson intervals.
+//! The report of `up`: chooses the matches that show what each configuration has learned, and prints their results.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{MatchRequest, ProgressAnswer, StatusAnswer};
-use riftmesh_api::client::Asker;
-use riftmesh_api::orders::Order;
-use riftmesh_base::JobId;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_api::client::{AskError, Asker};
 use riftmesh_node::job::judge::seating;
+use riftmesh_node::leader::keys::ListState;
 use riftmesh_node::leader::settings::LoopSettings;
+use riftmesh_node::leader::start::StartOptions;
 use riftmesh_rules::Configuration;
-use riftmesh_statemachine::job::{JobRecord, JobState, MatchRecord, Output, Player};
+use riftmesh_statemachine::job::Player;
 
+use super::matches::Match;
+use super::options::learning_list;
 use super::view::View;
+use crate::output::count;
 
-/// The number of games per match in the final report.
+/// The games per match in the final report. Several configurations divide them, so that the report stays short.
 const FINAL_GAMES: u32 = 200;
+
+/// The fewest games per match, which is also enough for a budget that is only meant for trying things.
+const FINAL_GAMES_MIN: u32 = 20;
 
 /// The number of games in the early check.
 const EARLY_GAMES: u32 = 100;
@@ -30,197 +35,248 @@ const STRONG_SIMULATIONS: u32 = 32;
 /// The final report gives up after this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// The target results printed next to each match.
-struct Goals {
-    /// The champion with a search, against random play.
-    strong: &'static str,
-    /// The champion's policy without search, against random play.
-    bare: &'static str,
+/// A match that the report wants.
+struct Pairing {
+    label: String,
+    goal: &'static str,
+    /// The champion's search budget.
+    simulations: u32,
+    opponent: Player,
 }
 
-impl Goals {
-    fn of(players: usize) -> Self {
-        match players {
-            2 => Self {
-                strong: "goal 180 of 200",
-                bare: "goal 70 %",
+/// A configuration on the cluster's list.
+struct Subject {
+    settings: LoopSettings,
+    progress: ProgressAnswer,
+    /// The start of its lines: its name if the cluster has several configurations.
+    prefix: String,
+}
+
+impl Subject {
+    /// Fetches the configurations with their current settings, which `riftmesh learn` may have changed.
+    fn all(asker: &Asker, start: &StartOptions) -> Result<Vec<Self>, AskError> {
+        let list = learning_list(asker, start)?;
+        let all: Vec<ProgressAnswer> = asker.get("/v1/progress")?.answer;
+        let listed = all.into_iter().filter_map(|progress| {
+            let entry = list.entry(&progress.configuration)?;
+            (entry.state != ListState::Removed).then_some((entry.settings, progress))
+        });
+        let listed: Vec<_> = listed.collect();
+        let has_others = listed.len() > 1;
+        let subjects = listed.into_iter().map(|(settings, progress)| Self {
+            prefix: match has_others {
+                true => format!("{}: ", progress.configuration),
+                false => String::new(),
             },
-            _ => Self {
-                strong: "goal twice chance, lower bound",
-                bare: "goal above chance, lower bound",
+            settings,
+            progress,
+        });
+        Ok(subjects.collect())
+    }
+
+    fn players(&self) -> usize {
+        // No games are played for an unknown configuration, so this default is never used.
+        Configuration::try_from(&self.settings.configuration).map_or(2, Configuration::players)
+    }
+
+    fn bare_policy(&self, label: &str) -> Pairing {
+        Pairing {
+            label: label.to_owned(),
+            goal: match self.players() {
+                2 => "goal 70 %",
+                _ => "goal above chance, lower bound",
             },
+            simulations: 0,
+            opponent: Player::Random,
         }
+    }
+
+    fn final_pairings(&self) -> [Pairing; 3] {
+        let simulations = self.settings.match_simulations;
+        let strong = STRONG_SIMULATIONS.min(simulations * 2);
+        [
+            Pairing {
+                label: format!("champion at n = {strong} against random"),
+                goal: match self.players() {
+                    2 => "goal 90 %",
+                    _ => "goal twice chance, lower bound",
+                },
+                simulations: strong,
+                opponent: Player::Random,
+            },
+            self.bare_policy("champion's bare policy against random"),
+            Pairing {
+                label: format!("champion against the untrained network, both at n = {simulations}"),
+                goal: "goal 65 % lower bound",
+                simulations,
+                opponent: Player::Untrained { simulations },
+            },
+        ]
+    }
+
+    /// Returns the champion with this search budget, or the untrained network if there is no champion.
+    fn champion(&self, simulations: u32) -> Player {
+        match &self.progress.champion {
+            Some(champion) => Player::Model {
+                model: champion.model,
+                simulations,
+            },
+            None => Player::Untrained { simulations },
+        }
+    }
+
+    fn summary(&self) -> Vec<String> {
+        let (prefix, progress) = (&self.prefix, &self.progress);
+        let totals = format!(
+            "report: {prefix}{} self-play games, {} rows",
+            progress.games, progress.rows
+        );
+        let verdicts = progress.verdicts.iter().map(|verdict| {
+            let word = match verdict.promoted {
+                true => "promoted",
+                false => "rejected",
+            };
+            let (number, model) = (verdict.number, verdict.model.short());
+            format!("  #{number} {model} {word}: {}", verdict.reason)
+        });
+        let missing = progress.champion.is_none();
+        let missing = missing.then(|| "  no champion yet, so no matches".to_owned());
+        [totals]
+            .into_iter()
+            .chain(verdicts)
+            .chain(missing)
+            .collect()
     }
 }
 
-/// A match being played for the report.
-struct Match {
-    label: String,
-    /// The goal printed next to the result.
-    remark: String,
-    jobs: Vec<JobId>,
+/// The state of the check after five minutes.
+enum EarlyCheck {
+    NotDue,
+    Playing(Match),
+    Over,
 }
 
 /// Tracks the matches requested for the report.
-pub struct Report {
-    settings: LoopSettings,
-    players: usize,
+pub struct Report<'a> {
+    asker: &'a Asker,
+    start: StartOptions,
     /// Distinguishes the matches of this `up` from those of earlier ones in the same directory.
     run: u64,
-    early: Option<Match>,
-    early_done: bool,
+    submitted: u32,
+    early: EarlyCheck,
 }
 
-impl Report {
-    pub fn new(settings: LoopSettings) -> Self {
-        let configuration = Configuration::try_from(&settings.configuration);
+impl<'a> Report<'a> {
+    /// `start` counts until the cluster has recorded its start options.
+    pub fn new(asker: &'a Asker, start: StartOptions) -> Self {
         Self {
-            // No games are played for an unknown configuration, so this default is never used.
-            players: configuration.map_or(2, Configuration::players),
-            settings,
+            asker,
+            start,
             run: riftmesh_base::time::wall_clock().0,
-            early: None,
-            early_done: false,
+            submitted: 0,
+            early: EarlyCheck::NotDue,
         }
     }
 
-    /// Requests the early check once it is due, and returns its result line once it has finished.
-    pub fn advance(
-        &mut self,
-        elapsed: Duration,
-        progress: &ProgressAnswer,
-        asker: &Asker,
-    ) -> Vec<String> {
-        if self.early_done || elapsed < EARLY_AT {
-            return Vec::new();
-        }
+    /// Requests the early check once it is due, and returns its line once it has finished. Its goal assumes the whole
+    /// machine, so a cluster with several configurations has none.
+    pub fn advance(&mut self, elapsed: Duration) -> Option<String> {
         match &self.early {
-            None => {
-                let games = EARLY_GAMES.min(self.settings.games_per_match * 3);
-                let candidate = champion(progress, 0);
-                self.early = self
-                    .ask(
-                        asker,
-                        "at 5 minutes, bare policy against random",
-                        Goals::of(self.players).bare,
-                        candidate,
-                        Player::Random,
-                        games,
-                    )
-                    .ok();
-                Vec::new()
+            EarlyCheck::NotDue if elapsed >= EARLY_AT => {
+                self.early = match &Subject::all(self.asker, &self.start).ok()?[..] {
+                    [only] => {
+                        let games = EARLY_GAMES.min(only.settings.games_per_match * 3);
+                        let pairing = only.bare_policy("at 5 minutes, bare policy against random");
+                        match self.submit(only, pairing, games) {
+                            Ok(playing) => EarlyCheck::Playing(playing),
+                            Err(line) => {
+                                self.early = EarlyCheck::Over;
+                                return Some(line);
+                            }
+                        }
+                    }
+                    _ => EarlyCheck::Over,
+                };
+                None
             }
-            Some(early) => match results(asker, early) {
-                Ok(Some((wins, losses))) => {
-                    self.early_done = true;
-                    vec![line(early, wins, losses)]
-                }
-                Ok(None) => Vec::new(),
-                Err(error) => {
-                    self.early_done = true;
-                    vec![format!("{}: {error}", early.label)]
-                }
-            },
+            EarlyCheck::Playing(playing) => {
+                let (Ok(line) | Err(line)) = playing.outcome(self.asker)?;
+                self.early = EarlyCheck::Over;
+                Some(line)
+            }
+            EarlyCheck::NotDue | EarlyCheck::Over => None,
         }
     }
 
-    /// Plays and prints the final matches, unless interrupted. Returns true if all were played.
-    pub fn finish(
-        &self,
-        asker: &Asker,
-        interrupts: &Receiver<()>,
-        view: &mut View,
-        begin: Instant,
-    ) -> bool {
-        let (all, first) = (progress(asker, interrupts), &self.settings.configuration);
-        let Some(progress) = all.iter().find(|progress| progress.configuration == *first) else {
+    /// Plays and prints the final matches of every champion, unless interrupted. Returns true if there was a champion
+    /// and all matches were played.
+    pub fn finish(&mut self, interrupts: &Receiver<()>, view: &mut View, begin: Instant) -> bool {
+        let Some(mut subjects) = self.subjects(interrupts) else {
             view.event("report: unavailable, because no node answers");
             return false;
         };
-        let has_others = all.len() > 1;
-        all.iter()
-            .flat_map(|progress| summary(progress, has_others))
-            .for_each(|line| view.event(&line));
-        if has_others {
-            view.event(&format!(
-                "report: the matches are for {first}; `match --cluster` plays any other"
-            ));
+        let summaries = subjects.iter().flat_map(Subject::summary);
+        summaries.for_each(|line| view.event(&line));
+        subjects.retain(|subject| subject.progress.champion.is_some());
+        if subjects.is_empty() {
+            return false;
         }
-        let games = if self.settings.match_simulations < 8 {
-            20
-        } else {
-            FINAL_GAMES
-        };
-        let strong = STRONG_SIMULATIONS.min(self.settings.match_simulations * 2);
-        let mut waiting = Vec::new();
-        let goals = Goals::of(self.players);
-        let wanted = [
-            (
-                format!("champion at n = {strong} against random"),
-                goals.strong,
-                champion(progress, strong),
-                Player::Random,
-            ),
-            (
-                "champion's bare policy against random".to_owned(),
-                goals.bare,
-                champion(progress, 0),
-                Player::Random,
-            ),
-            (
-                format!(
-                    "champion against the untrained network, both at n = {}",
-                    self.settings.match_simulations
-                ),
-                "goal 65 % lower bound",
-                champion(progress, self.settings.match_simulations),
-                Player::Untrained {
-                    simulations: self.settings.match_simulations,
-                },
-            ),
-        ];
-        for (label, goal, candidate, opponent) in wanted {
-            if candidate == opponent {
-                view.event(&format!("{label}: not played, there is no champion yet"));
-                continue;
-            }
-            match self.ask(asker, &label, goal, candidate, opponent, games) {
-                Ok(asked) => waiting.push(asked),
-                Err(error) => view.event(&format!("{label}: {error}")),
+        let (mut waiting, mut is_complete) = (Vec::new(), true);
+        for subject in &subjects {
+            let games = match subject.settings.match_simulations {
+                ..8 => FINAL_GAMES_MIN,
+                _ => FINAL_GAMES_MIN.max(FINAL_GAMES / subjects.len() as u32),
+            };
+            for pairing in subject.final_pairings() {
+                match self.submit(subject, pairing, games) {
+                    Ok(playing) => waiting.push(playing),
+                    Err(line) => {
+                        is_complete = false;
+                        view.event(&line);
+                    }
+                }
             }
         }
-        let asked_all = waiting.len() == 3;
+        let champions = count(subjects.len(), "champion");
         view.event(&format!(
-            "report: playing {games} games for each of {} matches",
+            "report: playing {} matches of {champions}",
             waiting.len()
         ));
-        self.collect(asker, interrupts, view, begin, waiting) && asked_all
+        self.collect(interrupts, view, begin, waiting) && is_complete
+    }
+
+    /// Returns `None` if no node answers for 15 s.
+    fn subjects(&self, interrupts: &Receiver<()>) -> Option<Vec<Subject>> {
+        for _ in 0..15 {
+            if let Ok(subjects) = Subject::all(self.asker, &self.start) {
+                return Some(subjects);
+            }
+            if interrupts.recv_timeout(Duration::from_secs(1)).is_ok() {
+                break;
+            }
+        }
+        None
     }
 
     fn collect(
         &self,
-        asker: &Asker,
         interrupts: &Receiver<()>,
         view: &mut View,
         begin: Instant,
         mut waiting: Vec<Match>,
     ) -> bool {
         let start = Instant::now();
-        let mut complete = true;
+        let mut is_complete = true;
         while !waiting.is_empty() && start.elapsed() < REPORT_TIMEOUT {
-            waiting.retain(|one| match results(asker, one) {
-                Ok(Some((wins, losses))) => {
-                    view.event(&line(one, wins, losses));
-                    false
-                }
-                Ok(None) => true,
-                Err(error) => {
-                    complete = false;
-                    view.event(&format!("{}: {error}", one.label));
-                    false
-                }
+            waiting.retain(|playing| {
+                let Some(outcome) = playing.outcome(self.asker) else {
+                    return true;
+                };
+                is_complete &= outcome.is_ok();
+                view.event(&outcome.unwrap_or_else(|failure| failure));
+                false
             });
-            let status = asker.get::<StatusAnswer>("/v1/status");
+            let status = self.asker.get::<StatusAnswer>("/v1/status");
             view.show(
                 begin.elapsed(),
                 status
@@ -233,152 +289,31 @@ impl Report {
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        for job in waiting.iter().flat_map(|one| &one.jobs) {
-            // Ignore errors on exit: finished jobs refuse the order, and the cluster may be gone.
-            let order = Order::CancelJob(*job);
-            drop(asker.order(asker.new_id(&order), &order));
-        }
-        complete && waiting.is_empty()
+        waiting
+            .iter()
+            .for_each(|playing| playing.cancel(self.asker));
+        is_complete && waiting.is_empty()
     }
 
-    fn ask(
-        &self,
-        asker: &Asker,
-        label: &str,
-        goal: &'static str,
-        candidate: Player,
-        opponent: Player,
-        games: u32,
-    ) -> anyhow::Result<Match> {
+    fn submit(&mut self, subject: &Subject, pairing: Pairing, games: u32) -> Result<Match, String> {
+        let (candidate, goal) = (subject.champion(pairing.simulations), pairing.goal);
         // With two players chance is always 50 %, so it is not printed.
-        let chance = seating(&candidate, &opponent).chance(self.players);
-        let remark = match self.players {
+        let remark = match subject.players() {
             2 => goal.to_owned(),
-            _ => format!("chance {:.1} %; {goal}", 100.0 * chance),
+            players => {
+                let chance = seating(&candidate, &pairing.opponent).chance(players);
+                format!("chance {:.1} %; {goal}", 100.0 * chance)
+            }
         };
+        self.submitted += 1;
         let request = MatchRequest {
-            configuration: self.settings.configuration.clone(),
+            configuration: subject.settings.configuration.clone(),
             candidate,
-            opponent,
+            opponent: pairing.opponent,
             games,
-            key: format!("report/{}/{label}", self.run),
+            key: format!("report/{}/{}", self.run, self.submitted),
         };
-        // Retrying is safe, because the key deduplicates the match.
-        let mut last = None;
-        for _ in 0..5 {
-            match asker.post::<Vec<JobId>>("/v1/matches", &request) {
-                Ok(envelope) => {
-                    return Ok(Match {
-                        label: label.to_owned(),
-                        remark,
-                        jobs: envelope.answer,
-                    });
-                }
-                Err(error) => last = Some(error),
-            }
-        }
-        anyhow::bail!(
-            "the cluster did not accept the match: {}",
-            last.map_or_else(String::new, |error| error.to_string())
-        )
+        let label = format!("{}{}", subject.prefix, pairing.label);
+        Match::submit(self.asker, &request, label, remark)
     }
-}
-
-/// Returns the champion with this search budget, or the untrained network if there is no champion.
-fn champion(progress: &ProgressAnswer, simulations: u32) -> Player {
-    match &progress.champion {
-        Some(champion) => Player::Model {
-            model: champion.model,
-            simulations,
-        },
-        None => Player::Untrained { simulations },
-    }
-}
-
-/// Returns the progress of all configurations, or nothing if no node answers.
-fn progress(asker: &Asker, interrupts: &Receiver<()>) -> Vec<ProgressAnswer> {
-    for _ in 0..15 {
-        if let Ok(envelope) = asker.get("/v1/progress") {
-            return envelope.answer;
-        }
-        if interrupts.recv_timeout(Duration::from_secs(1)).is_ok() {
-            break;
-        }
-    }
-    Vec::new()
-}
-
-/// Returns a match's wins and losses, or `None` until all its jobs are done.
-fn results(asker: &Asker, wanted: &Match) -> anyhow::Result<Option<(u32, u32)>> {
-    let (mut wins, mut losses) = (0, 0);
-    for id in &wanted.jobs {
-        // Try again later, because the cluster may be electing a leader.
-        let Ok(envelope) = asker.get::<JobRecord>(&format!("/v1/jobs/{id}")) else {
-            return Ok(None);
-        };
-        let job = envelope.answer;
-        match job.state {
-            JobState::Done => {
-                for output in job.outputs {
-                    if let Output::Match(MatchRecord {
-                        wins: won,
-                        losses: lost,
-                        ..
-                    }) = output
-                    {
-                        wins += won;
-                        losses += lost;
-                    }
-                }
-            }
-            JobState::Dead | JobState::Cancelled => {
-                anyhow::bail!("{id} ended without a result: {}", job.note)
-            }
-            JobState::Waiting
-            | JobState::Delayed { .. }
-            | JobState::Ready
-            | JobState::Leased(_)
-            | JobState::Cancelling(_) => return Ok(None),
-        }
-    }
-    Ok(Some((wins, losses)))
-}
-
-fn summary(progress: &ProgressAnswer, is_named: bool) -> Vec<String> {
-    let name = if is_named {
-        format!("{}: ", progress.configuration)
-    } else {
-        String::new()
-    };
-    let mut lines = vec![format!(
-        "report: {name}{} self-play games, {} rows",
-        progress.games, progress.rows
-    )];
-    for verdict in &progress.verdicts {
-        let word = if verdict.promoted {
-            "promoted"
-        } else {
-            "rejected"
-        };
-        lines.push(format!(
-            "  #{} {} {word}: {}",
-            verdict.number,
-            verdict.model.short(),
-            verdict.reason
-        ));
-    }
-    lines
-}
-
-fn line(played: &Match, wins: u32, losses: u32) -> String {
-    let games = wins + losses;
-    let (low, high) = MatchScore { wins, losses }.wilson();
-    format!(
-        "{}: {wins} of {games} ({:.1} %, 95 % interval {:.1} to {:.1} %; {})",
-        played.label,
-        100.0 * f64::from(wins) / f64::from(games.max(1)),
-        100.0 * low,
-        100.0 * high,
-        played.remark
-    )
 }

@@ -46,6 +46,11 @@ impl Cluster {
 
     /// Starts, or resumes, `up`.
     pub fn start(&mut self) {
+        self.start_with(&[]);
+    }
+
+    /// Starts, or resumes, `up` with further options.
+    pub fn start_with(&mut self, options: &[&str]) {
         let log = File::options()
             .create(true)
             .append(true)
@@ -65,6 +70,7 @@ impl Cluster {
             ])
             .args(["--port", &self.port.to_string(), "--dir"])
             .arg(self.data())
+            .args(options)
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
@@ -233,15 +239,23 @@ impl Cluster {
 
     /// Sends SIGTERM to `up` and waits for it. Returns true if it exited successfully.
     pub fn stop(&mut self) -> bool {
-        let Some(mut up) = self.up.take() else {
+        let Some(up) = &self.up else {
             return false;
         };
-        let pid = Pid::from_child(&up);
-        kill_process(pid, Signal::TERM).unwrap();
-        let status = self.wait(Duration::from_secs(40), "up exits", || {
-            up.try_wait().unwrap()
-        });
-        status.success()
+        kill_process(Pid::from_child(up), Signal::TERM).unwrap();
+        self.succeeds_within(Duration::from_secs(40))
+    }
+
+    /// Waits for `up` to exit. Returns true if it exited successfully.
+    pub fn succeeds_within(&mut self, within: Duration) -> bool {
+        let up = Process::of(self.up.as_ref().unwrap());
+        self.wait(within, "up exits", || (!up.is_running()).then_some(()));
+        self.up.take().unwrap().wait().unwrap().success()
+    }
+
+    /// Returns all that `up` has printed.
+    pub fn printed(&self) -> String {
+        fs::read_to_string(self.dir.path().join("up.out")).unwrap()
     }
 
     /// The last lines of every log, for a failed test.

@@ -1,5 +1,7 @@
 //! `riftmesh learn` on a running cluster.
 
+use std::process::Command;
+
 use serde_json::Value;
 
 use crate::MINUTE;
@@ -109,4 +111,83 @@ fn running_jobs_take_turns_and_die_with_their_node() {
         (cluster.children("w1").len() >= 3).then_some(())
     });
     assert!(cluster.stop());
+}
+
+/// Trains a network that beats the untrained ones, and imports it.
+fn import_network(cluster: &Cluster) {
+    let folder = tempfile::tempdir().unwrap();
+    for words in [
+        "selfplay hex8_2p --games 100 --full-percent 100 --simulations 8 --out games",
+        "train games --steps 300 --batch 32 --out net",
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
+        let output = command.args(words.split(' ')).current_dir(&folder).output();
+        assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+    }
+    let net = folder.path().join("net");
+    let output = cluster.riftmesh(&["model", "import", net.to_str().unwrap()]);
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
+    let mut cluster = Cluster::new();
+    cluster.start_with(&["--configuration", "square8_2p"]);
+    cluster.wait(MINUTE, "the first list", || {
+        progress(&cluster, "square8_2p")
+    });
+    for words in [
+        "set all training-rows 900000",
+        "set all budget 8",
+        "remove square8_2p",
+    ] {
+        learn(&cluster, words).unwrap();
+    }
+    learn(&cluster, "add hex8_2p=9,hex8_3p=9,square8_3p").unwrap();
+    import_network(&cluster);
+    let source = cluster.wait(4 * MINUTE, "a transferred champion", || {
+        let source = progress(&cluster, "hex8_3p")?["learning"]["transferred_from"].clone();
+        source.is_string().then_some(source)
+    });
+    let two_players = progress(&cluster, "hex8_2p").unwrap();
+    assert_eq!(source, two_players["champion"]["model"]);
+    let lineage = cluster.ask("/v1/models/champion:hex8_3p/lineage").unwrap();
+    let ancestors = lineage.as_array().unwrap().iter();
+    assert!(
+        ancestors
+            .map(|model| &model["configuration"])
+            .eq(["hex8_3p", "hex8_2p"]),
+        "{lineage}"
+    );
+    learn(&cluster, "set hex8_3p budget 3").unwrap();
+    learn(&cluster, "set hex8_2p budget 2").unwrap();
+    assert!(cluster.stop());
+
+    cluster.start_with(&["--for", "1s"]);
+    assert!(cluster.succeeds_within(3 * MINUTE));
+    let printed = cluster.printed();
+    for part in [
+        "hex8_2p: champion at n = 4 against random: ",
+        "hex8_3p: champion against the untrained network, both at n = 3: ",
+        "no champion yet, so no matches",
+        "report: playing 6 matches of 2 champions",
+    ] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+    assert!(!printed.contains("report: square8_2p"), "{printed}");
+}
+
+#[test]
+fn up_once_ends_with_the_first_verdict_of_any_configuration() {
+    let mut cluster = Cluster::new();
+    cluster.start_with(&["--configuration", "hexagonal_4p", "--once"]);
+    cluster.wait(MINUTE, "the first list", || {
+        progress(&cluster, "hexagonal_4p")
+    });
+    learn(&cluster, "remove hexagonal_4p").unwrap();
+    learn(&cluster, "add hex8_2p").unwrap();
+    // The exit code depends on whether the first network happens to be promoted.
+    cluster.succeeds_within(4 * MINUTE);
+    let printed = cluster.printed();
+    assert!(printed.contains("\n  #1 "), "{printed}");
 }
