@@ -236,8 +236,7 @@ impl Sources {
         })
     }
 
-    /// A model and its ancestors, as far as the registry knows them.
-    /// Returns a model and its ancestors, including those of the configuration that it was transferred from.
+    /// Returns a model and its known ancestors, including those in the configuration that it was transferred from.
     fn lineage(&self, wanted: &str) -> Result<Vec<ModelAnswer>, AnswerError> {
         // List the models only once, because that may fit ratings.
         let models = self.models();
