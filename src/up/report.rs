@@ -215,6 +215,9 @@ impl<'a> Report<'a> {
             view.event("report: unavailable, because no node answers");
             return false;
         };
+        if subjects.is_empty() {
+            view.event("report: the cluster learns no configuration yet");
+        }
         let summaries = subjects.iter().flat_map(Subject::summary);
         summaries.for_each(|line| view.event(&line));
         subjects.retain(|subject| subject.progress.champion.is_some());
