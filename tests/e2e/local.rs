@@ -254,8 +254,12 @@ fn a_run_whose_terminal_closes_keeps_its_games() {
 fn assert_games_kept_after(signals: &[Signal]) {
     let work_dir = WorkDir::new();
     let line = "selfplay hex8_2p --games 100000 --simulations 1 --out runs --json";
-    let child = work_dir
-        .command(line)
+    // Under `nohup` the child would inherit that SIGHUP is ignored, and play on for hours.
+    let child = Command::new("env")
+        .args(["--default-signal=HUP", env!("CARGO_BIN_EXE_riftmesh")])
+        .args(line.split(' '))
+        .current_dir(work_dir.0.path())
+        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
