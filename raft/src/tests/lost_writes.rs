@@ -1,12 +1,12 @@
 //! Tests with a disk that loses acknowledged writes.
 
-use riftmesh_base::Millis;
+use riftmesh_base::{Millis, NodeId};
 use riftmesh_storage::{LogHead, LogOp};
 use tokio::time::timeout;
 
 use crate::error::OpenError;
 use crate::settings::{RaftStore, RaftTimings};
-use crate::tests::cluster::{Group, SOON, submit};
+use crate::tests::cluster::{Group, SOON, submit, until};
 
 /// Rolls a log back to an earlier head without its voter knowing.
 fn roll_back(store: &RaftStore, to: LogHead) {
@@ -14,6 +14,18 @@ fn roll_back(store: &RaftStore, to: LogHead) {
     let committed = to.committed.expect("a commit mark");
     let ops = [LogOp::TruncateFrom(last + 1), LogOp::Committed(committed)];
     store.log.write(&ops).unwrap();
+}
+
+/// Commits an entry and waits until `follower` has applied and acknowledged it. Applying alone is not enough, because a
+/// follower can apply an entry that its disk thread has yet to write.
+async fn replicate_to(group: &Group, leader: u64, follower: u64) {
+    let (index, _) = group.propose(submit(1, 10)).await;
+    group.all_agree_at(index).await;
+    until("the follower's ack", || {
+        let mut members = group.node(leader).status().members.into_iter();
+        members.find(|member| member.node == NodeId(follower) && member.matched >= Some(index))
+    })
+    .await;
 }
 
 /// A voter that restarts without entries it acknowledged stops and cannot start again. The leader stays in its term,
@@ -28,16 +40,14 @@ async fn voter_that_lost_acked_entries_stops_permanently() {
         ..RaftTimings::default()
     };
     let mut group = Group::of(3, timings).await;
-    // A commit mark is written together with the next entry.
-    for _ in 0..2 {
-        let (index, _) = group.propose(submit(1, 10)).await;
-        group.all_agree_at(index).await;
-    }
     let leader = group.leader().await;
     let victim = group.followers(leader)[0];
+    // A commit mark is written together with the next entry.
+    for _ in 0..2 {
+        replicate_to(&group, leader, victim).await;
+    }
     let before = group.store(victim).log.head().unwrap();
-    let (index, _) = group.propose(submit(1, 10)).await;
-    group.all_agree_at(index).await;
+    replicate_to(&group, leader, victim).await;
     let term = group.node(leader).status().term;
     group.crash(victim).await;
     roll_back(&group.store(victim), before);
