@@ -6,7 +6,7 @@
     python3 bench/shares.py target/release/riftmesh twelve --dir runs/c
 
 together  weights 3:1:1 with the leader killed halfway, then other weights each minute: the shares of processor
-          time, and the strength of the champions of the first part
+          time, and the strength of the champions of the first part, with transfer on
 alone     one configuration for a number of processor seconds, such as those that `together` reported for it. It
           starts from nothing, or by transfer from the two-player network in --source
 twelve    all configurations: the time that each training waits for its start and for its turns
@@ -76,6 +76,7 @@ def change_weights(run: Run, weights: dict[str, int]) -> float:
 def together(options: argparse.Namespace) -> None:
     names = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
     with cluster(options, "{}=3,{},{}".format(*names), 3) as run:
+        run.command("learn", "set", "all", "transfer", "on")
         run.measure(lambda: run.elapsed() >= options.seconds / 2)
         report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
         run.kill_leader()
@@ -102,6 +103,7 @@ def alone(options: argparse.Namespace) -> None:
     name = options.configuration or "hex8_2p"
     with cluster(options, name) as run:
         if options.source:
+            run.command("learn", "set", name, "transfer", "on")
             crown(run, name.rpartition("_")[0] + "_2p", options.source)
         run.measure(lambda: run.used().get(name, 0) >= options.seconds)
         report_shares("alone", run, 0, run.elapsed())

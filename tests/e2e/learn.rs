@@ -139,6 +139,7 @@ fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
     for words in [
         "set all training-rows 900000",
         "set all budget 8",
+        "set all transfer on",
         "remove square8_2p",
     ] {
         learn(&cluster, words).unwrap();

@@ -273,6 +273,7 @@ fn level_7_learns_all_configurations() {
 #[test]
 fn the_two_player_champion_is_offered_once_and_training_continues_from_it() {
     let mut cluster = VirtualCluster::new("hex8_2p=50,hex8_3p,hex8_4p,square8_3p").cpu(1, 1.0);
+    cluster.set("transfer", "on");
     cluster.set("hex8_4p.transfer", "off");
     assert!(due_transfers(&cluster.input()).is_empty());
     cluster.run(120);

@@ -146,7 +146,7 @@ impl LoopSettings {
             selfplay_device: DevicePolicy::Auto,
             train_device: DevicePolicy::Auto,
             match_device: DevicePolicy::Auto,
-            transfer: true,
+            transfer: false,
             engines: EngineMix::default(),
             temperature: None,
             pie_rule: false,
