@@ -6,9 +6,9 @@ use std::io::{self, Read};
 use anyhow::{Context, ensure};
 use riftmesh_api::client::AskError;
 use riftmesh_api::problem::{SealAnswer, SealRequest};
+use riftmesh_userio::text::decode_text;
 
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::text_file::decode_text;
 
 /// Far more than any address.
 const FILE_BYTES_MAX: u64 = 16 << 10;

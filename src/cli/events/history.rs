@@ -10,10 +10,10 @@ use riftmesh_api::event_history::{EventKind, StoredEvent, StoredEventPage};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 use riftmesh_base::time::wall_clock;
+use riftmesh_userio::time::{TypedTime, parse_moment};
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::moment::{TypedTime, parse_moment};
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, percent_encode};
 use crate::interrupt::exit_when_stdout_closes;

@@ -3,8 +3,8 @@
 use clap::Args;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_base::Millis;
+use riftmesh_userio::time::parse_moment;
 
-use crate::cli::common::moment::parse_moment;
 use crate::cli::common::query::percent_encode;
 
 /// Options that select jobs by tenant and date.

@@ -19,6 +19,7 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::submission::{JobOption, NewJob};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Terms};
 use riftmesh_statemachine::{check_job, check_label};
+use riftmesh_userio::text::decode_text;
 use serde::de::{DeserializeOwned, IntoDeserializer, value};
 use serde::{Deserialize, Deserializer};
 
@@ -27,7 +28,6 @@ use crate::cli::common::access::only_as_api_key;
 use crate::cli::common::json_text::{parse, parse_part, parts};
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
 use crate::cli::common::query::AskArgs;
-use crate::cli::common::text_file::decode_text;
 use crate::cli::common::values::parse_configuration;
 
 /// The maximum size of a job file.

@@ -13,12 +13,12 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parser};
 use riftmesh_node::NodeConfig;
+use riftmesh_userio::text::decode_text;
 use toml::de::{DeTable, DeValue};
 
 use super::NodeCommand;
 use super::run::RunArgs;
 use crate::cli::common::normalize::normalize_lists;
-use crate::cli::common::text_file::decode_text;
 use crate::cli::{Cli, Command as Family};
 
 /// The maximum size of the file.

@@ -16,9 +16,8 @@ use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::check_label;
 use riftmesh_storage::LogKind;
 use riftmesh_transport::JoinToken;
+use riftmesh_userio::text::decode_text;
 use zeroize::Zeroizing;
-
-use crate::cli::common::text_file::decode_text;
 
 /// The maximum number of bytes read from a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 4 << 10;
