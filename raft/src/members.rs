@@ -12,7 +12,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use riftmesh_base::{LogIndex, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
 use crate::error::MemberError;
 use crate::membership_rules::{self, CatchUpTimers, Verdict};
@@ -28,6 +28,8 @@ const ORDERS_MAX: usize = 16;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The timeout for a leadership transfer.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
+/// The wait for a new leader's first commit, after which the caller repeats its order.
+const FIRST_COMMIT_MAX: Duration = Duration::from_secs(1);
 
 /// The progress of an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,7 +174,8 @@ impl Actor {
         if !status.leads() || !status.joint {
             return;
         }
-        if status.members_index > status.committed {
+        let is_committed = status.members_index <= status.committed;
+        if !is_committed || !matches!(has_committed_in_term(node).await, Ok(true)) {
             return;
         }
         tracing::warn!(members = ?status.members_index, "finishing an incomplete joint membership change");
@@ -187,7 +190,10 @@ impl Actor {
         order: MemberOrder,
         expected: Option<LogIndex>,
     ) -> Result<MemberProgress, MemberError> {
-        confirm(node).await?;
+        if !has_committed_in_term(node).await? {
+            let message = "the new leader has not committed an entry yet".to_owned();
+            return Ok(MemberProgress::Waiting(message));
+        }
         let status = node.status();
         if status.role != RaftRole::Leader {
             let hint = status.hint();
@@ -254,11 +260,20 @@ impl Actor {
     }
 }
 
-/// Confirms leadership with a quorum. A deposed leader could otherwise report an order as done based on a stale
-/// membership.
-async fn confirm(node: &RaftNode) -> Result<(), MemberError> {
+/// Confirms leadership with a quorum, and returns true once an entry of this leader's term is committed.
+///
+/// A deposed leader could otherwise report an order as done based on a stale membership, and a new leader's change could
+/// be chosen beside an uncommitted one of its predecessor.
+async fn has_committed_in_term(node: &RaftNode) -> Result<bool, MemberError> {
     match node.0.reads.index().await {
-        Ok(Ok(_)) => Ok(()),
+        // A read index is never below the first entry of the term.
+        Ok(Ok(index)) => {
+            let mut applied = node.applied();
+            let reached = applied.wait_for(|applied| applied.0 >= index);
+            Ok(timeout(FIRST_COMMIT_MAX, reached)
+                .await
+                .is_ok_and(|reached| reached.is_ok()))
+        }
         Ok(Err(ReadRefusal::NotLeader | ReadRefusal::NoQuorum(_))) => {
             Err(MemberError::NotLeader { hint: node.hint() })
         }

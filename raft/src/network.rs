@@ -29,7 +29,7 @@ use crate::epoch::{self, Epoch};
 use crate::lost_writes::{Acknowledged, Acknowledgements};
 use crate::quorum_liveness::QuorumLiveness;
 use crate::types::{Address, Payload, Snapshot, SnapshotBytes, TypeConfig, Vote};
-use crate::wire::{Request, Response, SnapshotPart};
+use crate::wire::{Request, Response, SnapshotPart, check_commit};
 
 /// Bytes of a snapshot per message.
 pub(crate) const PART_BYTES: usize = 1 << 20;
@@ -298,6 +298,7 @@ impl PeerClient {
         rpc: Append,
         option: &RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        check_commit(&rpc).map_err(|reason| WireError::Protocol(format!("not sent: {reason}")))?;
         let from = rpc.prev_log_id;
         // Read this before sending, so that a conflict is only compared with acks that preceded it.
         let known = self.network.acknowledged.of(self.to, rpc.vote);

@@ -20,7 +20,7 @@ use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
 use crate::snapshot_inbox::Taken;
 use crate::types::{Core, Snapshot, SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{Request, Response, SnapshotPart, malformed_message, read_request};
+use crate::wire::{Request, Response, SnapshotPart, check_commit, malformed_message, read_request};
 
 impl RaftNode {
     /// Serves a request on the Raft lane from `peer`, whom the transport has authenticated.
@@ -147,6 +147,7 @@ impl RaftNode {
 
     async fn answer(&self, request: Request) -> Result<Response, Refused> {
         if let Request::Append(rpc) | Request::AppendNext(rpc) = &request {
+            check_commit(rpc).map_err(Refused)?;
             self.check_against_applied(rpc)?;
         }
         let core = &self.0.core;
@@ -190,8 +191,7 @@ impl RaftNode {
     }
 
     /// Refuses a current leader whose log has a newer entry in place of one that this voter has applied. Raft rules
-    /// that
-    /// out unless a voter was duplicated, so openraft would skip the entry and the states would diverge unnoticed.
+    /// that out unless a voter was duplicated, so openraft would skip the entry and the states would diverge unnoticed.
     fn check_against_applied(&self, rpc: &Append) -> Result<(), Refused> {
         let metrics = self.0.core.metrics();
         let metrics = metrics.borrow_watched();

@@ -8,6 +8,7 @@ use riftmesh_base::codec::decode_first;
 use riftmesh_base::{BlobHash, DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 
+use crate::append_ordering::Append;
 use crate::copy_detection::{OtherRun, RunHeader, RunId};
 use crate::lost_writes::Acknowledged;
 use crate::types::{LogId, Membership, Payload, TypeConfig, Vote};
@@ -169,6 +170,20 @@ impl Request {
             Self::InEpoch { epoch, request } => Ok((epoch, decode(&request.0)?)),
             request => Ok((0, request)),
         }
+    }
+}
+
+/// Refuses an append whose commit index is from a later leader than its sender. No valid append has one.
+///
+/// openraft builds it if a replication stream stalls between checking that it leads and reading the commit index. A
+/// follower that is still in the old term would apply entries that were never committed.
+pub(crate) fn check_commit(append: &Append) -> Result<(), String> {
+    match append.leader_commit {
+        Some(commit) if commit.leader_id > append.vote.leader_id => Err(format!(
+            "an append of term {} carries the commit index of term {}",
+            append.vote.leader_id.term, commit.leader_id.term
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -20,22 +20,37 @@ use crate::error::{OpenError, ProposeError, ReadError};
 use crate::node::RaftNode;
 use crate::settings::{RaftSettings, RaftStore, RaftTimings};
 use crate::watch::Change;
+use crate::wire::{Request, read_request};
 use riftmesh_base::consensus::RaftRole;
 
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
 /// Serves a node's Raft lane until the node is taken away.
-pub(crate) struct Serve(Mutex<Option<RaftNode>>);
+pub(crate) struct Serve {
+    node: Mutex<Option<RaftNode>>,
+    /// True while appends with entries are lost. Heartbeats and votes still arrive.
+    loses_entries: AtomicBool,
+}
 
 impl Serve {
     pub(crate) fn of(node: RaftNode) -> Self {
-        Self(Mutex::new(Some(node)))
+        Self {
+            node: Mutex::new(Some(node)),
+            loses_entries: AtomicBool::new(false),
+        }
     }
+}
+
+fn has_entries(request: &[u8]) -> bool {
+    let (_, _, request) = read_request(request).unwrap();
+    let (_, request) = request.unwrap_epoch().unwrap();
+    matches!(request, Request::Append(rpc) | Request::AppendNext(rpc) if !rpc.entries.is_empty())
 }
 
 impl Handler for Serve {
     fn call(&self, from: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        let node = self.0.lock().unwrap().clone();
+        let is_lost = self.loses_entries.load(Ordering::Relaxed) && has_entries(&request);
+        let node = self.node.lock().unwrap().clone().filter(|_| !is_lost);
         Box::pin(async move {
             match node {
                 Some(node) => node.handle(from.node, request).await,
@@ -115,6 +130,13 @@ impl Group {
         self.network.isolate(NodeId(i));
     }
 
+    /// Starts or stops losing every append that carries entries.
+    pub(crate) fn lose_entries(&self, loses: bool) {
+        for (_, serve) in self.nodes.values() {
+            serve.loses_entries.store(loses, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn store(&self, i: u64) -> RaftStore {
         self.stores[&i].clone()
     }
@@ -145,7 +167,7 @@ impl Group {
     pub(crate) async fn crash(&mut self, i: u64) {
         self.network.stop(NodeId(i));
         let (node, serve) = self.nodes.remove(&i).unwrap();
-        serve.0.lock().unwrap().take();
+        serve.node.lock().unwrap().take();
         node.halt().await;
     }
 

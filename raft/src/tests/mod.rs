@@ -5,6 +5,7 @@ mod autopilot;
 mod bootstrap;
 pub(crate) mod cluster;
 mod copy_detection;
+mod leader_change;
 mod log_store;
 mod lost_writes;
 pub(crate) mod malformed_requests;
