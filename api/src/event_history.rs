@@ -3,8 +3,9 @@
 use std::str::FromStr;
 
 use riftmesh_base::{LogIndex, Millis, NodeId};
+use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// The maximum number of events per page.
 pub const PAGE_EVENTS_MAX: usize = 1_000;
@@ -117,9 +118,11 @@ pub struct StoredEvent {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoredEventQuery {
-    /// The earliest time, in milliseconds since the Unix epoch.
+    /// The earliest time, in milliseconds since the Unix epoch. A query may also give an RFC 3339 date or an age.
+    #[serde(default, deserialize_with = "typed_time")]
     pub since: Option<u64>,
-    /// The first time that is excluded, in milliseconds since the Unix epoch.
+    /// The first time that is excluded, in the same forms.
+    #[serde(default, deserialize_with = "typed_time")]
     pub until: Option<u64>,
     /// Kinds of events, separated by commas.
     pub kind: Option<String>,
@@ -129,6 +132,23 @@ pub struct StoredEventQuery {
     pub cursor: Option<u64>,
     /// The maximum number of events, at most 1,000.
     pub limit: Option<usize>,
+}
+
+fn typed_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Typed {
+        Millis(u64),
+        Text(String),
+    }
+    if !from.is_human_readable() {
+        return Option::deserialize(from);
+    }
+    let time = Option::deserialize(from)?.map(|typed| match typed {
+        Typed::Millis(millis) => Ok(millis),
+        Typed::Text(text) => parse_query_time(&text).map(|time| time.0),
+    });
+    time.transpose().map_err(serde::de::Error::custom)
 }
 
 /// A page of stored events. The work per page is bounded, so a page may be empty although later ones are not.

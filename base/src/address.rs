@@ -74,8 +74,18 @@ pub enum HostAddressError {
 impl FromStr for HostAddress {
     type Err = HostAddressError;
 
-    /// Ignores surrounding whitespace. The port defaults to [`NODE_PORT`].
+    /// The port defaults to [`NODE_PORT`].
     fn from_str(text: &str) -> Result<Self, HostAddressError> {
+        Self::parse(text, NODE_PORT)
+    }
+}
+
+impl HostAddress {
+    /// Parses an address whose port may be left out. Ignores surrounding whitespace.
+    ///
+    /// # Errors
+    /// Names the wrong part, and gives an example.
+    pub fn parse(text: &str, default_port: u16) -> Result<Self, HostAddressError> {
         let text = text.trim();
         if text.is_empty() {
             return Err(HostAddressError::Empty);
@@ -89,16 +99,16 @@ impl FromStr for HostAddress {
         if let Some(inside) = text.strip_prefix('[') {
             let address = inside.strip_suffix(']').map(str::parse::<Ipv6Addr>);
             return match address {
-                Some(Ok(address)) => Ok(Self::Ip((address, NODE_PORT).into())),
+                Some(Ok(address)) => Ok(Self::Ip((address, default_port).into())),
                 _ => Err(HostAddressError::Ip(text.to_owned())),
             };
         }
         if text.matches(':').count() > 1 {
-            return without_brackets(text).map(Self::Ip);
+            return without_brackets(text, default_port).map(Self::Ip);
         }
         let (host, port) = match text.split_once(':') {
             Some((host, port)) => (host, parse_port(port)?),
-            None => (text, NODE_PORT),
+            None => (text, default_port),
         };
         match host.parse::<IpAddr>() {
             Ok(ip) => Ok(Self::Ip((ip, port).into())),
@@ -115,7 +125,7 @@ fn parse_port(text: &str) -> Result<u16, HostAddressError> {
 }
 
 /// Parses an IPv6 address without brackets. Fails if the last group could also be a port.
-fn without_brackets(text: &str) -> Result<SocketAddr, HostAddressError> {
+fn without_brackets(text: &str, default_port: u16) -> Result<SocketAddr, HostAddressError> {
     let whole = text.parse::<Ipv6Addr>().ok();
     let with_port = text.rsplit_once(':').and_then(|(address, port)| {
         let address = address.parse::<Ipv6Addr>().ok()?;
@@ -123,7 +133,7 @@ fn without_brackets(text: &str) -> Result<SocketAddr, HostAddressError> {
     });
     match (whole, with_port) {
         (Some(_), Some((address, port))) => Err(HostAddressError::Ambiguous { address, port }),
-        (Some(address), None) => Ok((address, NODE_PORT).into()),
+        (Some(address), None) => Ok((address, default_port).into()),
         (None, Some(with_port)) => Ok(with_port.into()),
         (None, None) => Err(HostAddressError::Ip(text.to_owned())),
     }

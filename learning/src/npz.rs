@@ -3,17 +3,24 @@
 //! The last member, `manifest.json`, holds the caller's description and each array's dtype, shape and CRC-32
 //! (`zlib.crc32(array.tobytes())` in Python).
 
-use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
 use rawzip::{CompressionMethod, ZipArchiveWriter};
+use riftmesh_userio::output::OutputFile;
 use serde::Serialize;
 
 /// The file name of the manifest in the archive.
 pub const MANIFEST_NAME: &str = "manifest.json";
+
+/// Returns true if a file that begins with `start` is an archive whose first array is `name`.
+pub fn starts_with_array(start: &[u8], name: &str) -> bool {
+    /// The offset of the name in a zip member's header.
+    const NAME_AT: usize = 30;
+    let first = start.get(NAME_AT..).unwrap_or_default();
+    start.starts_with(b"PK\x03\x04") && first.starts_with(format!("{name}.npy").as_bytes())
+}
 
 /// A numeric type with a numpy dtype.
 pub trait Element: Copy {
@@ -58,30 +65,19 @@ struct ArchiveManifest<'a, T> {
     arrays: &'a [ArraySummary],
 }
 
-/// Writes an archive array by array, under a temporary name (`.part`) until it is finished.
+/// Writes an archive array by array. The file appears when it is finished; dropping the writer leaves nothing behind.
 pub struct NpzWriter {
-    path: PathBuf,
-    temporary: PathBuf,
-    archive: ZipArchiveWriter<BufWriter<File>>,
+    archive: ZipArchiveWriter<BufWriter<OutputFile>>,
     arrays: Vec<ArraySummary>,
 }
 
 impl NpzWriter {
-    /// Starts an archive whose final path is `path`.
-    ///
-    /// # Errors
-    /// Fails if the temporary file cannot be created.
-    pub fn create(path: &Path) -> io::Result<Self> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".part");
-        let temporary = PathBuf::from(temporary);
-        let file = BufWriter::new(File::create(&temporary)?);
-        Ok(Self {
-            path: path.to_owned(),
-            temporary,
-            archive: ZipArchiveWriter::new(file),
+    /// Starts an archive in `file`.
+    pub fn new(file: OutputFile) -> Self {
+        Self {
+            archive: ZipArchiveWriter::new(BufWriter::new(file)),
             arrays: Vec::new(),
-        })
+        }
     }
 
     /// Writes the array `name`. `fill` passes the elements to its callback in row-major chunks.
@@ -144,11 +140,10 @@ impl NpzWriter {
         Ok(())
     }
 
-    /// Writes the manifest, fsyncs, and renames the file to its final path. Returns the array summaries and the file
-    /// size.
+    /// Writes the manifest and completes the file. Returns the array summaries and the file size.
     ///
     /// # Errors
-    /// If writing fails, the file keeps its temporary name.
+    /// Fails if the file cannot be written.
     pub fn finish<T: Serialize>(mut self, description: &T) -> io::Result<(Vec<ArraySummary>, u64)> {
         let arrays = &self.arrays;
         let list = serde_json::to_vec_pretty(&ArchiveManifest {
@@ -158,18 +153,7 @@ impl NpzWriter {
         member(&mut self.archive, MANIFEST_NAME, |out| out.write_all(&list))?;
         let file = self.archive.finish().map_err(io::Error::other)?;
         let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-        file.sync_all()?;
-        fs::rename(&self.temporary, &self.path)?;
-        Ok((self.arrays, file.metadata()?.len()))
-    }
-
-    /// Deletes the partial archive.
-    ///
-    /// # Errors
-    /// Fails if the temporary file cannot be removed.
-    pub fn abandon(self) -> io::Result<()> {
-        drop(self.archive);
-        fs::remove_file(&self.temporary)
+        Ok((self.arrays, file.finish()?))
     }
 }
 
@@ -195,7 +179,7 @@ impl Write for ChecksumWriter<'_> {
 
 /// Writes a compressed member of the archive.
 fn member(
-    archive: &mut ZipArchiveWriter<BufWriter<File>>,
+    archive: &mut ZipArchiveWriter<BufWriter<OutputFile>>,
     name: &str,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::client::{NodeClient, deadlines};
 use super::protocol::{LOCATE_BLOBS_MAX, Request, Response};
-use riftmesh_base::duration::parse_duration;
+use crate::settings::{SettingError, SettingFamily, parse_period};
 
 /// The setting for the retention period of unreferenced blobs.
 const KEEP_UNNAMED: &str = "blobs.keep-unnamed";
@@ -28,6 +28,16 @@ const KEEP_DEFAULT: Millis = Millis::from_secs(24 * 3_600);
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(600);
 
+/// The settings under `blobs.`.
+pub(crate) const SETTINGS: SettingFamily = SettingFamily {
+    prefixes: &["blobs."],
+    keys: || vec![KEEP_UNNAMED.to_owned()],
+    check: |key, value| match key {
+        KEEP_UNNAMED => Ok(parse_period(value).map(drop)?),
+        _ => Err(SettingError::UnknownKey),
+    },
+};
+
 /// Returns the configured retention period of unreferenced blobs.
 ///
 /// # Errors
@@ -36,8 +46,7 @@ pub fn retention(state: &State) -> Result<Millis, String> {
     let Some(setting) = state.setting(KEEP_UNNAMED) else {
         return Ok(KEEP_DEFAULT);
     };
-    let keep = parse_duration(&setting.value);
-    keep.map(Millis::from)
+    parse_period(&setting.value)
         .map_err(|reason| format!("setting {KEEP_UNNAMED} is `{}`: {reason}", setting.value))
 }
 

@@ -34,6 +34,7 @@ mod rotated_file;
 mod router;
 pub mod service;
 mod sessions;
+pub mod settings;
 mod trace;
 pub mod trust;
 mod voter;
@@ -41,7 +42,7 @@ mod watchdog;
 mod worker;
 
 use std::collections::BTreeSet;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -55,10 +56,13 @@ use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::LogKind;
 use riftmesh_storage::panic_guard::is_panic_caught;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
+use riftmesh_userio::output::{OutputFile, Replace};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
+use zeroize::Zeroizing;
 
 pub use crate::compose::api::ApiConfig;
+pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
 use crate::hosts::HostList;
 use crate::leader::start::StartOptions;
 
@@ -239,17 +243,14 @@ async fn stdin_closed() {
     }
 }
 
-/// Makes the credential of a new cluster at `path`, unless there is one.
+/// Writes the credential of a new cluster to `path`.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file exists or cannot be written.
 pub fn make_credential(path: &Path) -> anyhow::Result<()> {
-    if path.exists() {
-        return Ok(());
-    }
-    let cluster = ClusterId(rand::rng().random());
-    let authority = ClusterAuthority::create(cluster, wall_clock())?;
-    authority
-        .write(path)
-        .with_context(|| format!("cannot write {}", path.display()))
+    let mut file = OutputFile::create_private(path, Replace::Nothing)?;
+    let authority = ClusterAuthority::create(ClusterId(rand::rng().random()), wall_clock())?;
+    file.write_all(Zeroizing::new(authority.to_pem()).as_bytes())?;
+    file.finish()?;
+    Ok(())
 }

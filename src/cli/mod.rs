@@ -56,7 +56,8 @@ pub use exit::Exit;
     about,
     help_template = help::TEMPLATE,
     after_help = help::overview(),
-    disable_help_subcommand = true
+    disable_help_subcommand = true,
+    mut_subcommands(common::parsers::with_value_parsers)
 )]
 struct Cli {
     #[command(subcommand)]
@@ -172,6 +173,9 @@ enum Command {
 
 /// Parses the process's arguments and runs the command.
 pub fn main() -> Exit {
+    // The kernel names a process after the path that it was started by, which for our children is /proc/self/exe. The
+    // name only helps people who look at `top`, so a failure is no reason to stop.
+    rustix::thread::set_name(c"riftmesh").ok();
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         // Caught panics are reported as errors later, so do not print them here.

@@ -11,6 +11,7 @@ use riftmesh_node::leader::start::WeightedConfigurations;
 use riftmesh_node::leader::tuning::Tuning;
 
 use crate::cli::Exit;
+use crate::cli::common::values::check_job_folder;
 use crate::up::{Until, UpOptions};
 
 /// Options of `up`. An omitted option keeps the value saved in the directory, if any, or else its default.
@@ -70,6 +71,7 @@ pub fn run(args: UpArgs) -> anyhow::Result<Exit> {
         (false, Some(duration)) => Until::Elapsed(duration),
         (false, None) => Until::Interrupted,
     };
+    check_job_folder(&args.dir)?;
     let options = UpOptions {
         dir: args.dir,
         voters: args.voters,

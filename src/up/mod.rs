@@ -92,7 +92,9 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     // Validate the log settings here, because the nodes inherit them and would report errors only in their log files.
     LogSettings::from_environment()?;
     let prepared = layout::prepare(options)?;
-    riftmesh_node::make_credential(&prepared.credential)?;
+    if !prepared.credential.exists() {
+        riftmesh_node::make_credential(&prepared.credential)?;
+    }
     let interrupts = interrupts_or_stdout_closed()?;
     let (notices, noticed) = sync_channel(NOTICES_MAX);
     logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;

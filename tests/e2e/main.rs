@@ -21,6 +21,7 @@ mod queue;
 mod serve;
 mod start;
 mod terminal;
+mod user_files;
 mod voters;
 mod worker;
 

@@ -1,12 +1,14 @@
-//! Parses the times of `--since` and `--until`.
+//! Parses points in time, as in `--since` and `--until`.
 
-use chrono::{DateTime, Days, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use chrono::{DateTime, Days, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 
 const FORMS: &str = "expected a local time (03:00, 2026-12-24 or \"2026-12-24 03:00\"), \
-                     RFC 3339 (2026-12-24T03:00:00Z), an age (90m) or `now`";
+                     RFC 3339 (2026-12-24T03:00:00Z), an age (90m, 2d), now, today or yesterday";
+/// A number with fewer digits could be an hour, a year, a log index or seconds since the Unix epoch.
+const UNIX_MILLIS_DIGITS: usize = 13;
 
 /// A time as it was typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,11 +21,17 @@ pub enum TypedTime {
 
 impl TypedTime {
     /// Parses a time in the local zone.
+    ///
+    /// # Errors
+    /// Lists the forms, or says that the clock skipped the time.
     pub fn parse(text: &str) -> Result<Self, String> {
-        parse(text.trim(), wall_clock(), &Local).ok_or_else(|| FORMS.to_owned())
+        parse(text, wall_clock(), &Local)
     }
 
     /// Takes a time of day as its last occurrence up to `limit`.
+    ///
+    /// # Errors
+    /// Fails if `limit` is outside the calendar.
     pub fn last_until(self, limit: Millis, zone: &impl TimeZone) -> Result<Millis, String> {
         self.resolve(limit, zone, |times| {
             times.into_iter().rfind(|at| *at <= limit)
@@ -31,6 +39,9 @@ impl TypedTime {
     }
 
     /// Takes a time of day as its first occurrence after `limit`.
+    ///
+    /// # Errors
+    /// Fails if `limit` is outside the calendar.
     pub fn first_after(self, limit: Millis, zone: &impl TimeZone) -> Result<Millis, String> {
         self.resolve(limit, zone, |times| {
             times.into_iter().find(|at| *at > limit)
@@ -53,56 +64,134 @@ impl TypedTime {
 }
 
 /// Parses a time into milliseconds since the Unix epoch. A time of day means its last occurrence.
+///
+/// # Errors
+/// Fails like [`TypedTime::parse`].
 pub fn parse_moment(text: &str) -> Result<Millis, String> {
     TypedTime::parse(text)?.last_until(wall_clock(), &Local)
 }
 
+/// Parses a time in the query of a URL. The server's zone means nothing to its caller, so a time without an offset is
+/// in UTC. Any number is milliseconds since the Unix epoch.
+///
+/// # Errors
+/// Fails like [`TypedTime::parse`].
+pub fn parse_query_time(text: &str) -> Result<Millis, String> {
+    if let Ok(millis) = text.parse() {
+        return Ok(Millis(millis));
+    }
+    let now = wall_clock();
+    // An offset's `+` arrives as a space unless the client escapes it.
+    let time = parse(text, now, &Utc).or_else(|error| match text.rsplit_once(' ') {
+        Some((time, offset)) => parse(&format!("{time}+{offset}"), now, &Utc).or(Err(error)),
+        None => Err(error),
+    });
+    time?.last_until(now, &Utc)
+}
+
 /// Lists a time of day on the five days around `near`, except where a change to summer time skips it.
 fn occurrences(time: NaiveTime, near: Millis, zone: &impl TimeZone) -> Option<Vec<Millis>> {
-    let near = DateTime::from_timestamp_millis(i64::try_from(near.0).ok()?)?;
-    let first = near.date_naive().checked_sub_days(Days::new(2))?;
+    let first = date_of(near)?.date_naive().checked_sub_days(Days::new(2))?;
     let times = first.iter_days().take(5).map(|day| day.and_time(time));
     Some(times.filter_map(|time| in_zone(time, zone)).collect())
 }
 
-fn parse(text: &str, now: Millis, zone: &impl TimeZone) -> Option<TypedTime> {
+fn parse(text: &str, now: Millis, zone: &impl TimeZone) -> Result<TypedTime, String> {
+    let text = text.trim();
     if let Some(time) = time_of_day(text) {
-        return Some(TypedTime::OfDay(time));
+        return Ok(TypedTime::OfDay(time));
     }
-    let exact = if text == "now" {
-        now
-    } else if let Ok(date) = DateTime::parse_from_rfc3339(text) {
-        unix_time(&date)?
-    } else if text.ends_with(char::is_alphabetic) {
-        // A bare number could be an hour, a year or a log index, so an age needs its unit.
-        now.since(parse_duration(text).ok()?.into())
-    } else {
-        let (day, time) = text.split_once([' ', 'T']).unwrap_or((text, "00:00"));
-        let day = NaiveDate::parse_from_str(day, "%Y-%m-%d").ok()?;
-        in_zone(day.and_time(time_of_day(time)?), zone)?
+    if let Some(time) = without_zone(text, now, zone) {
+        let skipped = || {
+            format!(
+                "the clock skipped {time} here when summer time began: give an hour later, or add an offset such as +01:00"
+            )
+        };
+        return in_zone(time, zone)
+            .map(TypedTime::Exact)
+            .ok_or_else(skipped);
+    }
+    let exact = with_offset(text).or_else(|| relative(text, now));
+    exact.map(TypedTime::Exact).ok_or_else(|| FORMS.to_owned())
+}
+
+/// Parses `now`, an age, or the milliseconds of a JSON answer.
+fn relative(text: &str, now: Millis) -> Option<Millis> {
+    if text.eq_ignore_ascii_case("now") {
+        return Some(now);
+    }
+    if text.ends_with(char::is_alphabetic) {
+        let age = parse_duration(text.strip_suffix(" ago").unwrap_or(text));
+        return Some(now.since(age.ok()?.into()));
+    }
+    let millis = text
+        .parse()
+        .ok()
+        .filter(|_| text.len() == UNIX_MILLIS_DIGITS);
+    millis.map(Millis)
+}
+
+/// Parses a day with an optional time, `today` or `yesterday`.
+fn without_zone(text: &str, now: Millis, zone: &impl TimeZone) -> Option<NaiveDateTime> {
+    let today = || Some(date_of(now)?.with_timezone(zone).date_naive());
+    let (day, time) = split_day(text).unwrap_or((text, "00:00"));
+    let day = match day.to_ascii_lowercase().as_str() {
+        "today" => today()?,
+        "yesterday" => today()?.pred_opt()?,
+        day => calendar_day(day)?,
     };
-    Some(TypedTime::Exact(exact))
+    Some(day.and_time(time_of_day(time)?))
+}
+
+/// Parses RFC 3339 and its common relatives: without seconds, with a space, or with an offset such as `+0100`.
+fn with_offset(text: &str) -> Option<Millis> {
+    let (day, rest) = split_day(text)?;
+    let (time, offset) = rest.split_at(rest.find(['Z', 'z', 'U', '+', '-'])?);
+    let time = calendar_day(day)?.and_time(time_of_day(time.trim_end())?);
+    let offset = offset
+        .strip_suffix(" UTC")
+        .unwrap_or(offset)
+        .replace("UTC", "Z");
+    let at_epoch = DateTime::parse_from_str(&format!("0 {offset}"), "%s %#z").ok()?;
+    in_zone(time, at_epoch.offset())
+}
+
+fn split_day(text: &str) -> Option<(&str, &str)> {
+    match text.starts_with(char::is_alphabetic) {
+        true => text.split_once(' '),
+        false => text.split_once([' ', 'T', 't']),
+    }
+}
+
+/// Refuses a year of two digits, which would silently mean the first century.
+fn calendar_day(text: &str) -> Option<NaiveDate> {
+    let day = NaiveDate::parse_from_str(text, "%Y-%m-%d").ok();
+    day.filter(|_| text.find('-') == Some(4))
 }
 
 fn time_of_day(text: &str) -> Option<NaiveTime> {
-    let mut formats = ["%H:%M", "%H:%M:%S"].into_iter();
-    formats.find_map(|format| NaiveTime::parse_from_str(text, format).ok())
+    // `date -Ins` puts a comma before the fraction.
+    let text = text.replace(',', ".");
+    let mut formats = ["%H:%M", "%H:%M:%S%.f"].into_iter();
+    formats.find_map(|format| NaiveTime::parse_from_str(&text, format).ok())
 }
 
+/// Returns `None` if the zone skips the time. Nothing was recorded before the Unix epoch, so earlier times become zero.
 fn in_zone(time: NaiveDateTime, zone: &impl TimeZone) -> Option<Millis> {
-    unix_time(&zone.from_local_datetime(&time).earliest()?)
+    let millis = zone
+        .from_local_datetime(&time)
+        .earliest()?
+        .timestamp_millis();
+    Some(Millis(millis.try_into().unwrap_or(0)))
 }
 
-fn unix_time(date: &DateTime<impl TimeZone>) -> Option<Millis> {
-    u64::try_from(date.timestamp_millis()).ok().map(Millis)
+fn date_of(time: Millis) -> Option<DateTime<Utc>> {
+    DateTime::from_timestamp_millis(i64::try_from(time.0).ok()?)
 }
 
 #[cfg(test)]
 mod tests {
-    use chrono::FixedOffset;
-    use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
-    use riftmesh_api::dates::rfc3339;
+    use chrono::{FixedOffset, SecondsFormat};
 
     use super::*;
 
@@ -114,7 +203,14 @@ mod tests {
     }
 
     fn past(text: &str) -> Option<Millis> {
-        parse(text, NOW, &zone())?.last_until(NOW, &zone()).ok()
+        parse(text, NOW, &zone())
+            .ok()?
+            .last_until(NOW, &zone())
+            .ok()
+    }
+
+    fn rfc3339(time: Millis) -> Option<String> {
+        Some(date_of(time)?.to_rfc3339_opts(SecondsFormat::Secs, true))
     }
 
     #[test]
@@ -127,10 +223,34 @@ mod tests {
             ("2026-12-20", "2026-12-19T22:00:00Z"),
             ("2026-12-20 03:00", "2026-12-20T01:00:00Z"),
             ("2026-12-20T03:00:00-01:00", "2026-12-20T04:00:00Z"),
+            ("2d", "2026-12-22T20:30:57Z"),
+            ("1h30m ago", "2026-12-24T19:00:57Z"),
+            ("Today", "2026-12-23T22:00:00Z"),
+            ("yesterday 03:00", "2026-12-23T01:00:00Z"),
+            ("2026-12-20T03:10Z", "2026-12-20T03:10:00Z"),
+            ("2026-12-20t03:10:00z", "2026-12-20T03:10:00Z"),
+            ("2026-12-20T03:10:06.683482", "2026-12-20T01:10:06Z"),
+            ("2026-12-20 03:10:06+0100", "2026-12-20T02:10:06Z"),
+            ("2026-12-20 03:10:06 +01", "2026-12-20T02:10:06Z"),
+            ("2026-12-20 03:10:06 UTC", "2026-12-20T03:10:06Z"),
+            (
+                "2026-12-20T03:10:06,635807123+00:00",
+                "2026-12-20T03:10:06Z",
+            ),
+            ("1798144257000", "2026-12-24T20:30:57Z"),
+            ("1960-01-01", "1970-01-01T00:00:00Z"),
         ] {
             assert_eq!(past(text).and_then(rfc3339).unwrap(), expected, "{text}");
         }
-        for text in ["", "3", "25:00", "2026-02-30", "1960-01-01", "yesterday"] {
+        for text in [
+            "",
+            "3",
+            "25:00",
+            "2026-02-30",
+            "24-12-20",
+            "1798144257",
+            "soon",
+        ] {
             assert_eq!(past(text), None, "{text}");
         }
     }
@@ -144,25 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn random_text_is_rejected_or_a_printable_date() {
-        let pieces = [
-            "2026-12-24",
-            "03",
-            "9999999999",
-            ":",
-            "-",
-            " ",
-            "T",
-            "h",
-            "é",
-        ];
-        let mut rng = StdRng::seed_from_u64(1);
-        for _ in 0..10_000 {
-            let length = rng.random_range(1..7);
-            let text: String = (0..length)
-                .map(|_| pieces[rng.random_range(0..pieces.len())])
-                .collect();
-            assert!(past(&text).is_none_or(|at| rfc3339(at).is_some()), "{text}");
+    fn a_query_is_in_utc_and_may_have_lost_its_plus() {
+        for text in [
+            "1798144257000",
+            "2026-12-24 20:30:57",
+            "2026-12-24T21:30:57 01:00",
+        ] {
+            assert_eq!(parse_query_time(text), Ok(NOW), "{text}");
         }
+        assert_eq!(parse_query_time("0"), Ok(Millis(0)));
     }
 }

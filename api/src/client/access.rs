@@ -1,9 +1,8 @@
 //! The key that a client shows and the certificate authorities that it trusts.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
+use riftmesh_userio::text::{named_file, read_ascii};
 use ureq::tls::{PemItem, RootCerts, parse_pem};
 
 use crate::keys::ApiKey;
@@ -26,7 +25,7 @@ impl TrustRoots {
     /// Fails if the file is unreadable or holds no certificate.
     pub fn read(path: &Path) -> Result<Self, String> {
         let mut certificates = Vec::new();
-        for item in parse_pem(read_ascii(path)?.as_bytes()) {
+        for item in parse_pem(read_file(path)?.as_bytes()) {
             let item = item.map_err(|error| format!("{}: {error}", path.display()))?;
             if let PemItem::Certificate(certificate) = item {
                 certificates.push(certificate);
@@ -47,28 +46,16 @@ impl TrustRoots {
 /// # Errors
 /// Fails if the file is unreadable or the key is malformed. The message never contains the key.
 pub fn read_key(text: &str) -> Result<ApiKey, String> {
-    match text.trim().strip_prefix('@') {
-        Some(path) => read_ascii(Path::new(path))?
+    match named_file(text)? {
+        Some(path) => read_file(&path)?
             .parse()
-            .map_err(|error| format!("{path}: {error}")),
+            .map_err(|error| format!("{}: {error}", path.display())),
         None => text.parse().map_err(|error| format!("{error}, or @FILE")),
     }
 }
 
-/// Reads the ASCII characters of a file. This drops a byte order mark, and decodes the UTF-16 that PowerShell writes.
-fn read_ascii(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!(
-            "{} is longer than {FILE_BYTES_MAX} bytes",
-            path.display()
-        ));
-    }
-    let ascii = bytes.into_iter().filter(|byte| (1..128).contains(byte));
-    Ok(ascii.map(char::from).collect())
+fn read_file(path: &Path) -> Result<String, String> {
+    read_ascii(path, FILE_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// Parses an environment variable. A blank one counts as unset.

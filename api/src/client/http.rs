@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, ErrorKind};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::TraceId;
+use riftmesh_userio::path::parse_path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::tls::{RootCerts, TlsConfig};
@@ -135,7 +136,7 @@ impl Asker {
         let mut asker = Self::new(addresses);
         asker.key = from_variable(KEY_VARIABLE, read_key)?;
         Ok(
-            match from_variable(CA_VARIABLE, |path| TrustRoots::read(path.as_ref()))? {
+            match from_variable(CA_VARIABLE, |path| TrustRoots::read(&parse_path(path)?))? {
                 Some(roots) => asker.with_roots(&roots),
                 None => asker,
             },

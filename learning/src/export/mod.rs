@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::JobId;
 use riftmesh_rules::{Configuration, RuleOptions, UnknownConfiguration};
+use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
 
 use self::columns::Columns;
@@ -19,7 +20,7 @@ use crate::codec::{CODEC_VERSION, Codec, SPECIALS};
 use crate::encode::{ENCODER_VERSION, PLANES};
 use crate::frame::{Frame, TAPS};
 use crate::game_validation::GameValidator;
-use crate::npz::{ArraySummary, NpzWriter};
+use crate::npz::{ArraySummary, NpzWriter, starts_with_array};
 use crate::record::{GameRecord, RULES_VERSION};
 use crate::replay::{GameDefect, replay};
 use crate::rows::{expected_values, rows_as_played};
@@ -30,6 +31,12 @@ pub const EXPORT_VERSION: u16 = 1;
 /// The maximum number of rows per archive. Readers load whole arrays, and the planes of this many rows take 12 GB on
 /// the smallest board.
 pub const EXPORT_ROWS_MAX: usize = 1_000_000;
+
+const FIRST_ARRAY: &str = "planes";
+const EARLIER_EXPORT: Replace = Replace::SameKind {
+    name: "an archive of exported games",
+    recognises: |start| starts_with_array(start, FIRST_ARRAY),
+};
 
 /// Progress of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +62,8 @@ pub struct ExportSummary {
     pub bytes: u64,
     /// The number of rejected games and segments, by reason.
     pub rejected: BTreeMap<GameDefect, u64>,
+    /// The number of games of each other configuration, which were left out.
+    pub other_configurations: BTreeMap<String, usize>,
     /// A summary of each array in the archive.
     pub arrays: Vec<ArraySummary>,
 }
@@ -82,13 +91,8 @@ pub enum ExportError {
     )]
     TooManyRows(usize),
     /// The archive could not be written.
-    #[error("cannot write {}: {reason}", path.display())]
-    Io {
-        /// The path of the archive.
-        path: PathBuf,
-        /// The error of the operating system.
-        reason: io::Error,
-    },
+    #[error("{0}")]
+    Io(io::Error),
     /// The stop flag was set.
     #[error("stopped before the archive was complete; nothing was kept")]
     Stopped,
@@ -131,39 +135,37 @@ struct Selection {
     games: usize,
     rows: usize,
     rejected: BTreeMap<GameDefect, u64>,
+    other_configurations: BTreeMap<String, usize>,
 }
 
-/// Writes the games of `segments` to the archive `out`. The first valid segment sets the configuration; segments of
-/// other configurations are rejected as `wrong-configuration`. `revision` is the program revision recorded in the
-/// manifest.
+/// Writes the games of `segments` to the archive `out`, which may replace an earlier export. Without a `configuration`,
+/// the first valid segment sets it. `revision` is the program revision recorded in the manifest.
 ///
 /// # Errors
 /// [`ExportError`].
 pub fn export(
     segments: &[PathBuf],
+    configuration: Option<Configuration>,
     out: &Path,
     revision: &str,
     progress: &mut dyn FnMut(ExportProgress),
     stop: &AtomicBool,
 ) -> Result<ExportSummary, ExportError> {
-    let selection = select(segments, stop)?;
+    let file = OutputFile::create(out, EARLIER_EXPORT).map_err(ExportError::Io)?;
+    let selection = select(segments, configuration, stop)?;
     if selection.rows > EXPORT_ROWS_MAX {
         return Err(ExportError::TooManyRows(selection.rows));
     }
     let failed = |source: io::Error| match source.downcast::<SegmentError>() {
         Ok(error) => ExportError::Segment(error),
         Err(source) if source.kind() == io::ErrorKind::Interrupted => ExportError::Stopped,
-        Err(reason) => ExportError::Io {
-            path: out.to_owned(),
-            reason,
-        },
+        Err(reason) => ExportError::Io(reason),
     };
-    let mut archive = NpzWriter::create(out).map_err(failed)?;
-    if let Err(error) = selection.write(&mut archive, out, progress, stop) {
-        // Report the original error. A leftover `.part` file cannot be mistaken for an archive.
-        drop(archive.abandon());
-        return Err(failed(error));
-    }
+    let columns = Columns::new(file.folder()).map_err(failed)?;
+    let mut archive = NpzWriter::new(file);
+    selection
+        .write(&mut archive, columns, progress, stop)
+        .map_err(failed)?;
     let description = describe(selection.configuration, revision);
     let (arrays, bytes) = archive.finish(&description).map_err(failed)?;
     Ok(ExportSummary {
@@ -173,6 +175,7 @@ pub fn export(
         rows: selection.rows,
         bytes,
         rejected: selection.rejected,
+        other_configurations: selection.other_configurations,
         arrays,
     })
 }
@@ -201,9 +204,13 @@ fn describe(configuration: Configuration, revision: &str) -> Description {
 }
 
 /// Finds the games that pass validation.
-fn select(segments: &[PathBuf], stop: &AtomicBool) -> Result<Selection, ExportError> {
+fn select(
+    segments: &[PathBuf],
+    mut configuration: Option<Configuration>,
+    stop: &AtomicBool,
+) -> Result<Selection, ExportError> {
     let mut gate = GameValidator::new();
-    let mut configuration = None;
+    let mut other_configurations = BTreeMap::new();
     let (mut selected, mut games, mut rows) = (Vec::new(), 0, 0);
     let mut indexed = Vec::new();
     for path in segments {
@@ -220,7 +227,11 @@ fn select(segments: &[PathBuf], stop: &AtomicBool) -> Result<Selection, ExportEr
             Some(configuration) => configuration,
             None => *configuration.insert(segment.header.configuration.as_str().parse()?),
         };
-        if gate.admit_segment(&segment.header, ours).is_err() {
+        if let Err(defect) = gate.admit_segment(&segment.header, ours) {
+            if defect == GameDefect::WrongConfiguration {
+                let other = segment.header.configuration.to_string();
+                *other_configurations.entry(other).or_default() += segment.games();
+            }
             continue;
         }
         let mut exported = Vec::with_capacity(segment.games());
@@ -245,6 +256,7 @@ fn select(segments: &[PathBuf], stop: &AtomicBool) -> Result<Selection, ExportEr
             games,
             rows,
             rejected: gate.rejected,
+            other_configurations,
         }),
         _ => Err(ExportError::NoGames {
             segments: segments.len(),
@@ -254,21 +266,18 @@ fn select(segments: &[PathBuf], stop: &AtomicBool) -> Result<Selection, ExportEr
 }
 
 impl Selection {
-    /// Writes every array to `archive`, whose final path is `out`. Fails with [`io::ErrorKind::Interrupted`] if `stop`
-    /// is set.
+    /// Writes every array to `archive`. Fails with [`io::ErrorKind::Interrupted`] if `stop` is set.
     fn write(
         &self,
         archive: &mut NpzWriter,
-        out: &Path,
+        mut columns: Columns,
         progress: &mut dyn FnMut(ExportProgress),
         stop: &AtomicBool,
     ) -> io::Result<()> {
         let side = Frame::of(self.configuration.board()).side();
-        let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let mut columns = Columns::new(folder.unwrap_or(Path::new(".")))?;
         // The planes are by far the largest array, so they are streamed directly to the archive.
         let shape = [self.rows, PLANES, side, side];
-        archive.array::<f32>("planes", &shape, |out| {
+        archive.array::<f32>(FIRST_ARRAY, &shape, |out| {
             for (segment, exported) in &self.segments {
                 let games = segment.read_games(|position| exported[position]);
                 for record in games.map_err(io::Error::other)? {

@@ -20,12 +20,20 @@ use riftmesh_learning::replay::GameDefect;
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{CpuNet, NetShape};
 use riftmesh_rules::{Board, Configuration, Position, RuleOptions, notation};
+use riftmesh_userio::output::{OutputFile, Replace};
 use serde_json::{Value, json};
 
 use crate::common::{configuration, games, hex8, job, segment};
 
 fn write(segments: &[PathBuf], out: &Path) -> Result<ExportSummary, ExportError> {
-    export(segments, out, "test", &mut |_| {}, &AtomicBool::new(false))
+    export(
+        segments,
+        None,
+        out,
+        "test",
+        &mut |_| {},
+        &AtomicBool::new(false),
+    )
 }
 
 /// Reads all members of an archive through its central directory, independently of `NpzWriter`.
@@ -170,6 +178,7 @@ fn only_valid_games_are_exported() {
     );
     let stopped = export(
         &[out],
+        None,
         &nothing,
         "test",
         &mut |_| {},
@@ -359,7 +368,7 @@ fn expect(
         .flat_map(|result| result.logits.clone())
         .collect();
     let values: Vec<f32> = results.iter().flat_map(|result| result.values).collect();
-    let mut file = NpzWriter::create(out).unwrap();
+    let mut file = NpzWriter::new(OutputFile::create(out, Replace::AnyFile).unwrap());
     file.array("logits", &[logits.len()], |out| out(&logits))
         .unwrap();
     file.array("values", &[inputs.len(), 4], |out| out(&values))

@@ -24,8 +24,11 @@ const EDGE_BYTES: u64 = 256 << 10;
 /// The last entry whose effects are recorded. A restarted voter applies entries again, and skips them by this mark.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedUpTo {
+    /// The cluster's epoch, because a recovery reuses indexes.
     pub epoch: u64,
+    /// The entry's index.
     pub index: LogIndex,
+    /// The entry's date.
     pub unix_ms: Millis,
 }
 

@@ -37,8 +37,6 @@ pub struct Surroundings {
     pub gossip: BTreeMap<NodeId, GossipFacts>,
     /// The configurations that should learn now.
     pub learning: Vec<ConfigurationName>,
-    /// The key and error of each invalid setting of learning.
-    pub invalid: Vec<(String, String)>,
 }
 
 /// A node's state according to gossip.

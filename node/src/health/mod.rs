@@ -29,5 +29,5 @@ pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;
 pub use self::seal::routes;
-pub use self::settings::check_setting;
+pub(crate) use self::settings::SETTINGS;
 pub use self::vitals::{Vitals, VitalsService};

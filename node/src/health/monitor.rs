@@ -18,7 +18,6 @@ use super::memory::HealthMemory;
 use super::{actions, vitals};
 use crate::gossip::SharedMesh;
 use crate::leader::effort::efforts;
-use crate::leader::list::LearningList;
 use crate::leader::overview::overview;
 use crate::leader::round::RoundInput;
 use crate::trust::Expiries;
@@ -146,7 +145,6 @@ impl HealthMonitor {
                 .into_iter()
                 .filter(|effort| effort.state == LearningState::Learning);
             around.learning = learning.map(|effort| effort.name).collect();
-            around.invalid = LearningList::of(state).problems();
             HealthFacts::gather(state, around)
         })
     }

@@ -3,19 +3,42 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::problem::{ProblemCode, ProblemSilence, SilenceAnswer, WEBHOOK_SETTING};
-use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
+use riftmesh_userio::size::parse_mebibytes;
 
 use super::drains::{self, DrainRecord};
 use super::message::MessageFormat;
 use super::seal;
 use super::told::{self, ToldRecord};
+use crate::settings::{self, SettingError, SettingFamily};
 
-const KEYS: &str = "notify.webhook, notify.format, notify.after, health.stalled-after, health.forget-after, \
-    health.disk-reserve-mib and health.drain";
+const KEYS: [&str; 7] = [
+    WEBHOOK_SETTING,
+    "notify.format",
+    "notify.after",
+    "health.stalled-after",
+    "health.forget-after",
+    "health.disk-reserve-mib",
+    "health.drain",
+];
+
+/// The settings under `health.` and `notify.`.
+pub(crate) const SETTINGS: SettingFamily = SettingFamily {
+    prefixes: &["health.", "notify."],
+    keys: || KEYS.map(str::to_owned).into(),
+    check: |key, value| {
+        HealthSettings::default().read(&SettingRecord {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            revision: 0,
+            author: String::new(),
+            changed: Millis(0),
+        })
+    },
+};
 
 /// The parsed settings.
 #[derive(Debug, Clone)]
@@ -38,7 +61,7 @@ pub struct HealthSettings {
     pub silences: Vec<(ProblemSilence, SettingRecord)>,
     pub drained: BTreeMap<NodeId, DrainRecord>,
     pub told: BTreeMap<ProblemCode, ToldRecord>,
-    /// The key and error of each unusable setting. An older build lets those through.
+    /// The key and error of each unusable setting, of any family. An older build lets those through.
     pub invalid: Vec<(String, String)>,
 }
 
@@ -63,38 +86,34 @@ impl Default for HealthSettings {
 
 impl HealthSettings {
     pub fn of(state: &State) -> Self {
-        let mut settings = Self::default();
-        for record in state.settings().filter(|record| is_ours(&record.key)) {
-            if let Err(error) = settings.read(record) {
-                settings.invalid.push((record.key.clone(), error));
-            }
+        let mut settings = Self {
+            invalid: settings::invalid(state),
+            ..Self::default()
+        };
+        for record in state.settings() {
+            // An invalid setting keeps its default, and is listed above. Other families' keys are not ours to read.
+            settings.read(record).ok();
         }
         settings
     }
 
     /// Errors never quote the value, which may be a webhook's address under a mistyped key.
-    fn read(&mut self, record: &SettingRecord) -> Result<(), String> {
+    fn read(&mut self, record: &SettingRecord) -> Result<(), SettingError> {
         let value = record.value.as_str();
-        let time = || {
-            parse_duration(value)
-                .map(Millis::from)
-                .or(Err("expected a time such as 90s, 15m or 2h"))
-        };
+        let time = || settings::parse_period(value);
         match record.key.as_str() {
             WEBHOOK_SETTING if seal::is_sealed(value) => self.webhook = Some(record.clone()),
             WEBHOOK_SETTING => {
                 return Err(
                     "the address must be encrypted; use `riftmesh config set notify.webhook @FILE`"
-                        .to_owned(),
+                        .into(),
                 );
             }
             "notify.format" => self.format = Some(value.parse()?),
             "notify.after" => self.notify_after = time()?,
             "health.stalled-after" => self.stalled_after = time()?,
             "health.forget-after" => self.forget_after = time()?,
-            "health.disk-reserve-mib" => {
-                self.disk_reserve_mib = value.parse().or(Err("expected a number of MiB"))?
-            }
+            "health.disk-reserve-mib" => self.disk_reserve_mib = parse_mebibytes(value)?,
             "health.drain" => self.drain = value.parse().or(Err("expected true or false"))?,
             key if key.starts_with(ProblemSilence::PREFIX) => {
                 let silence =
@@ -111,7 +130,7 @@ impl HealthSettings {
                     ToldRecord::read(record).ok_or("only the leader writes this setting")?;
                 self.told.insert(code, told);
             }
-            _ => return Err(format!("there is no such setting; there are {KEYS}")),
+            _ => return Err(SettingError::UnknownKey),
         }
         Ok(())
     }
@@ -127,32 +146,10 @@ impl HealthSettings {
     }
 }
 
-fn is_ours(key: &str) -> bool {
-    key.starts_with("health.") || key.starts_with("notify.")
-}
-
 fn read_silence(record: &SettingRecord) -> Option<ProblemSilence> {
     let silence: ProblemSilence = serde_json::from_str(&record.value).ok()?;
     let has_its_key = record.key == ProblemSilence::key(silence.code, silence.subject.as_deref());
     (has_its_key && !silence.reason.trim().is_empty()).then_some(silence)
-}
-
-/// Validates a write before it enters the log. Deletions and keys outside `health.` and `notify.` always pass.
-///
-/// # Errors
-/// Fails if the key is unknown or the value is invalid, as is a webhook's address that is not sealed.
-pub fn check_setting(write: &SettingWrite) -> Result<(), String> {
-    let Some(value) = write.value.as_ref().filter(|_| is_ours(&write.key)) else {
-        return Ok(());
-    };
-    let read = HealthSettings::default().read(&SettingRecord {
-        key: write.key.clone(),
-        value: value.clone(),
-        revision: 0,
-        author: write.author.clone(),
-        changed: Millis(0),
-    });
-    read.map_err(|error| format!("setting {}: {error}", write.key))
 }
 
 /// Returns the leader's write of a setting that has `revision`, or does not exist if that is `None`. The condition
@@ -173,18 +170,14 @@ mod tests {
 
     #[test]
     fn an_address_in_clear_is_refused_under_every_key_and_never_quoted() {
-        let keys = KEYS.split([',', ' ']).filter(|word| word.contains('.'));
+        let keys = KEYS.into_iter();
         for key in keys.chain([
             "notify.webhok",
             "health.silence.x",
             "health.told.x",
             "health.drained.x",
         ]) {
-            let value = Some("http://127.0.0.1/s3cret".to_owned());
-            let Body::WriteSetting(write) = leader_write(key.to_owned(), value, None) else {
-                unreachable!()
-            };
-            let error = check_setting(&write).unwrap_err();
+            let error = settings::check(key, "http://127.0.0.1/s3cret").unwrap_err();
             assert!(error.contains(key) && !error.contains("s3cret"), "{error}");
         }
     }

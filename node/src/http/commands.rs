@@ -14,7 +14,6 @@ use super::events::{Lines, Watchers};
 use super::{AnswerError, CommandService, QueryService, to_json};
 use crate::client::NodeClient;
 use crate::leader::jobs::{job_spec, match_payload};
-use crate::leader::keys;
 use crate::leader::list::LearningList;
 use crate::leader::settings::LoopSettings;
 use crate::leader::start::StartOptions;
@@ -124,10 +123,7 @@ impl CommandHandler {
                 Levels::default()
             }
             Order::WriteSetting(write) => {
-                crate::health::check_setting(write).map_err(AnswerError::Invalid)?;
-                let value = write.value.as_deref();
-                let checked = value.map_or(Ok(()), |value| keys::check(&write.key, value));
-                checked.map_err(AnswerError::Invalid)?;
+                crate::settings::check_write(write).map_err(AnswerError::Invalid)?;
                 Levels::default()
             }
             _ => Levels::default(),

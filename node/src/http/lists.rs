@@ -3,7 +3,6 @@
 
 use axum::extract::Query as UrlQuery;
 use axum::response::Response;
-use chrono::DateTime;
 use riftmesh_api::answers::{Envelope, JobAnswer, ModelAnswer, Query};
 use riftmesh_api::filter::{JobListQuery, ListFilter, ListedJob, meets};
 use riftmesh_api::history::{HistoryAnswer, HistoryPlace, HistoryQuery};
@@ -11,6 +10,7 @@ use riftmesh_base::Scope::Read;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_statemachine::models::ModelState;
+use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -58,7 +58,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     routes.map(Route::query::<ReadParameter>).into()
 }
 
-/// An RFC 3339 date in a query string, as milliseconds since the Unix epoch.
+/// A time in a query string, as milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Since(pub Millis);
@@ -69,15 +69,7 @@ impl TryFrom<String> for Since {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        // An offset's `+` arrives as a space unless the client escapes it.
-        let date = DateTime::parse_from_rfc3339(&text)
-            .or_else(|_| DateTime::parse_from_rfc3339(&text.replace(' ', "+")))
-            .map_err(|_| {
-                format!("`{text:.80}` is not an RFC 3339 date, such as 2026-12-24T20:30:00Z")
-            })?;
-        Ok(Self(Millis(
-            date.timestamp_millis().try_into().unwrap_or(0),
-        )))
+        parse_query_time(&text).map(Self)
     }
 }
 

@@ -14,6 +14,7 @@ use riftmesh_rules::Configuration;
 use super::settings::{LoopSettings, Preset};
 use super::start::StartOptions;
 use super::tuning::{rows, simulations};
+use crate::settings::{SettingError, SettingFamily};
 
 pub(super) const PREFIX: &str = "learning.";
 /// The setting that holds the cluster's [`StartOptions`].
@@ -227,20 +228,30 @@ pub fn setting_key(configuration: Option<&ConfigurationName>, key: &str) -> Stri
     }
 }
 
-/// Validates a setting before it is written. Keys outside `learning.` always pass.
-///
-/// # Errors
-/// Fails if the configuration or key is unknown, or the value is invalid.
-pub fn check(key: &str, value: &str) -> Result<(), String> {
-    let Some(rest) = key.strip_prefix(PREFIX) else {
-        return Ok(());
-    };
-    let wrong = |reason| format!("setting {key}: {reason}");
+/// The settings under `learning.`.
+pub(crate) const SETTINGS: SettingFamily = SettingFamily {
+    prefixes: &[PREFIX],
+    keys: all_keys,
+    check: check_value,
+};
+
+fn all_keys() -> Vec<String> {
+    let names = || KEYS.iter().map(|known| known.name);
+    let mut keys: Vec<_> = names().map(|name| setting_key(None, name)).collect();
+    for configuration in Configuration::ALL.map(ConfigurationName::from) {
+        keys.extend(
+            names()
+                .chain([STATE])
+                .map(|name| setting_key(Some(&configuration), name)),
+        );
+    }
+    keys
+}
+
+fn check_value(key: &str, value: &str) -> Result<(), SettingError> {
+    let rest = key.strip_prefix(PREFIX).ok_or(SettingError::UnknownKey)?;
     let (configuration, name) = match rest.split_once('.') {
-        Some((configuration, name)) => (
-            Some(parsed::<Configuration>(configuration).map_err(wrong)?),
-            name,
-        ),
+        Some((configuration, name)) => (Some(parsed::<Configuration>(configuration)?), name),
         None => (None, rest),
     };
     let checked = match KEYS.iter().find(|known| known.name == name) {
@@ -251,15 +262,9 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
         None if name == STATE && configuration.is_some() => choice::<ListState>(value).map(drop),
         None if key == START => value.parse::<StartOptions>().map(drop),
         None if key == SHARES => Ok(()),
-        None => {
-            let names: Vec<_> = KEYS.iter().map(|known| known.name).collect();
-            return Err(format!(
-                "there is no setting {key}; the keys are {}",
-                names.join(", ")
-            ));
-        }
+        None => return Err(SettingError::UnknownKey),
     };
-    checked.map_err(wrong)
+    Ok(checked?)
 }
 
 /// Parses a configuration's weight.
@@ -338,7 +343,7 @@ fn on_or_off(is_on: bool) -> String {
 
 fn job_time(text: &str) -> Result<Millis, String> {
     let time = parse_duration(text)?;
-    match (1..=3_600).contains(&time.as_secs()) {
+    match (1_000..=3_600_000).contains(&time.as_millis()) {
         true => Ok(time.into()),
         false => Err(format!("`{text}` is not a time from 1s to 1h")),
     }
@@ -358,6 +363,7 @@ fn engines(text: &str) -> Result<EngineMix, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::check;
 
     #[test]
     fn errors_name_the_key_and_the_allowed_values() {
@@ -366,7 +372,7 @@ mod tests {
             ("learning.budget", "plenty", "throughput (64)"),
             ("learning.budget", "1", "2 simulations at least"),
             ("learning.batch", "9000", "16 to 8192"),
-            ("learning.shapes", "tiny", "the keys are weight, shape"),
+            ("learning.shapes", "tiny", "the nearest is learning.shape"),
             ("learning.hex9_2p.weight", "1", "hex8"),
             ("learning.hex8_2p.weight", "0", "1 to 1000"),
             ("learning.hex8_2p.rate", "NaN", "0.000001 to 1"),
@@ -377,7 +383,6 @@ mod tests {
             let error = check(key, value).unwrap_err();
             assert!(error.contains(key) && error.contains(reason), "{error}");
         }
-        assert_eq!(check("autopilot.voters", "9000"), Ok(()));
     }
 
     #[test]

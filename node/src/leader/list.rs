@@ -58,14 +58,6 @@ impl LearningList {
         self.0.get(START)?.parse().ok()
     }
 
-    /// Returns the key and the error of each invalid setting. A node of another build may have accepted it.
-    pub fn problems(&self) -> Vec<(String, String)> {
-        let settings = self.0.iter();
-        settings
-            .filter_map(|(key, value)| Some((key.clone(), keys::check(key, value).err()?)))
-            .collect()
-    }
-
     /// Returns all entries, including removed ones.
     pub fn entries(&self) -> Vec<ListEntry> {
         let Some(start) = self.start() else {
@@ -128,7 +120,7 @@ impl LearningList {
                     Some(Err(reason)) if layer == ValueSource::Configuration => {
                         entry.invalid = Some(wrong(key.name, reason))
                     }
-                    // An invalid value for all must not stop the whole cluster. `problems` reports it.
+                    // An invalid value for all must not stop the whole cluster. `status` reports it.
                     Some(Err(_)) | None => {}
                 }
             }
@@ -193,6 +185,5 @@ mod tests {
         );
         let other = entry("square19_2p");
         assert_eq!((other.invalid, other.settings.batch), (None, 256));
-        assert_eq!(list.problems().len(), 2);
     }
 }

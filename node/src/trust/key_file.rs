@@ -1,12 +1,14 @@
 //! A JSON file of key records, for a server without a cluster.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyTable, KeyVerb};
-use tempfile::NamedTempFile;
+use riftmesh_userio::output::{OutputFile, Replace, link_target};
+use riftmesh_userio::path::folder_of;
+use riftmesh_userio::text::read_text;
 
 /// Several times the size of a full table.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -16,11 +18,10 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// # Errors
 /// Fails if the file is unreadable or malformed.
 pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
-        .with_context(|| format!("cannot read the keys in {}", path.display()))?;
-    match text.trim_start_matches('\u{feff}').trim_end() {
+    // A server reads the file again and again, so `-` is a name like any other here.
+    let file = Path::new(".").join(path);
+    let file = if path == Path::new("-") { &file } else { path };
+    match read_text(file, FILE_BYTES_MAX)?.trim_end() {
         "" => Ok(Vec::new()),
         json => serde_json::from_str(json).with_context(|| {
             format!(
@@ -37,25 +38,19 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
 /// Fails if the change is refused, or the file cannot be read or replaced.
 pub fn change(path: &Path, verb: &KeyVerb) -> anyhow::Result<()> {
     let unwritable = || format!("cannot write {}", path.display());
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
+    let target = link_target(path).with_context(unwritable)?;
     // Without the lock, a concurrent change could undo a revocation. It is on the folder because the file is replaced.
-    let lock = File::open(folder).with_context(unwritable)?;
+    let lock = File::open(folder_of(&target)).with_context(unwritable)?;
     lock.lock().with_context(unwritable)?;
-    let mut next = NamedTempFile::new_in(folder).with_context(unwritable)?;
+    let mut next = OutputFile::create_private(path, Replace::AnyFile)?;
     let mut table = KeyTable::default();
     if path.exists() {
         table = read(path)?.into();
-        next.as_file()
-            .set_permissions(path.metadata()?.permissions())?;
     }
     table.apply(verb)?;
-    writeln!(next, "{}", serde_json::to_string_pretty(&table)?).with_context(unwritable)?;
-    next.as_file().sync_all().with_context(unwritable)?;
-    next.persist(path).with_context(unwritable)?;
-    lock.sync_all().with_context(unwritable)
+    writeln!(next, "{}", serde_json::to_string_pretty(&table)?)?;
+    next.finish()?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ pub mod key_file;
 mod key_ring;
 mod key_source;
 mod permits;
-mod rights;
+pub(crate) mod rights;
 mod ring;
 mod rotation;
 mod server_certificate;
@@ -23,9 +23,7 @@ pub use key_ring::KeyRing;
 pub(crate) use key_source::{KeySource, keys_response};
 pub(crate) use permits::permit;
 pub use rights::workers_may_order;
-pub(crate) use rights::{
-    check_access_setting, founding_setting, is_order, permit_key, permit_token_worker,
-};
+pub(crate) use rights::{founding_setting, is_order, permit_key, permit_token_worker};
 pub(crate) use ring::AuthorityRing;
 pub(crate) use rotation::{authority_state, poll_authorities, watch_authorities};
 pub(crate) use server_certificate::certify_server;

@@ -11,6 +11,7 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::protocol::KeyedRequest;
+use crate::settings::{SettingError, SettingFamily};
 
 const MAY_ORDER: &str = "workers.may-order";
 const STRICT: &str = "keys.strict";
@@ -40,17 +41,23 @@ pub fn founding_setting() -> Body {
     })
 }
 
-/// Validates a write to one of this module's settings. Other settings pass.
-///
-/// # Errors
-/// Fails if the value is not a boolean, or if a deletion would widen the workers' rights.
-pub fn check_access_setting(write: &SettingWrite) -> Result<(), String> {
-    match (write.key.as_str(), write.value.as_deref()) {
-        (MAY_ORDER, None) => Err(format!(
+/// The settings under `workers.` and `keys.`.
+pub(crate) const SETTINGS: SettingFamily = SettingFamily {
+    prefixes: &["workers.", "keys."],
+    keys: || vec![MAY_ORDER.to_owned(), STRICT.to_owned()],
+    check: |key, value| match (key, value) {
+        (MAY_ORDER | STRICT, "true" | "false") => Ok(()),
+        (MAY_ORDER | STRICT, _) => Err("expected true or false".into()),
+        _ => Err(SettingError::UnknownKey),
+    },
+};
+
+/// Refuses a deletion that would widen the workers' rights.
+pub(crate) fn check_deletion(key: &str) -> Result<(), String> {
+    match key {
+        MAY_ORDER => Err(format!(
             "deleting {MAY_ORDER} would let workers order; set it to true or false"
         )),
-        (_, None | Some("true" | "false")) => Ok(()),
-        (key @ (MAY_ORDER | STRICT), _) => Err(format!("setting {key}: expected true or false")),
         _ => Ok(()),
     }
 }
@@ -319,8 +326,8 @@ mod tests {
         let Body::WriteSetting(mut write) = founding_setting() else {
             panic!("not a setting")
         };
-        assert_eq!(check_access_setting(&write), Ok(()));
+        assert_eq!(crate::settings::check_write(&write), Ok(()));
         write.value = None;
-        assert!(check_access_setting(&write).is_err());
+        assert!(crate::settings::check_write(&write).is_err());
     }
 }

@@ -32,8 +32,7 @@ pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result
             | LockVerb::Release { name, .. },
         ) => check_lock(name),
         Body::WriteSetting(write) => {
-            crate::trust::check_access_setting(write)?;
-            crate::health::check_setting(write)?;
+            crate::settings::check_write(write)?;
             let guard = write.guard.as_ref();
             guard.map_or(Ok(()), |guard| check_lock(&guard.name))
         }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use riftmesh_base::duration::parse_duration;
+use crate::settings::{SettingError, SettingFamily, parse_period};
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -172,35 +172,56 @@ fn fact(node: NodeId, roster: &[RosterVoter], mesh: &[MeshMember]) -> VoterFact 
     }
 }
 
+/// The settings under `autopilot.`.
+pub(crate) const SETTINGS: SettingFamily = SettingFamily {
+    prefixes: &["autopilot."],
+    keys: || {
+        [ENABLED, VOTERS, REPLACE_AFTER, REMOVE_AFTER]
+            .map(str::to_owned)
+            .into()
+    },
+    check: |key, value| match key {
+        ENABLED => Ok(parse_enabled(value).map(drop)?),
+        VOTERS => Ok(parse_voters(value).map(drop)?),
+        REPLACE_AFTER | REMOVE_AFTER => Ok(parse_period(value).map(drop)?),
+        _ => Err(SettingError::UnknownKey),
+    },
+};
+
+fn parse_enabled(text: &str) -> Result<bool, String> {
+    text.parse()
+        .map_err(|_| "expected true or false".to_owned())
+}
+
+fn parse_voters(text: &str) -> Result<u16, String> {
+    match text.parse() {
+        Ok(voters) if voters % 2 == 1 && voters <= VOTERS_MAX => Ok(voters),
+        _ => Err(format!("expected an odd number up to {VOTERS_MAX}")),
+    }
+}
+
+fn read<T>(
+    state: &State,
+    key: &str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let Some(setting) = state.setting(key) else {
+        return Ok(None);
+    };
+    let value = &setting.value;
+    let paused = |reason| format!("autopilot is paused: setting {key} is `{value}`, {reason}");
+    parse(value).map(Some).map_err(paused)
+}
+
 /// Reads the policy from the settings. Returns `None` if autopilot is disabled.
 fn policy(state: &State) -> Result<Option<AutopilotPolicy>, String> {
-    let value = |key| state.setting(key).map(|setting| setting.value.as_str());
-    let wrong = |key: &str, value: &str, expected: &str| {
-        format!("autopilot is paused: setting {key} is `{value}`, {expected}")
-    };
-    match value(ENABLED) {
-        None | Some("true") => {}
-        Some("false") => return Ok(None),
-        Some(other) => return Err(wrong(ENABLED, other, "not true or false")),
+    if read(state, ENABLED, parse_enabled)? == Some(false) {
+        return Ok(None);
     }
-    let voters = value(VOTERS).map(|text| match text.parse::<u16>() {
-        Ok(voters) if voters % 2 == 1 && voters <= VOTERS_MAX => Ok(voters),
-        _ => {
-            let expected = format!("not an odd number up to {VOTERS_MAX}");
-            Err(wrong(VOTERS, text, &expected))
-        }
-    });
-    let duration = |key, default| match value(key) {
-        None => Ok(default),
-        Some(text) => match parse_duration(text) {
-            Ok(duration) => Ok(Millis::from(duration)),
-            Err(reason) => Err(wrong(key, text, &reason)),
-        },
-    };
     Ok(Some(AutopilotPolicy {
-        voters: voters.transpose()?,
-        replace_after: duration(REPLACE_AFTER, REPLACE_AFTER_DEFAULT)?,
-        remove_after: duration(REMOVE_AFTER, REMOVE_AFTER_DEFAULT)?,
+        voters: read(state, VOTERS, parse_voters)?,
+        replace_after: read(state, REPLACE_AFTER, parse_period)?.unwrap_or(REPLACE_AFTER_DEFAULT),
+        remove_after: read(state, REMOVE_AFTER, parse_period)?.unwrap_or(REMOVE_AFTER_DEFAULT),
     }))
 }
 

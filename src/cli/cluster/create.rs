@@ -7,11 +7,6 @@ use crate::output::eprint_line;
 
 /// Runs `cluster create`.
 pub fn run(out: &Path) -> anyhow::Result<Exit> {
-    anyhow::ensure!(
-        !out.exists(),
-        "{} exists; a credential is never overwritten",
-        out.display()
-    );
     riftmesh_node::make_credential(out)?;
     eprint_line(&format!(
         "wrote {}; copy it to each machine of the cluster, readable by its riftmesh user alone",

@@ -1,14 +1,15 @@
 //! `--key` and `--ca`: how a command identifies itself and its server.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
-use clap::builder::TypedValueParser;
-use clap::error::ErrorKind;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args, Command, Error};
-use riftmesh_api::client::{Asker, CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
+use riftmesh_api::client::{Asker, CA_VARIABLE, KEY_VARIABLE, TrustRoots};
 use riftmesh_api::keys::{ApiKey, KEY_PREFIX};
+use riftmesh_userio::path::parse_path;
 
 use super::normalize::unless_empty;
+use super::secret::{SecretOrFile, SecretParser};
 
 /// Options for nodes that ask for a key or speak TLS.
 #[derive(Debug, Clone, Default, Args)]
@@ -18,7 +19,7 @@ pub struct AccessArgs {
     #[arg(env = unless_empty(KEY_VARIABLE), hide_env_values = true)]
     api_key: Option<ApiKey>,
     /// Certificates to trust for https://, from `cert authority`
-    #[arg(long, value_name = "FILE", env = unless_empty(CA_VARIABLE), value_parser = read_roots)]
+    #[arg(long, value_name = "FILE", env = unless_empty(CA_VARIABLE), value_parser = OsStringValueParser::new().try_map(read_roots))]
     ca: Option<TrustRoots>,
 }
 
@@ -35,19 +36,20 @@ impl AccessArgs {
         asker
     }
 
-    /// Takes the value of a command's own `--key` option if it is an API key or names a file, so that a secret is never
-    /// stored as something else.
+    /// Takes the value of a command's own `--key` option if it is an API key or `@FILE`, so that neither a secret nor a
+    /// mistyped file name is ever stored as something else.
     ///
     /// # Errors
-    /// Fails if the key is damaged.
+    /// Fails if the file is unreadable or the key is damaged.
     pub fn take_key(&mut self, own: &mut Option<String>) -> anyhow::Result<()> {
-        let is_file = |path: &str| std::path::Path::new(path).exists();
         let is_key = |text: &mut String| {
-            text.trim().starts_with(KEY_PREFIX) || text.strip_prefix('@').is_some_and(is_file)
+            [KEY_PREFIX, "@"]
+                .iter()
+                .any(|it| text.trim().starts_with(it))
         };
         if let Some(text) = own.take_if(is_key) {
-            self.api_key =
-                Some(read_key(&text).map_err(|error| anyhow::anyhow!("--key: {error}"))?);
+            let key = SecretOrFile::new(text.as_ref()).and_then(|key| key.parse());
+            self.api_key = Some(key.map_err(|error| anyhow::anyhow!("--key: {error}"))?);
         }
         Ok(())
     }
@@ -61,8 +63,8 @@ pub fn only_as_api_key(option: Arg) -> Arg {
         .help("API key, or @FILE to read it from a file; --key takes one too")
 }
 
-fn read_roots(path: &str) -> Result<TrustRoots, String> {
-    TrustRoots::read(path.as_ref())
+fn read_roots(path: OsString) -> Result<TrustRoots, String> {
+    TrustRoots::read(&parse_path(path)?)
 }
 
 /// Parses a key without quoting it in errors, as clap's own parsers would.
@@ -75,12 +77,11 @@ impl TypedValueParser for KeyParser {
     fn parse_ref(
         &self,
         command: &Command,
-        _arg: Option<&Arg>,
+        arg: Option<&Arg>,
         value: &OsStr,
     ) -> Result<ApiKey, Error> {
-        read_key(&value.to_string_lossy()).map_err(|wrong| {
-            let text = format!("--key or {KEY_VARIABLE}: {wrong}");
-            command.clone().error(ErrorKind::ValueValidation, text)
-        })
+        let secret = SecretParser("--key or RIFTMESH_KEY");
+        let key = secret.parse_ref(command, arg, value)?.parse();
+        key.map_err(|wrong| secret.error(command, &wrong))
     }
 }

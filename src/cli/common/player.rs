@@ -1,13 +1,17 @@
 //! Players on the command line: `random`, `heuristic`, `untrained@32`, `runs/a@64`, `engine:./other`.
 
+use std::ffi::OsStr;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::str::FromStr;
 
+use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use riftmesh_base::{BlobHash, EngineMix};
 use riftmesh_learning::engine::Play;
 use riftmesh_search::parse_budget;
 use riftmesh_statemachine::job::Player;
+use riftmesh_userio::path::parse_path;
 
 /// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
@@ -43,45 +47,18 @@ pub enum PlayerIdentity {
 impl FromStr for PlayerArg {
     type Err = String;
 
-    /// The text after the last `@` is the search setting, unless that reading fails and the whole text is an existing
-    /// path.
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(command) = text.strip_prefix("engine:") {
-            return Self::external(command);
-        }
-        let (name, search) = match text.rsplit_once('@') {
-            Some((name, search)) => match parse_search(search) {
-                Ok(search) if Path::new(name).exists() || !Path::new(text).exists() => {
-                    (name, Some(search))
-                }
-                Err(error) if !Path::new(text).exists() => return Err(error),
-                Ok(_) | Err(_) => (text, None),
-            },
-            None => (text, None),
-        };
-        let identity = match name {
-            "" => {
-                return Err(
-                    "expected a player: random, heuristic, untrained, or a model's folder"
-                        .to_owned(),
-                );
-            }
-            "random" => PlayerIdentity::Random,
-            "heuristic" => PlayerIdentity::Heuristic,
-            "untrained" => PlayerIdentity::Untrained,
-            path => PlayerIdentity::Model(path.into()),
-        };
-        if matches!(identity, PlayerIdentity::Random | PlayerIdentity::Heuristic)
-            && search.is_some()
-        {
-            return Err(format!("`{text}`: {name} does not search"));
-        }
-        let (simulations, engines) = search.unwrap_or((SIMULATIONS_DEFAULT, EngineMix::default()));
-        Ok(Self {
-            identity,
-            simulations,
-            engines,
-        })
+        Self::parse(text.as_ref())
+    }
+}
+
+impl ValueParserFactory for PlayerArg {
+    type Parser = ValueParser;
+
+    fn value_parser() -> ValueParser {
+        OsStringValueParser::new()
+            .try_map(|text| Self::parse(&text))
+            .into()
     }
 }
 
@@ -114,6 +91,54 @@ impl fmt::Display for PlayerArg {
 }
 
 impl PlayerArg {
+    /// Parses a player. The text after the last `@` is the search setting, unless that reading fails and the whole text
+    /// is an existing path.
+    ///
+    /// # Errors
+    /// Says which part is invalid.
+    pub fn parse(typed: &OsStr) -> Result<Self, String> {
+        let text = typed.to_string_lossy();
+        if let Some(command) = text.strip_prefix("engine:") {
+            return Self::external(command);
+        }
+        let exists = |name: &OsStr| parse_path(name).is_ok_and(|path| path.exists());
+        let mut parts = typed
+            .as_bytes()
+            .rsplitn(2, |byte| *byte == b'@')
+            .map(OsStr::from_bytes);
+        let (name, search) = match parts.next().zip(parts.next()) {
+            Some((search, name)) => match parse_search(&search.to_string_lossy()) {
+                Ok(search) if exists(name) || !exists(typed) => (name, Some(search)),
+                Err(error) if !exists(typed) => return Err(error),
+                Ok(_) | Err(_) => (typed, None),
+            },
+            None => (typed, None),
+        };
+        let identity = match &*name.to_string_lossy() {
+            "" => {
+                return Err(
+                    "expected a player: random, heuristic, untrained, or a model's folder"
+                        .to_owned(),
+                );
+            }
+            "random" => PlayerIdentity::Random,
+            "heuristic" => PlayerIdentity::Heuristic,
+            "untrained" => PlayerIdentity::Untrained,
+            _ => PlayerIdentity::Model(parse_path(name)?),
+        };
+        if matches!(identity, PlayerIdentity::Random | PlayerIdentity::Heuristic)
+            && search.is_some()
+        {
+            return Err(format!("`{text}`: {} does not search", name.display()));
+        }
+        let (simulations, engines) = search.unwrap_or((SIMULATIONS_DEFAULT, EngineMix::default()));
+        Ok(Self {
+            identity,
+            simulations,
+            engines,
+        })
+    }
+
     /// Parses the text after `engine:`, a command with an optional budget.
     fn external(text: &str) -> Result<Self, String> {
         let budget = text

@@ -5,6 +5,8 @@ mod history;
 mod set;
 mod webhook;
 
+use std::ffi::OsString;
+
 use clap::Subcommand;
 
 use self::set::{SET_EXAMPLES, WriteArgs};
@@ -33,7 +35,7 @@ Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
         /// Name of the setting: printable ASCII without spaces
         key: String,
         /// New value: any text. For notify.webhook, @FILE with the address, or @- for stdin
-        value: String,
+        value: OsString,
         #[command(flatten)]
         write: WriteArgs,
         #[command(flatten)]

@@ -1,14 +1,20 @@
 //! `config set` and `config unset`: write or delete a setting.
 
+use std::ffi::OsString;
+
+use anyhow::{Context, anyhow};
 use clap::Args;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::WEBHOOK_SETTING;
+use riftmesh_node::settings::probably_meant;
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use super::webhook;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
+use crate::cli::common::secret::SecretOrFile;
+use crate::output::eprint_line;
 
 pub const SET_EXAMPLES: &str = "\
 Examples:
@@ -41,7 +47,7 @@ pub struct WriteArgs {
 /// Runs `config set`.
 pub fn run(
     key: String,
-    value: Option<String>,
+    value: Option<OsString>,
     write: &WriteArgs,
     ask: &OrderArgs,
 ) -> anyhow::Result<Exit> {
@@ -59,13 +65,25 @@ pub fn run(
     };
     let value = match value {
         Some(source) if key == WEBHOOK_SETTING => {
+            let source = SecretOrFile::new(&source).map_err(|error| anyhow!("{key}: {error}"))?;
             match webhook::seal(webhook::read(&source)?, &ask.ask) {
                 Ok(sealed) => Some(sealed),
                 Err(error) => return Ok(report_failure(&error)),
             }
         }
-        plain => plain,
+        Some(plain) => Some(
+            plain
+                .into_string()
+                .ok()
+                .context("the value is not UTF-8 text")?,
+        ),
+        None => None,
     };
+    if let Some(meant) = probably_meant(&key).filter(|_| value.is_some()) {
+        eprint_line(&format!(
+            "note: riftmesh does not read {key}; did you mean {meant}?"
+        ));
+    }
     let write = SettingWrite {
         key,
         value,

@@ -1,14 +1,12 @@
 //! Reads the webhook's address and has a voter encrypt it.
 
-use std::fs::File;
-use std::io::{self, Read};
-
-use anyhow::{Context, ensure};
+use anyhow::{bail, ensure};
 use riftmesh_api::client::AskError;
 use riftmesh_api::problem::{SealAnswer, SealRequest};
-use riftmesh_userio::text::decode_text;
+use riftmesh_userio::text::read_text;
 
 use crate::cli::common::query::AskArgs;
+use crate::cli::common::secret::SecretOrFile;
 
 /// Far more than any address.
 const FILE_BYTES_MAX: u64 = 16 << 10;
@@ -17,19 +15,18 @@ const FILE_BYTES_MAX: u64 = 16 << 10;
 ///
 /// # Errors
 /// Fails if the file cannot be read, or if `source` is the address itself.
-pub fn read(source: &str) -> anyhow::Result<String> {
-    let path = source.strip_prefix('@').filter(|path| !path.contains("://")).context(
-        "the address is a secret, and other users can see command lines: give it as @FILE, or as @- on stdin",
-    )?;
-    let text = match path {
-        "-" => decode_text(io::stdin()),
-        path => File::open(path).and_then(decode_text),
+pub fn read(source: &SecretOrFile) -> anyhow::Result<String> {
+    let path = match source {
+        SecretOrFile::File(path) if !path.to_string_lossy().contains("://") => path,
+        _ => bail!(
+            "the address is a secret, and other users can see command lines: give it as @FILE, or as @- on stdin"
+        ),
     };
-    let address = text.and_then(|text| io::read_to_string(text.take(FILE_BYTES_MAX)));
-    let address = address.with_context(|| format!("cannot read {path}"))?;
+    let address = read_text(path, FILE_BYTES_MAX)?;
     ensure!(
         !address.trim().is_empty(),
-        "{source} is empty; it should hold the webhook's address"
+        "@{} is empty; it should hold the webhook's address",
+        path.display()
     );
     Ok(address)
 }

@@ -2,40 +2,65 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use riftmesh_base::ConfigurationName;
 use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
+use riftmesh_learning::replay::GameDefect;
 use riftmesh_node::job::run::REVISION;
+use riftmesh_rules::Configuration;
 
 use super::inspect::print_rejected;
 use crate::cli::Exit;
 use crate::cli::common::files::segments;
+use crate::cli::common::values::parse_configuration;
 use crate::interrupt::stop_flag;
-use crate::output::{eprint_line, json, print_line, table};
+use crate::output::{count, eprint_line, json, print_line, table};
+
+/// Options of `data export`.
+#[derive(Debug, Args)]
+pub struct DataExportArgs {
+    /// Segments (files of recorded games) or folders of them
+    #[arg(required = true, value_name = "SEGMENTS")]
+    segments: Vec<PathBuf>,
+    /// The archive to write, an .npz file; it replaces only an earlier export
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// Board and players of the games to export [default: those of the first segment]
+    #[arg(long, value_parser = parse_configuration)]
+    configuration: Option<ConfigurationName>,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
 
 /// Runs `data export`.
-pub fn run(given: &[PathBuf], out: &Path, as_json: bool) -> anyhow::Result<Exit> {
-    let segments = segments(given)?;
-    check_folder(out)?;
-    let summary = export_with_progress(&segments, out)?;
-    if as_json {
+pub fn run(args: &DataExportArgs) -> anyhow::Result<Exit> {
+    let configuration = args.configuration.as_ref().map(Configuration::try_from);
+    let summary = export_with_progress(
+        &segments(&args.segments)?,
+        configuration.transpose()?,
+        &args.out,
+    )?;
+    if args.json {
         json(&summary)?;
     } else {
-        print_export(&summary, out);
+        print_export(&summary, &args.out);
+    }
+    for (other, games) in &summary.other_configurations {
+        eprint_line(&format!(
+            "left out {} of {other}: an archive holds one configuration; export them with --configuration {other}",
+            count(*games, "game")
+        ));
     }
     Ok(Exit::Ok)
 }
 
-/// Checks up front that the folder of `out` exists, because an export may take long and writes only at the end.
-fn check_folder(out: &Path) -> anyhow::Result<()> {
-    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let missing = folder.filter(|folder| !folder.is_dir());
-    missing.map_or(Ok(()), |folder| {
-        let (folder, out) = (folder.display(), out.display());
-        anyhow::bail!("cannot write {out}: there is no folder {folder}")
-    })
-}
-
-fn export_with_progress(segments: &[PathBuf], out: &Path) -> anyhow::Result<ExportSummary> {
+fn export_with_progress(
+    segments: &[PathBuf],
+    configuration: Option<Configuration>,
+    out: &Path,
+) -> anyhow::Result<ExportSummary> {
     let stop = stop_flag(|| eprint_line("stopping; the archive is not kept"))?;
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} rows, {per_sec}, {eta} left")?;
     let bar = ProgressBar::new(0).with_style(style);
@@ -43,7 +68,7 @@ fn export_with_progress(segments: &[PathBuf], out: &Path) -> anyhow::Result<Expo
         bar.set_length(done.rows_planned);
         bar.set_position(done.rows);
     };
-    let summary = export(segments, out, REVISION, &mut progress, &stop);
+    let summary = export(segments, configuration, out, REVISION, &mut progress, &stop);
     bar.finish_and_clear();
     Ok(summary?)
 }
@@ -67,25 +92,8 @@ fn print_export(summary: &ExportSummary, out: &Path) {
         summary.bytes,
         out.display()
     ));
-    print_rejected(&summary.rejected);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn missing_output_folder_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        check_folder(Path::new("games.npz")).unwrap();
-        check_folder(&folder.path().join("games.npz")).unwrap();
-        let missing = folder.path().join("nowhere");
-        let error = check_folder(&missing.join("games.npz"))
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.ends_with(&format!("there is no folder {}", missing.display())),
-            "{error}"
-        );
-    }
+    let mut rejected = summary.rejected.clone();
+    // That entry counts segments. The games in them get a line of their own.
+    rejected.remove(&GameDefect::WrongConfiguration);
+    print_rejected(&rejected);
 }

@@ -8,6 +8,7 @@ use riftmesh_learning::record::SegmentHeader;
 use riftmesh_learning::replay::GameDefect;
 use riftmesh_learning::segment::Segment;
 use riftmesh_rules::Configuration;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -17,6 +18,7 @@ use crate::output::{json, print_line};
 /// A summary of one segment.
 #[derive(Debug, Serialize)]
 struct Inspection {
+    #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
     /// The reason the segment cannot be read, if any.
     error: Option<String>,

@@ -27,17 +27,7 @@ pub enum DataCommand {
         after_help = "docs/python.md describes the arrays, with scripts that read them.\n\n\
                             Example:\n  riftmesh data export runs/games-1 --out games.npz"
     )]
-    Export {
-        /// Segments (files of recorded games) or folders of them, all of one configuration
-        #[arg(required = true, value_name = "SEGMENTS")]
-        segments: Vec<PathBuf>,
-        /// The archive to write, an .npz file
-        #[arg(long, value_name = "FILE")]
-        out: PathBuf,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Export(export::DataExportArgs),
     /// Summarize recorded games and check them against the rules
     Inspect {
         /// Segments (files of recorded games) or folders of them
@@ -55,11 +45,7 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
         DataCommand::List(args) => list::run(args),
         DataCommand::Pull(args) => with_request_exit(pull::run(args)),
         DataCommand::Push(args) => with_request_exit(push::run(args)),
-        DataCommand::Export {
-            segments: given,
-            out,
-            json: as_json,
-        } => export::run(given, out, *as_json),
+        DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect {
             segments: given,
             json: as_json,

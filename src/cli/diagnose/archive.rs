@@ -7,20 +7,17 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use riftmesh_base::time::wall_clock;
 use riftmesh_node::redact::redact;
+use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
-use tempfile::NamedTempFile;
 
 /// A gzipped tar file that gets its name when it is complete. Only its owner may read it.
-pub struct DiagnosisArchive(tar::Builder<GzEncoder<NamedTempFile>>);
+pub struct DiagnosisArchive(tar::Builder<GzEncoder<OutputFile>>);
 
 impl DiagnosisArchive {
     /// Starts an archive next to `out`, which must not exist.
-    pub fn create(out: &Path) -> anyhow::Result<Self> {
-        anyhow::ensure!(!out.exists(), "it exists; give a new name to --out");
-        let out = std::path::absolute(out)?;
-        let folder = out.parent().unwrap_or(&out);
-        anyhow::ensure!(folder.is_dir(), "there is no folder {}", folder.display());
-        let file = GzEncoder::new(NamedTempFile::new_in(folder)?, Compression::fast());
+    pub fn create(out: &Path) -> io::Result<Self> {
+        let file = OutputFile::create_private(out, Replace::Nothing)?;
+        let file = GzEncoder::new(file, Compression::fast());
         Ok(Self(tar::Builder::new(file)))
     }
 
@@ -47,11 +44,8 @@ impl DiagnosisArchive {
         self.add_lines(path, [serde_json::to_string_pretty(value)?])
     }
 
-    /// Completes the archive and names it `out`.
-    pub fn finish(self, out: &Path) -> io::Result<()> {
-        let file = self.0.into_inner()?.finish()?;
-        file.as_file().sync_all()?;
-        file.persist_noclobber(out)?;
-        Ok(())
+    /// Completes the archive.
+    pub fn finish(self) -> io::Result<()> {
+        self.0.into_inner()?.finish()?.finish().map(drop)
     }
 }

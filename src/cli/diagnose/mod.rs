@@ -6,7 +6,6 @@ mod collect;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::Context;
 use clap::Args;
 use riftmesh_api::answers::MemberAnswer;
 use riftmesh_base::text::printable;
@@ -39,8 +38,7 @@ pub struct DiagnoseArgs {
 /// Runs `diagnose`.
 pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     let began = Instant::now();
-    let cannot_write = || format!("cannot write {}", args.out.display());
-    let mut archive = DiagnosisArchive::create(&args.out).with_context(cannot_write)?;
+    let mut archive = DiagnosisArchive::create(&args.out)?;
     let asked = args
         .ask
         .asker()
@@ -54,8 +52,8 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
         "asking {nodes} through {}, for at most 30 s",
         members.name
     ));
-    let summary = collect(&voter, members, began, &mut archive).with_context(cannot_write)?;
-    archive.finish(&args.out).with_context(cannot_write)?;
+    let summary = collect(&voter, members, began, &mut archive)?;
+    archive.finish()?;
     match args.ask.json {
         true => json(&summary)?,
         false => print(args, &summary),

@@ -7,6 +7,7 @@ use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_storage::inspect::StoppedNode;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::stopped_node::{NodeArgs, load_state, open};
@@ -44,6 +45,7 @@ struct ArchiveCheck {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct BrokenBatch {
     batch: ArchiveLink,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
     problem: String,
     /// Repair instructions for the operator.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use riftmesh_base::BlobHash;
 use riftmesh_raft::inspect;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::state::{StateAnswer, print_state};
@@ -14,6 +15,7 @@ use crate::output::{json, print_line};
 
 #[derive(Debug, Serialize)]
 struct SnapshotAnswer {
+    #[serde(serialize_with = "ShownPaths::serialize")]
     path: PathBuf,
     file_bytes: u64,
     image_bytes: u64,

@@ -1,13 +1,14 @@
 //! `key create`: creates an API key. The secret is generated here; the cluster receives its hash.
 
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use clap::Args;
 use riftmesh_api::client::AskError;
 use riftmesh_api::keys::ApiKey;
+use riftmesh_base::Scope;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{Millis, Scope};
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 use riftmesh_statemachine::trust::rate::RequestRate;
 use serde::Serialize;
@@ -33,8 +34,8 @@ pub struct NewKeyArgs {
     #[arg(long)]
     simulations: Option<NonZeroU32>,
     /// Time until the key expires, such as 12h or 90d [default: never]
-    #[arg(long, value_parser = parse_lifetime)]
-    expires: Option<Millis>,
+    #[arg(long, value_parser = parse_duration)]
+    expires: Option<Duration>,
     /// Name by which to list, revoke and rotate the key
     #[arg(long)]
     name: Option<String>,
@@ -50,17 +51,6 @@ struct Created<'a> {
     record: &'a KeyRecord,
 }
 
-/// Parses a duration that may also be given in days.
-pub fn parse_lifetime(text: &str) -> Result<Millis, &'static str> {
-    let duration = match text.strip_suffix('d') {
-        Some(days) => parse_duration(&format!("{days}h")).map(|hours| hours * 24),
-        None => parse_duration(text),
-    };
-    duration
-        .map(Millis::from)
-        .map_err(|_| "expected a positive number and s, m, h or d, such as 90d")
-}
-
 /// Runs `key create`.
 pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
     let (key, created) = (ApiKey::generate(), wall_clock());
@@ -73,7 +63,7 @@ pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
         rate: args.rate,
         simulations: args.simulations,
         created,
-        expires: args.expires.map(|lifetime| created + lifetime),
+        expires: args.expires.map(|lifetime| created + lifetime.into()),
         revoked: false,
     };
     store_and_print(&args.store, KeyVerb::Create(record.clone()), &key, &record)

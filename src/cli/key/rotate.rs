@@ -1,12 +1,14 @@
 //! `key rotate`: replaces an API key.
 
+use std::time::Duration;
+
 use clap::Args;
 use riftmesh_api::keys::ApiKey;
-use riftmesh_base::Millis;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 
-use super::create::{parse_lifetime, store_and_print};
+use super::create::store_and_print;
 use super::store::KeyStore;
 use crate::cli::Exit;
 
@@ -16,8 +18,8 @@ pub struct RotateKeyArgs {
     /// Id or name, as shown by `key list`
     id: String,
     /// Time for which the old key keeps working, such as 1h [default: it is revoked at once]
-    #[arg(long, value_parser = parse_lifetime)]
-    grace: Option<Millis>,
+    #[arg(long, value_parser = parse_duration)]
+    grace: Option<Duration>,
     #[command(flatten)]
     store: KeyStore,
 }
@@ -38,7 +40,7 @@ pub fn run(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
     let verb = KeyVerb::Rotate {
         old: old.id,
         new: new.clone(),
-        grace: args.grace,
+        grace: args.grace.map(Into::into),
     };
     store_and_print(&args.store, verb, &key, &new)
 }

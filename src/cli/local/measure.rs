@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use riftmesh_base::ConfigurationName;
+use riftmesh_base::duration::parse_duration_or_zero;
 use riftmesh_learning::device::{Backend, DeviceChoice, Precision};
 use riftmesh_learning::measure::{NetBenchmark, matrix_product};
 use riftmesh_learning::{NetShape, selfplay};
@@ -15,6 +18,7 @@ use riftmesh_node::hardware;
 use riftmesh_node::job::run::{CONCURRENT, REVISION};
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
+use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -104,20 +108,55 @@ struct Figure {
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
-    let seconds = text.parse::<f64>().ok();
-    seconds
-        .filter(|seconds| (0.0..=600.0).contains(seconds))
-        .ok_or_else(|| format!("`{text}`: expected seconds from 0 to 600"))
+    let seconds = parse_duration_or_zero(text)?.as_secs_f64();
+    match seconds <= 600.0 {
+        true => Ok(seconds),
+        false => Err("expected seconds from 0 to 600".to_owned()),
+    }
+}
+
+/// The destination of `--out`.
+enum ResultsFile<'a> {
+    File(OutputFile),
+    /// A pipe or a terminal, such as /dev/stdout, which is written into and not replaced.
+    Stream(&'a Path),
+}
+
+impl<'a> ResultsFile<'a> {
+    fn create(path: &'a Path) -> io::Result<Self> {
+        const RESULTS: Replace = Replace::SameKind {
+            name: "the result of a measurement",
+            recognises: |start| start.starts_with(b"{\n  \"program\": \"riftmesh"),
+        };
+        let kind = fs::metadata(path).map(|file| file.file_type());
+        match kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device()) {
+            true => Ok(Self::Stream(path)),
+            false => OutputFile::create(path, RESULTS).map(Self::File),
+        }
+    }
+
+    fn write(self, bytes: &[u8]) -> anyhow::Result<()> {
+        match self {
+            Self::File(mut file) => {
+                file.write_all(bytes)?;
+                file.finish()?;
+            }
+            Self::Stream(path) => {
+                fs::write(path, bytes).with_context(|| path.display().to_string())?
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Runs `measure`.
 pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
     let backend = Backend::resolve(args.device)?;
     let bench = Bench::new(args, backend);
+    let out = args.out.as_deref().map(ResultsFile::create).transpose()?;
     let measured = bench.measure()?;
-    if let Some(path) = &args.out {
-        fs::write(path, serde_json::to_vec_pretty(&measured)?)
-            .with_context(|| path.display().to_string())?;
+    if let Some(out) = out {
+        out.write(&serde_json::to_vec_pretty(&measured)?)?;
     }
     if args.json {
         json(&measured)?;

@@ -2,6 +2,7 @@
 //! replaced only with `--replace`, and only once the new run has finished.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -10,6 +11,7 @@ use riftmesh_learning::checkpoint::Manifest;
 use riftmesh_node::job::run::{JobOutcome, RemainingWork, ResumePoint};
 use riftmesh_node::job::save::{CHECKPOINT_FILE, latest_checkpoint, write_checkpoint};
 use riftmesh_node::job::wire::JobOutput;
+use riftmesh_userio::output::{OutputFile, Replace};
 
 use crate::cli::common::model_files::ModelFiles;
 use crate::interrupt::uninterruptible;
@@ -94,7 +96,16 @@ impl TrainingOutputDir {
             // No training step was taken.
             RemainingWork::Rest(ResumePoint::Games(_)) | RemainingWork::All => return Ok(made),
         };
-        move_network(&self.work_dir, &self.out)?;
+        let read = |name| {
+            let file = self.work_dir.join(name);
+            fs::read(&file).with_context(|| format!("cannot read {}", file.display()))
+        };
+        write_network(
+            &self.out,
+            &read(WEIGHTS)?,
+            &read(MANIFEST)?,
+            Replace::AnyFile,
+        )?;
         if let JobOutput::Model {
             weights, manifest, ..
         } = &mut made
@@ -126,12 +137,22 @@ pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves the network from the folder `from` to the folder `to`, on the same file system.
+/// Writes a network into the folder `out`. Neither file appears unless both could be written.
 ///
 /// # Errors
-/// Fails if a rename fails.
-pub fn move_network(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let rename = |name: &str| fs::rename(from.join(name), to.join(name));
-    uninterruptible(|| rename(WEIGHTS).and_then(|()| rename(MANIFEST)))
-        .with_context(|| format!("cannot put the network into {}", to.display()))
+/// Fails if a file is in the way or cannot be written.
+pub fn write_network(
+    out: &Path,
+    weights: &[u8],
+    manifest: &[u8],
+    replace: Replace,
+) -> anyhow::Result<()> {
+    let start = |name: &str, bytes: &[u8]| {
+        let mut file = OutputFile::create(&out.join(name), replace)?;
+        file.write_all(bytes).map(|()| file)
+    };
+    let (weights, manifest) = (start(WEIGHTS, weights)?, start(MANIFEST, manifest)?);
+    // The manifest comes last, so that a folder with a manifest is complete.
+    uninterruptible(|| weights.finish().and_then(|_| manifest.finish()))?;
+    Ok(())
 }

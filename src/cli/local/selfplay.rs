@@ -11,6 +11,7 @@ use riftmesh_learning::{Backend, NetShape};
 use riftmesh_node::job::replay_check::ReplayCheck;
 use riftmesh_node::job::wire::JobOutput;
 use riftmesh_search::{TemperatureSchedule, parse_budget};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::LocalArgs;
@@ -88,6 +89,7 @@ struct Played {
     /// Device utilization over all workers, or `None` if no network was evaluated.
     evaluator: Option<EvaluatorStats>,
     played_again: ReplayCheck,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     segments: Vec<PathBuf>,
     stopped: bool,
 }

@@ -16,6 +16,7 @@ use riftmesh_learning::{Backend, NetShape};
 use riftmesh_node::job::run::ProgressReport;
 use riftmesh_node::job::training::TrainTuning;
 use riftmesh_node::job::wire::JobOutput;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::LocalArgs;
@@ -111,6 +112,7 @@ struct Trained {
     seconds: f64,
     rows_per_second: f64,
     metrics: BTreeMap<String, f64>,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     folder: PathBuf,
     stopped: bool,
 }

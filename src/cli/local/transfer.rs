@@ -8,9 +8,11 @@ use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::transfer::transfer;
 use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::Configuration;
+use riftmesh_userio::output::Replace;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use super::output_dir::{MANIFEST, WEIGHTS, check_free, move_network};
+use super::output_dir::{check_free, write_network};
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::values::parse_configuration;
@@ -49,6 +51,7 @@ struct Transferred {
     to: ConfigurationName,
     parent: BlobHash,
     model: BlobHash,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     folder: PathBuf,
 }
 
@@ -60,12 +63,12 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     check_free(&args.out, args.replace)?;
     let context = || format!("cannot make {}", args.out.display());
     std::fs::create_dir_all(&args.out).with_context(context)?;
-    let work_dir = tempfile::tempdir_in(&args.out).with_context(context)?;
-    child.write(
-        &work_dir.path().join(MANIFEST),
-        &work_dir.path().join(WEIGHTS),
+    write_network(
+        &args.out,
+        &child.weights_bytes(),
+        &child.manifest_bytes(),
+        Replace::AnyFile,
     )?;
-    move_network(work_dir.path(), &args.out)?;
     let done = Transferred {
         from: parent.manifest.configuration,
         to: args.configuration.clone(),

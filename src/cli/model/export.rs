@@ -1,6 +1,6 @@
 //! `model export`: writes a model as a folder with manifest and weights, or as an ONNX file.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
@@ -10,8 +10,8 @@ use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::Checkpoint;
 use riftmesh_learning::onnx::to_onnx;
-use riftmesh_storage::disk::HostDisk;
-use riftmesh_storage::durable::replace_file;
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::resolve::model_path;
@@ -19,13 +19,14 @@ use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
+use crate::cli::local::output_dir::write_network;
 use crate::output::{json, print_line};
 
 /// Arguments of `model export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
     /// Hash prefix, model number, `champion`, `latest` or `champion:hex8_2p`; for ONNX also a path with a `/`
-    model: String,
+    model: PathBuf,
     /// Folder, or file for ONNX; an existing network is not overwritten [default for ONNX: CONFIGURATION-HASH.onnx]
     #[arg(
         long,
@@ -52,15 +53,16 @@ enum Format {
 struct Exported {
     model: BlobHash,
     configuration: ConfigurationName,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     folder: PathBuf,
 }
 
 /// Runs `model export`.
 pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
-    let (ask, wanted) = (&args.ask, &args.model);
+    let (ask, wanted) = (&args.ask, &*args.model.to_string_lossy());
     let is_onnx = args.format == Some(Format::Onnx);
     if is_onnx && wanted.contains('/') {
-        return write_onnx(&ModelFiles::find(Path::new(wanted), None)?.read()?, args);
+        return write_onnx(&ModelFiles::find(&args.model, None)?.read()?, args);
     }
     let (found, parcel) = match fetch(&ask.asker(), wanted) {
         Ok(fetched) => fetched,
@@ -79,14 +81,9 @@ pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
         return write_onnx(&Checkpoint::from_bytes(manifest, weights)?, args);
     }
     let out = args.out.as_deref().context("name a folder with --out")?;
-    let (manifest_path, weights_path) = (out.join("manifest"), out.join("weights"));
-    ensure_absent(&manifest_path)?;
-    ensure_absent(&weights_path)?;
     std::fs::create_dir_all(out)
         .map_err(|error| anyhow::anyhow!("cannot make the folder {}: {error}", out.display()))?;
-    // Write the manifest last, so that a folder with a manifest is complete.
-    replace_file(&HostDisk, &weights_path, &[weights])?;
-    replace_file(&HostDisk, &manifest_path, &[manifest])?;
+    write_network(out, weights, manifest, Replace::Nothing)?;
     let exported = Exported {
         model: record.hash,
         configuration: found.answer.configuration.clone(),
@@ -108,9 +105,8 @@ fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
     let (hash, configuration) = (model.manifest.weights, &model.manifest.configuration);
     let default = || format!("{configuration}-{}.onnx", hash.short()).into();
     let file = args.out.clone().unwrap_or_else(default);
-    ensure_absent(&file)?;
     let bytes = to_onnx(model, configuration.as_str().parse()?);
-    replace_file(&HostDisk, &std::path::absolute(&file)?, &[&bytes])?;
+    write_file(&file, &bytes, Replace::Nothing)?;
     let file = file.display().to_string();
     if args.ask.json {
         json(&serde_json::json!({"model": hash, "configuration": configuration, "file": file}))?;
@@ -118,15 +114,6 @@ fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
         print_line(&format!("{} of {configuration} is in {file}", hash.short()));
     }
     Ok(Exit::Ok)
-}
-
-fn ensure_absent(path: &Path) -> anyhow::Result<()> {
-    ensure!(
-        !path.exists(),
-        "{} exists, and is not overwritten: name another place with --out",
-        path.display()
-    );
-    Ok(())
 }
 
 fn fetch(asker: &Asker, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {

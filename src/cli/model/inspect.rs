@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::evaluator::check_compatible;
 use riftmesh_rules::Configuration;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -24,7 +25,9 @@ struct TensorLine {
 /// The output of `model inspect`.
 #[derive(Debug, Serialize)]
 struct Inspection {
+    #[serde(serialize_with = "ShownPaths::serialize")]
     manifest_file: PathBuf,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     weights_file: PathBuf,
     manifest: Manifest,
     parameters: usize,

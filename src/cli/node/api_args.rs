@@ -8,14 +8,12 @@ use clap::Args;
 use riftmesh_node::ApiConfig;
 use riftmesh_node::http::tls::parse_server_name;
 
-use super::run_values::parse_http;
-
 /// `--api` and its certificate.
 #[derive(Debug, Args)]
 pub struct ApiArgs {
     /// Also serve the API and the page over HTTPS at this address, such as `0.0.0.0:7443`, to callers with a key from
     /// `riftmesh key create`
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_http)]
+    #[arg(long, value_name = "ADDRESS:PORT")]
     api: Option<SocketAddr>,
     /// PEM certificate chain for --api, reloaded when it changes. Default: one from the cluster's authority
     #[arg(long, value_name = "FILE")]

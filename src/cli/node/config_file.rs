@@ -3,22 +3,22 @@
 //! The file's options are appended to the command line, so that one parser validates both.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parser};
 use riftmesh_node::NodeConfig;
-use riftmesh_userio::text::decode_text;
+use riftmesh_userio::spelling::nearest;
+use riftmesh_userio::text::read_text;
 use toml::de::{DeTable, DeValue};
 
 use super::NodeCommand;
 use super::run::RunArgs;
 use crate::cli::common::normalize::normalize_lists;
+use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::{Cli, Command as Family};
 
 /// The maximum size of the file.
@@ -33,8 +33,12 @@ const CONFIG: &str = "config";
 /// # Errors
 /// Fails if the file is unreadable or invalid. The error names the line, the key and the expected value.
 pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
-    // Errors in the command line are left for the final parse to report.
     let typed = normalize_lists(&root, typed);
+    // Other commands are parsed only once, because their parsers may read a pipe, as in `--key @-`.
+    if !typed.iter().skip(1).take(2).eq(["node", "run"]) {
+        return Ok(typed);
+    }
+    // Errors in the command line are left for the final parse to report.
     let Ok(matches) = root.try_get_matches_from(&typed) else {
         return Ok(typed);
     };
@@ -45,7 +49,7 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
     let Some(path) = run.get_one::<PathBuf>(CONFIG) else {
         return Ok(typed);
     };
-    let text = read(path).with_context(|| format!("--config: cannot read {}", path.display()))?;
+    let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
     let said = Options::new().read(&text, run);
     let said = said.map_err(|mistake| {
         let (path, line) = (path.display(), mistake.line);
@@ -68,18 +72,6 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<String> {
-    let mut text = String::new();
-    decode_text(File::open(path)?)?
-        .take(FILE_BYTES_MAX + 1)
-        .read_to_string(&mut text)?;
-    ensure!(
-        text.len() as u64 <= FILE_BYTES_MAX,
-        "it is longer than {FILE_BYTES_MAX} bytes"
-    );
-    Ok(text)
-}
-
 /// An error in the file.
 #[derive(Debug, PartialEq, Eq)]
 struct FileError {
@@ -100,7 +92,9 @@ struct Options(Command);
 
 impl Options {
     fn new() -> Self {
-        Self(RunArgs::augment_args(Command::new("node run")))
+        Self(with_value_parsers(RunArgs::augment_args(Command::new(
+            "node run",
+        ))))
     }
 
     /// Converts the file to arguments. Options already in `typed` are validated but omitted.
@@ -162,8 +156,10 @@ impl Options {
     }
 
     fn unknown(&self, key: &str) -> String {
-        let known: Vec<_> = self.known().filter_map(Arg::get_long).collect();
-        format!("there is no key `{key}`; there are {}", known.join(", "))
+        let (nearest, _) = nearest(key, self.known().filter_map(Arg::get_long)).unwrap_or_default();
+        format!(
+            "there is no key `{key}`; the nearest is `{nearest}`, and `riftmesh node run --help` lists all"
+        )
     }
 }
 

@@ -14,16 +14,17 @@ use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
+use riftmesh_userio::size::parse_mebibytes;
 
 use super::api_args::ApiArgs;
 use super::gpus::{find_devices, memory_mib, parse_cuda};
 use super::run_values::{
-    LogEngineArg, RedactedToken, parse_http, parse_label, parse_name, parse_silence,
-    parse_tolerance, parse_zone,
+    LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
 };
 use crate::cli::Exit;
 use crate::cli::common::normalize::unless_empty;
-use crate::cli::common::values::RoleArg;
+use crate::cli::common::secret::{SecretOrFile, SecretParser};
+use crate::cli::common::values::{RoleArg, check_job_folder};
 use crate::cli::job::KindArg;
 
 pub const RUN_EXAMPLES: &str = "\
@@ -74,7 +75,7 @@ pub struct RunArgs {
     #[arg(long, value_parser = parse_tolerance, default_value = "16s")]
     pause_tolerance: Millis,
     /// Address of the HTTP API, which this command line and other programs use
-    #[arg(long, value_parser = parse_http, default_value = "127.0.0.1:7700")]
+    #[arg(long, default_value = "127.0.0.1:7700")]
     http: SocketAddr,
     /// Allow --http on an address that other machines can reach. The API has no authentication or encryption: anyone
     /// who reaches it can read everything, change the cluster and, on a voter, create join tokens. Use only behind a
@@ -101,7 +102,8 @@ pub struct RunArgs {
     credential: Option<PathBuf>,
     /// Join token from `riftmesh token create`, or @FILE to read it from a file; needed until the node has joined
     #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
-    join: Option<RedactedToken>,
+    #[arg(value_parser = SecretParser("--join"))]
+    join: Option<SecretOrFile>,
     /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: the cores of a worker, 0 on a voter
     #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
@@ -112,8 +114,8 @@ pub struct RunArgs {
     /// `simulated` is scheduled like a GPU but computes on the CPU. Default: jobs run on the CPU
     #[arg(long, value_delimiter = ',', value_parser = parse_cuda)]
     cuda: Vec<String>,
-    /// MiB of memory per CUDA device that jobs may reserve; 0 asks the driver for that of the smallest device
-    #[arg(long, default_value_t = 0)]
+    /// Memory per CUDA device that jobs may reserve, in MiB or such as `20GiB`; 0 asks the driver for that of the smallest device
+    #[arg(long, default_value_t = 0, value_parser = parse_mebibytes::<u32>)]
     gpu_memory_mib: u32,
     /// Labels that jobs can ask for, such as `big-memory`
     #[arg(long = "label", value_delimiter = ',', value_parser = parse_label)]
@@ -174,7 +176,7 @@ impl RunArgs {
              --http-open if a firewall or a proxy guards it",
             self.http
         );
-        let join = self.join.map(|join| join.token()).transpose()?;
+        let join = self.join.as_ref().map(read_token).transpose()?;
         anyhow::ensure!(
             role == Role::Voter || self.bootstrap_expect.is_none(),
             "--bootstrap-expect is for voters: give --credential too; a worker joins the cluster that its seeds form"
@@ -191,6 +193,9 @@ impl RunArgs {
         let cores = cores.map_or(1, |n| u16::try_from(n.get()).unwrap_or(SLOTS_MAX));
         let usual = if role == Role::Worker { cores } else { 0 };
         let slots = self.slots.unwrap_or(usual.min(SLOTS_MAX));
+        if slots > 0 {
+            check_job_folder(&self.dir)?;
+        }
         let labels: BTreeSet<_> = self.labels.into_iter().collect();
         anyhow::ensure!(
             labels.len() <= LABELS_MAX,

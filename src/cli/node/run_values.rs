@@ -1,26 +1,18 @@
 //! Parses and validates the option values of `node run`.
 
-use std::fmt;
-use std::fs::File;
-use std::io::Read;
-use std::net::{Ipv4Addr, SocketAddr};
-
 use anyhow::Context;
 use clap::ValueEnum;
+use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::{NODE_NAME_BYTES_MAX, ZONE_BYTES_MAX};
 use riftmesh_base::text::is_printable;
-use riftmesh_base::{HostAddress, Millis};
 use riftmesh_membership::PAUSE_TOLERANCES;
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::check_label;
 use riftmesh_storage::LogKind;
 use riftmesh_transport::JoinToken;
-use riftmesh_userio::text::decode_text;
-use zeroize::Zeroizing;
 
-/// The maximum number of bytes read from a token file.
-const TOKEN_FILE_BYTES_MAX: u64 = 4 << 10;
+use crate::cli::common::secret::SecretOrFile;
 
 /// The minimum `--job-silence`. Healthy jobs are silent for several seconds.
 const SILENCE_MIN: Millis = Millis::from_secs(10);
@@ -43,34 +35,9 @@ impl From<LogEngineArg> for LogKind {
     }
 }
 
-/// The value of `--join`: a token or `@FILE`. Redacted in `Debug` output.
-#[derive(Clone)]
-pub struct RedactedToken(String);
-
-impl fmt::Debug for RedactedToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(not shown)")
-    }
-}
-
-impl From<&str> for RedactedToken {
-    fn from(text: &str) -> Self {
-        Self(text.to_owned())
-    }
-}
-
-impl RedactedToken {
-    pub fn token(&self) -> anyhow::Result<JoinToken> {
-        let Some(path) = self.0.strip_prefix('@') else {
-            return self.0.parse().context("--join");
-        };
-        let file = File::open(path).with_context(|| format!("--join: cannot open {path}"))?;
-        let mut text = Zeroizing::new(String::new());
-        decode_text(file)
-            .and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text))
-            .with_context(|| format!("--join: cannot read {path}"))?;
-        text.parse().with_context(|| format!("--join: {path}"))
-    }
+/// Reads the value of `--join`.
+pub fn read_token(join: &SecretOrFile) -> anyhow::Result<JoinToken> {
+    join.parse().map_err(anyhow::Error::msg).context("--join")
 }
 
 pub fn parse_name(text: &str) -> Result<String, String> {
@@ -89,19 +56,6 @@ pub fn parse_label(text: &str) -> Result<String, String> {
     let checked = check_label(NameKind::Label, text);
     checked.map_err(|refusal| format!("{refusal}, such as `big-memory`"))?;
     Ok(text.to_owned())
-}
-
-pub fn parse_http(text: &str) -> Result<SocketAddr, String> {
-    match text.parse() {
-        Ok(HostAddress::Ip(address)) => Ok(address),
-        Ok(HostAddress::Name(name, port)) if name == "localhost" => {
-            Ok((Ipv4Addr::LOCALHOST, port).into())
-        }
-        Ok(HostAddress::Name(..)) => Err(
-            "expected an IP address of this machine with a port, such as 127.0.0.1:7700".to_owned(),
-        ),
-        Err(error) => Err(error.to_string()),
-    }
 }
 
 pub fn parse_zone(text: &str) -> Result<String, String> {
@@ -147,7 +101,7 @@ mod tests {
         let path = folder.path().join("token");
         let refused = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            let token = RedactedToken(format!("@{}", path.display())).token();
+            let token = read_token(&SecretOrFile::File(path.clone()));
             format!("{:#}", token.unwrap_err())
         };
         let plain = refused(b"riftmesh-join-1\r\n");

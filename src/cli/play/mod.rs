@@ -7,19 +7,21 @@ mod session;
 #[cfg(test)]
 mod session_tests;
 
+use std::ffi::OsString;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use anyhow::Context;
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::Seed;
 use riftmesh_learning::NetShape;
-use riftmesh_learning::checkpoint::write_atomically;
 use riftmesh_learning::device::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::parse_path;
 
 use self::players::Opponent;
 use self::session::{PlayEffect, PlaySession};
@@ -43,6 +45,7 @@ pub struct PlayArgs {
     /// Opponent in the other seats: random, heuristic, a model such as `runs/net@64` (see `riftmesh match --help`), or
     /// `nobody` to play every seat yourself
     #[arg(long, value_name = "PLAYER", default_value = "heuristic")]
+    #[arg(value_parser = OsStringValueParser::new().try_map(Against::parse))]
     against: Against,
     /// Your seat, starting at 1
     #[arg(long, default_value_t = 1)]
@@ -69,13 +72,11 @@ enum Against {
     Player(PlayerArg),
 }
 
-impl FromStr for Against {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "nobody" => Ok(Self::Nobody),
-            player => player.parse().map(Self::Player),
+impl Against {
+    fn parse(text: OsString) -> Result<Self, String> {
+        match text == "nobody" {
+            true => Ok(Self::Nobody),
+            false => PlayerArg::parse(&text).map(Self::Player),
         }
     }
 }
@@ -167,7 +168,10 @@ impl InteractiveGame {
                         Opponent::Heuristic.action(self.session.position(), &mut self.rng)?;
                     print_line(&self.session.hint(action));
                 }
-                PlayEffect::Save { path, replace } => print_line(&self.save(&path, replace)),
+                PlayEffect::Save { path, replace } => match parse_path(path) {
+                    Ok(path) => print_line(&self.save(&path, replace)),
+                    Err(error) => print_line(&format!("not saved: {error}")),
+                },
                 PlayEffect::Load { path } => match self.load(&path) {
                     Ok(text) => {
                         print_line(&text);
@@ -202,7 +206,7 @@ impl InteractiveGame {
         let saved = self
             .session
             .record()
-            .and_then(|line| Ok(write_atomically(path, line.as_bytes())?));
+            .and_then(|line| Ok(write_file(path, line.as_bytes(), Replace::AnyFile)?));
         match saved {
             Ok(()) => self.session.saved(path),
             Err(error) => format!("not saved: {error:#}"),
@@ -210,6 +214,7 @@ impl InteractiveGame {
     }
 
     fn load(&mut self, path: &Path) -> anyhow::Result<String> {
+        let path = &parse_path(path).map_err(anyhow::Error::msg)?;
         let game = read_game(path, "1")?;
         let replayed = game
             .replay()

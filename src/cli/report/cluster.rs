@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_api::data::{CurveAnswer, CurvePointAnswer};
 use riftmesh_rules::VictoryRule;
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::charts::{ReportChart, Series};
@@ -18,6 +20,7 @@ use crate::output::{count, json, print_line, table};
 #[derive(Serialize)]
 struct ClusterReport {
     configurations: Vec<CurveAnswer>,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     drawings: Vec<PathBuf>,
 }
 
@@ -37,8 +40,11 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     let out = args.out.as_deref().unwrap_or(Path::new("report"));
     fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
     let numbers = out.join("curves.json");
-    fs::write(&numbers, serde_json::to_vec(&configurations)?)
-        .with_context(|| numbers.display().to_string())?;
+    let earlier = Replace::SameKind {
+        name: "the curves of a report",
+        recognises: |start| start.starts_with(b"[{\"configuration\":"),
+    };
+    write_file(&numbers, &serde_json::to_vec(&configurations)?, earlier)?;
     let mut drawings = Vec::new();
     for curve in &configurations {
         drawings.extend(write_charts(

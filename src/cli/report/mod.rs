@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use riftmesh_base::ConfigurationName;
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use self::charts::{Axes, ReportChart, Series, Spread};
@@ -57,6 +59,7 @@ struct Report {
     configurations: Vec<ConfigurationFacts>,
     /// Files that look like riftmesh files but cannot be read.
     unreadable: Vec<String>,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     drawings: Vec<PathBuf>,
 }
 
@@ -153,6 +156,11 @@ fn draw(facts: &ConfigurationFacts, out: &Path) -> anyhow::Result<Vec<PathBuf>> 
     write_charts(out, name, charts)
 }
 
+const EARLIER_CHART: Replace = Replace::SameKind {
+    name: "a chart",
+    recognises: |start| start.starts_with(b"<svg"),
+};
+
 /// Writes one file for each kind that has charts, and returns the paths.
 fn write_charts(
     out: &Path,
@@ -164,7 +172,7 @@ fn write_charts(
         if !charts.is_empty() {
             let path = out.join(format!("{kind}-{name}.svg"));
             let drawing = charts::draw(&charts).with_context(|| path.display().to_string())?;
-            fs::write(&path, drawing).with_context(|| path.display().to_string())?;
+            write_file(&path, drawing.as_bytes(), EARLIER_CHART)?;
             files.push(path);
         }
     }

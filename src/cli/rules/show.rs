@@ -1,6 +1,6 @@
 //! `rules show`: draws a position.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
@@ -20,7 +20,7 @@ const TEXT_START: &str = "RR1;";
 pub struct ShowArgs {
     /// A position as text (`RR1;...`), a file of recorded games, or a configuration such as `hex8_2p` for its start
     /// position
-    position: String,
+    position: PathBuf,
     /// Game to show from a file, by name or by number starting at 1
     #[arg(long, default_value = "1")]
     game: String,
@@ -85,14 +85,15 @@ pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
 
 /// Returns the position that the arguments select, and its canonical text.
 fn find(args: &ShowArgs) -> anyhow::Result<(Diagram, String)> {
-    let named = args.position.trim();
+    let named = args.position.to_string_lossy();
+    let named = named.trim();
     if named.starts_with(TEXT_START) {
         return Ok((Diagram::read(named)?, named.to_owned()));
     }
     let position = match named.parse::<Configuration>() {
         Ok(configuration) => Position::start(configuration, RuleOptions::default()),
         Err(unknown) => {
-            let path = Path::new(named);
+            let path = &args.position;
             anyhow::ensure!(
                 path.is_file(),
                 "{unknown}; it is not a file or a canonical text (`{TEXT_START}...`) either"

@@ -11,6 +11,7 @@ use rayon::iter::{IntoParallelIterator, ParallelIterator};
 use riftmesh_rules::contract::ContractCases;
 use riftmesh_rules::diagram::{Diagram, differing_cells};
 use riftmesh_rules::record::{Mismatch, MismatchStates, VerifiedGame, verify_game};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -45,6 +46,7 @@ struct Verification {
     /// The first read errors, with file, line, column and cause.
     first_unreadable: Vec<String>,
     /// Files without games or cases.
+    #[serde(serialize_with = "ShownPaths::serialize")]
     empty_files: Vec<PathBuf>,
     /// The positions around the first difference within a game.
     first_divergence: Option<Divergence>,

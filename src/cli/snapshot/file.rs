@@ -7,6 +7,7 @@ use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_raft::snapshot_file::{FILE_BYTES_MAX, SnapshotFile, SnapshotOrigin};
 use riftmesh_raft::{epoch, inspect};
 use riftmesh_statemachine::query::StateSummary;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::common::state_summary::print_state_summary;
@@ -15,6 +16,7 @@ use crate::output::{json, print_line};
 
 #[derive(Debug, Serialize)]
 pub(super) struct FileAnswer {
+    #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
     bytes: u64,
     origin: SnapshotOrigin,

@@ -10,6 +10,7 @@ use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_raft::{RaftStore, epoch, recovery};
 use riftmesh_storage::DataDir;
 use riftmesh_storage::format::is_user_file;
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::file::{FileAnswer, read};
@@ -19,6 +20,7 @@ use crate::output::{eprint_line, json, print_line};
 #[derive(Debug, Serialize)]
 struct RestoreAnswer {
     node: NodeId,
+    #[serde(serialize_with = "ShownPaths::serialize")]
     dir: PathBuf,
     epoch: u64,
     last: LogIndex,

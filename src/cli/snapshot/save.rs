@@ -1,10 +1,10 @@
 //! `snapshot save`: downloads a voter's state to a file.
 
+use std::io::Write;
 use std::path::Path;
 
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
-use riftmesh_storage::disk::HostDisk;
-use riftmesh_storage::durable;
+use riftmesh_userio::output::{OutputFile, Replace};
 
 use super::file::FileAnswer;
 use crate::cli::Exit;
@@ -13,11 +13,7 @@ use crate::cli::common::query::AskArgs;
 
 /// Runs `snapshot save`.
 pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
-    anyhow::ensure!(
-        !file.exists(),
-        "{} exists; a backup is not overwritten",
-        file.display()
-    );
+    let mut out = OutputFile::create(file, Replace::Nothing)?;
     let bytes = match ask
         .asker()
         .download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)
@@ -27,7 +23,8 @@ pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
     };
     // Validate the download as a restore would, before saving it as a backup.
     let answer = FileAnswer::of(file, &bytes)?;
-    durable::replace_file(&HostDisk, file, &[&bytes])?;
+    out.write_all(&bytes)?;
+    out.finish()?;
     answer.print(ask.json)?;
     Ok(Exit::Ok)
 }

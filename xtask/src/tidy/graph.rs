@@ -7,10 +7,11 @@ use super::tree::SourceTree;
 /// Each member's folder, and the members that it may depend on. A new edge needs an ADR.
 const EDGES: &[(&str, &[&str])] = &[
     ("base", &[]),
+    ("userio", &["base"]),
     ("rules", &["base"]),
     ("rules/fuzz", &["rules"]),
     ("search", &["base", "rules"]),
-    ("learning", &["base", "rules", "search"]),
+    ("learning", &["base", "userio", "rules", "search"]),
     ("statemachine", &["base"]),
     ("storage", &["base"]),
     ("transport", &["base"]),
@@ -18,12 +19,16 @@ const EDGES: &[(&str, &[&str])] = &[
     ("membership/fuzz", &["base", "membership"]),
     ("raft", &["base", "statemachine", "storage", "transport"]),
     // Every client program compiles these.
-    ("api", &["base", "rules", "search", "statemachine"]),
+    (
+        "api",
+        &["base", "userio", "rules", "search", "statemachine"],
+    ),
     (
         "node",
         &[
             "api",
             "base",
+            "userio",
             "rules",
             "search",
             "learning",
@@ -40,6 +45,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "api",
             "node",
             "base",
+            "userio",
             "rules",
             "search",
             "learning",
@@ -65,6 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "raft",
         ],
     ),
+    ("tests/fuzz", &["api", "base", "learning", "node", "userio"]),
     ("xtask", &[]),
 ];
 

@@ -38,6 +38,7 @@ const ROOT: &[&str] = &[
     "storage",
     "tests",
     "transport",
+    "userio",
     "xtask",
 ];
 

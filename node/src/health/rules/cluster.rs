@@ -73,20 +73,15 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 }
 
 fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
-    let invalid = facts
-        .settings
-        .invalid
-        .iter()
-        .chain(&facts.around.invalid)
-        .map(|(key, error)| {
-            let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
-            RuleFinding::new(
-                Code::SettingInvalid,
-                key,
-                format!("{key} cannot be used: {error}"),
-                advice,
-            )
-        });
+    let invalid = facts.settings.invalid.iter().map(|(key, error)| {
+        let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
+        RuleFinding::new(
+            Code::SettingInvalid,
+            key,
+            format!("{key} cannot be used: {error}"),
+            advice,
+        )
+    });
     invalid.collect()
 }
 

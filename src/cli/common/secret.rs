@@ -1,0 +1,84 @@
+//! Option values that are a secret or `@FILE`.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Arg, Command, Error};
+use riftmesh_userio::text::{named_file, read_ascii};
+use zeroize::Zeroizing;
+
+/// Far more than any key or token.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A value that may be a secret, or the file that holds one. `Debug` shows neither.
+#[derive(Clone, PartialEq, Eq)]
+pub enum SecretOrFile {
+    /// The text as it was typed.
+    Text(String),
+    /// The path after `@`. The file is not read yet, because a pipe can be read only once.
+    File(PathBuf),
+}
+
+impl fmt::Debug for SecretOrFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(not shown)")
+    }
+}
+
+impl SecretOrFile {
+    /// Tells a file from a text.
+    ///
+    /// # Errors
+    /// Fails if the path is invalid, or the text is not UTF-8.
+    pub fn new(value: &OsStr) -> Result<Self, String> {
+        match (named_file(value)?, value.to_str()) {
+            (Some(path), _) => Ok(Self::File(path)),
+            (None, Some(text)) => Ok(Self::Text(text.to_owned())),
+            (None, None) => Err("the value is not UTF-8 text".to_owned()),
+        }
+    }
+
+    /// Parses the text, or the contents of the file.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or the secret is malformed. The message names the file.
+    pub fn parse<T: FromStr<Err: fmt::Display>>(&self) -> Result<T, String> {
+        match self {
+            Self::Text(text) => text.parse().map_err(|error| format!("{error}, or @FILE")),
+            Self::File(path) => {
+                let text = read_ascii(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+                let parsed = Zeroizing::new(text).parse();
+                parsed.map_err(|error| format!("{}: {error}", path.display()))
+            }
+        }
+    }
+}
+
+/// Parses the option with this name without quoting its value in errors, as clap's own parsers would.
+#[derive(Debug, Clone, Copy)]
+pub struct SecretParser(pub &'static str);
+
+impl SecretParser {
+    /// Returns a usage error about the option.
+    pub fn error(self, command: &Command, wrong: &str) -> Error {
+        let text = format!("{}: {wrong}", self.0);
+        command.clone().error(ErrorKind::ValueValidation, text)
+    }
+}
+
+impl TypedValueParser for SecretParser {
+    type Value = SecretOrFile;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        _arg: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<SecretOrFile, Error> {
+        SecretOrFile::new(value).map_err(|wrong| self.error(command, &wrong))
+    }
+}

@@ -1,0 +1,270 @@
+//! Writes a file that a user has named.
+//!
+//! The file appears whole or not at all. Links are followed, an earlier file keeps its owner and mode, and only a
+//! regular file of the expected kind is replaced.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+
+use crate::path::folder_of;
+
+/// The longest chain of links that Linux follows.
+const LINKS_MAX: usize = 40;
+/// The bytes by which the kind of a file is recognised.
+const START_BYTES: u64 = 512;
+
+/// The files that an output may replace.
+#[derive(Debug, Clone, Copy)]
+pub enum Replace {
+    /// No file, as for backups and credentials.
+    Nothing,
+    /// An empty file, or an earlier output of the same kind.
+    SameKind {
+        /// The kind with its article, for errors: "a chart".
+        name: &'static str,
+        /// Returns true if a file that starts with these bytes is of the kind.
+        recognises: fn(&[u8]) -> bool,
+    },
+    /// Any regular file, because the user has asked for that or the caller has read it.
+    AnyFile,
+}
+
+/// A file that is being written under a temporary name. Dropping it leaves everything as it was.
+#[derive(Debug)]
+pub struct OutputFile {
+    typed: PathBuf,
+    target: PathBuf,
+    replace: Replace,
+    temporary: NamedTempFile,
+}
+
+/// Writes a whole file.
+///
+/// # Errors
+/// Fails like [`OutputFile::create`] and [`OutputFile::finish`].
+pub fn write_file(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
+    let mut file = OutputFile::create(path, replace)?;
+    file.write_all(bytes)?;
+    file.finish().map(drop)
+}
+
+/// Returns the path that remains after following links. It need not exist.
+///
+/// # Errors
+/// Fails if the links form a cycle.
+pub fn link_target(path: &Path) -> io::Result<PathBuf> {
+    let mut target = path.to_owned();
+    for _ in 0..=LINKS_MAX {
+        match fs::read_link(&target) {
+            Ok(next) => target = folder_of(&target).join(next),
+            // Any trouble other than "not a link" comes up again when the path is opened.
+            Err(_) => return Ok(target),
+        }
+    }
+    Err(io::Error::other("its links form a cycle"))
+}
+
+impl OutputFile {
+    /// Starts a file. Call this before long work, so that a wrong path is refused at once.
+    ///
+    /// # Errors
+    /// Fails if something is in the way or the folder cannot be written. All errors of this type name the path.
+    pub fn create(path: &Path, replace: Replace) -> io::Result<Self> {
+        Self::start(path, replace, 0o666).map_err(|error| unwritable(path, &error))
+    }
+
+    /// Starts a file that only its owner may read, unless it replaces one with another mode.
+    ///
+    /// # Errors
+    /// Fails like [`Self::create`].
+    pub fn create_private(path: &Path, replace: Replace) -> io::Result<Self> {
+        Self::start(path, replace, 0o600).map_err(|error| unwritable(path, &error))
+    }
+
+    fn start(path: &Path, replace: Replace, mode: u32) -> io::Result<Self> {
+        let target = link_target(path)?;
+        let earlier = replaceable(path, replace)?;
+        let folder = folder_of(&target);
+        if target.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            return Err(io::Error::other("that is a folder's name; name a file"));
+        }
+        if !folder.try_exists()? {
+            let missing = format!("there is no folder {}", folder.display());
+            return Err(io::Error::new(ErrorKind::NotFound, missing));
+        }
+        // A replacement is private until it has the earlier file's owner and mode.
+        let mode = if earlier.is_some() { 0o600 } else { mode };
+        let temporary = tempfile::Builder::new()
+            .prefix(".riftmesh-")
+            .suffix(".part")
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(folder)
+            // The library's own message would name the temporary file.
+            .map_err(|error| io::Error::from(error.kind()))?;
+        if let Some(earlier) = earlier {
+            inherit(temporary.as_file(), &earlier)?;
+        }
+        Ok(Self {
+            typed: path.to_owned(),
+            target,
+            replace,
+            temporary,
+        })
+    }
+
+    /// Returns the folder in which the file will be.
+    pub fn folder(&self) -> &Path {
+        folder_of(&self.target)
+    }
+
+    /// Syncs the file and gives it its name. Returns its length.
+    ///
+    /// # Errors
+    /// Fails if the disk does, or if something has got in the way since the start.
+    pub fn finish(self) -> io::Result<u64> {
+        let typed = self.typed.clone();
+        self.persist().map_err(|error| unwritable(&typed, &error))
+    }
+
+    fn persist(self) -> io::Result<u64> {
+        self.temporary.as_file().sync_all()?;
+        replaceable(&self.target, self.replace)?;
+        let file = self.temporary.persist(&self.target)?;
+        // A folder may allow writing but not reading. It cannot be synced then, and the file is complete all the same.
+        File::open(folder_of(&self.target)).map_or(Ok(()), |folder| folder.sync_all())?;
+        Ok(file.metadata()?.len())
+    }
+}
+
+impl Write for OutputFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.temporary.as_file().write(bytes);
+        written.map_err(|error| unwritable(&self.typed, &error))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the file at `path` if there is one. Fails if it must not be replaced.
+fn replaceable(path: &Path, replace: Replace) -> io::Result<Option<Metadata>> {
+    let earlier = match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        found => found?,
+    };
+    let reason = match replace {
+        _ if earlier.is_dir() => "it is a folder; name a file".to_owned(),
+        _ if !earlier.is_file() => "it is a pipe, a socket or a device; name a file".to_owned(),
+        Replace::Nothing => "it exists, and is not overwritten; choose another name".to_owned(),
+        Replace::SameKind { name, recognises } if !is_empty_or(recognises, path)? => {
+            format!("it exists and is not {name}; choose another name, or remove it first")
+        }
+        Replace::SameKind { .. } | Replace::AnyFile => return Ok(Some(earlier)),
+    };
+    Err(io::Error::new(ErrorKind::AlreadyExists, reason))
+}
+
+fn is_empty_or(recognises: fn(&[u8]) -> bool, path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    File::open(path)?
+        .take(START_BYTES)
+        .read_to_end(&mut start)?;
+    Ok(start.is_empty() || recognises(&start))
+}
+
+/// Gives `file` the owner and mode of the file that it replaces, so that a service can still read what root has changed.
+fn inherit(file: &File, earlier: &Metadata) -> io::Result<()> {
+    let (own, owner) = (file.metadata()?, (earlier.uid(), earlier.gid()));
+    if (own.uid(), own.gid()) != owner {
+        fchown(file, Some(owner.0), Some(owner.1)).map_err(|error| {
+            let reason = "its owner and group cannot be kept; run this as its owner or as root";
+            io::Error::new(error.kind(), reason)
+        })?;
+    }
+    file.set_permissions(earlier.permissions())
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> io::Error {
+    let text = format!("cannot write {}: {error}", path.display());
+    io::Error::new(error.kind(), text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{chown, symlink};
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    const CHART: Replace = Replace::SameKind {
+        name: "a chart",
+        recognises: |start| start.starts_with(b"<svg"),
+    };
+
+    #[test]
+    fn links_are_followed_and_owner_and_mode_are_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        fs::create_dir(at("real")).unwrap();
+        symlink("real/chart", at("link")).unwrap();
+        symlink("link", at("again")).unwrap();
+        write_file(&at("again"), b"<svg 1", CHART).unwrap();
+        fs::set_permissions(at("real/chart"), Permissions::from_mode(0o640)).unwrap();
+        // Only root can give a file away. For other users the owner stays the same anyway.
+        chown(at("real/chart"), Some(12_345), Some(54_321)).ok();
+        let facts = || {
+            let file = fs::metadata(at("real/chart")).unwrap();
+            (file.uid(), file.gid(), file.mode())
+        };
+        let before = facts();
+        write_file(&at("again"), b"<svg 2", CHART).unwrap();
+        assert_eq!(fs::read(at("real/chart")).unwrap(), b"<svg 2");
+        assert_eq!(facts(), before);
+        assert!(at("link").is_symlink() && at("again").is_symlink());
+    }
+
+    #[test]
+    fn only_a_regular_file_of_the_same_kind_is_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        fs::write(at("notes"), "notes").unwrap();
+        fs::write(at("empty"), "").unwrap();
+        fs::create_dir(at("folder")).unwrap();
+        symlink("notes", at("link")).unwrap();
+        symlink("cycle", at("cycle")).unwrap();
+        let _socket = UnixListener::bind(at("socket")).unwrap();
+        for (name, replace, reason) in [
+            ("notes", CHART, "is not a chart"),
+            ("link", CHART, "is not a chart"),
+            ("empty", Replace::Nothing, "not overwritten"),
+            ("folder", Replace::AnyFile, "is a folder"),
+            ("socket", Replace::AnyFile, "a socket"),
+            ("cycle", Replace::AnyFile, "cycle"),
+            ("new/", CHART, "a folder's name"),
+            ("no/chart", CHART, "there is no folder"),
+        ] {
+            let error = write_file(&at(name), b"<svg", replace).unwrap_err();
+            let error = error.to_string();
+            assert!(error.contains(name) && error.contains(reason), "{error}");
+        }
+        assert_eq!(fs::read(at("notes")).unwrap(), b"notes");
+        write_file(&at("empty"), b"<svg", CHART).unwrap();
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 6);
+    }
+
+    #[test]
+    fn a_file_that_appears_meanwhile_is_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("chart");
+        let slow = OutputFile::create(&path, CHART).unwrap();
+        fs::write(&path, "notes").unwrap();
+        slow.finish().unwrap_err();
+        assert_eq!(fs::read(&path).unwrap(), b"notes");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+}
