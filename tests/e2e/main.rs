@@ -4,6 +4,7 @@
 
 mod cluster;
 mod exec;
+mod fuzz;
 mod games;
 mod health;
 mod http;
