@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use riftmesh_userio::text::{named_file, read_ascii};
-use ureq::tls::{PemItem, RootCerts, parse_pem};
+use rustls::pki_types::CertificateDer;
+use ureq::tls::{PemItem, parse_pem};
 
 use crate::keys::ApiKey;
 
@@ -14,9 +15,9 @@ pub const CA_VARIABLE: &str = "RIFTMESH_CA";
 /// The size limit for a file of keys or certificates. A system's whole bundle has a fifth of it.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The certificate authorities that a client trusts instead of the public ones.
+/// The certificates that a client trusts instead of the system's and the public ones: authorities, or a server's own.
 #[derive(Debug, Clone)]
-pub struct TrustRoots(pub(super) RootCerts);
+pub struct TrustRoots(pub(super) Vec<CertificateDer<'static>>);
 
 impl TrustRoots {
     /// Reads the certificates in a PEM file.
@@ -28,7 +29,7 @@ impl TrustRoots {
         for item in parse_pem(read_file(path)?.as_bytes()) {
             let item = item.map_err(|error| format!("{}: {error}", path.display()))?;
             if let PemItem::Certificate(certificate) = item {
-                certificates.push(certificate);
+                certificates.push(certificate.der().to_vec().into());
             }
         }
         if certificates.is_empty() {
@@ -37,7 +38,7 @@ impl TrustRoots {
                 path.display()
             ));
         }
-        Ok(Self(certificates.into()))
+        Ok(Self(certificates))
     }
 }
 

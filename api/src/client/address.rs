@@ -2,12 +2,16 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
+use crate::keys::KEY_PREFIX;
+
 /// The port of a node that was started without `--http`.
 const PORT: u16 = 7700;
 /// The default port of a URL.
 const URL_PORT: u16 = 80;
 /// The default port of a URL with TLS.
 const TLS_PORT: u16 = 443;
+/// A longer word that begins like a key is taken for one, and not for a host name.
+const NAME_MAX: usize = 32;
 const HTTPS: &str = "https://";
 const EXAMPLE: &str = "host:port, such as 127.0.0.1:7700";
 
@@ -15,8 +19,13 @@ const EXAMPLE: &str = "host:port, such as 127.0.0.1:7700";
 /// and `http://host:port/` is the same as `host:port`. An address that starts with `https://` keeps that prefix.
 ///
 /// # Errors
-/// Names the invalid address and shows the correct form.
+/// Names the invalid address, unless it may hold a secret, and shows the correct form.
 pub fn parse_addresses(text: &str) -> Result<Vec<String>, String> {
+    if may_hold_secret(text) {
+        return Err(format!(
+            "an address takes no user, password or key; write {EXAMPLE}, and give the key with --key or RIFTMESH_KEY"
+        ));
+    }
     let parts = text.split(|c: char| c == ',' || c.is_whitespace());
     let addresses = parts.filter(|part| !part.is_empty()).map(parse_address);
     let addresses: Vec<_> = addresses.collect::<Result<_, _>>()?;
@@ -24,6 +33,12 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, String> {
         return Err(format!("no node is named; write {EXAMPLE}"));
     }
     Ok(addresses)
+}
+
+/// Looks at the whole list, because a password may contain a separator.
+fn may_hold_secret(text: &str) -> bool {
+    let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    text.contains('@') || words.any(|word| word.starts_with(KEY_PREFIX) && word.len() > NAME_MAX)
 }
 
 /// Returns the URL of `path` at a parsed address.
@@ -175,6 +190,21 @@ mod tests {
         for (typed, said) in cases {
             let refused = parse_addresses(typed).unwrap_err();
             assert!(refused.contains(said), "{typed:?}: {refused}");
+        }
+    }
+
+    #[test]
+    fn a_secret_in_an_address_is_not_quoted() {
+        let secret = "c7".repeat(32);
+        let key = format!("rmk_{}_{secret}", "1b".repeat(8));
+        for typed in [
+            format!("https://x:{key}@a:7443"),
+            format!("ftp://x:{secret}/,y@a"),
+            format!("https://a:7443/?key={key}"),
+            key,
+        ] {
+            let refused = parse_addresses(&typed).unwrap_err();
+            assert!(refused.contains("--key") && !refused.contains(&secret));
         }
     }
 

@@ -1,17 +1,21 @@
 //! The HTTP client. It tries nodes in turn under one overall deadline.
 
-use std::io::{BufRead, BufReader, ErrorKind};
+use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::TraceId;
 use riftmesh_userio::path::parse_path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ureq::tls::{RootCerts, TlsConfig};
+use ureq::http::StatusCode;
 
 use super::access::from_variable;
 use super::address::{is_private, url};
-use super::{CA_VARIABLE, CallFailure, KEY_VARIABLE, TrustRoots, parse_addresses, read_key};
+use super::failures::Failures;
+use super::policy::{HttpFailure, direct_agent};
+use super::{
+    CA_VARIABLE, CallFailure, KEY_VARIABLE, RatePatience, TrustRoots, parse_addresses, read_key,
+};
 use crate::answers::Envelope;
 use crate::keys::ApiKey;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
@@ -26,87 +30,27 @@ const MARK_TIMEOUT: Duration = Duration::from_millis(200);
 /// The connect timeout for each node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The message of rustls for a rejected certificate, which reaches this crate only as an I/O error.
-const BAD_CERTIFICATE: &str = "invalid peer certificate";
-
 /// The error of an HTTP call.
 pub type AskError = CallFailure<String>;
 
-type HttpResult = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
+type HttpResponse = ureq::http::Response<ureq::Body>;
+type HttpResult = Result<HttpResponse, ureq::Error>;
 
-/// The failures collected while trying nodes in turn.
-#[derive(Default)]
-struct Failures {
-    lines: String,
-    /// True if some node may have applied the request.
-    maybe_applied: bool,
-    /// True if some node responded, though not successfully.
-    answered: bool,
-    /// True if some node responded with 503 Service Unavailable.
-    unavailable: bool,
-    /// True if some node responded with 429 Too Many Requests.
-    limited: bool,
+/// One request, in the form in which it is sent to each node in turn.
+struct Call<'a, T> {
+    path: &'a str,
+    /// True for a write, which a node may have applied even if its response was lost.
+    changes: bool,
+    /// The time for all nodes together. Without it, `send` sets its own limits.
+    deadline: Option<Duration>,
+    /// Sends the request to a URL, within the time that is left.
+    send: &'a dyn Fn(&str, Duration) -> HttpResult,
+    /// Reads a successful response.
+    read: &'a dyn Fn(HttpResponse) -> Result<T, ureq::Error>,
 }
 
-impl Failures {
-    fn note(&mut self, address: &str, what: &dyn std::fmt::Display) {
-        self.lines.push_str(&format!("  {address}: {what}\n"));
-    }
-
-    /// Records a response with an error status.
-    fn error_status(&mut self, address: &str, status: ureq::http::StatusCode, text: &str) {
-        self.answered = true;
-        self.limited |= status == LIMITED;
-        self.unavailable |= status == UNAVAILABLE;
-        self.note(address, &format!("{status}: {text}"));
-    }
-
-    /// Records a response whose body could not be read.
-    fn unreadable(&mut self, address: &str, error: &dyn std::fmt::Display) {
-        self.answered = true;
-        self.note(address, &format!("its answer cannot be read: {error}"));
-    }
-
-    fn error(self) -> AskError {
-        let lines = self.lines.trim_end();
-        if self.maybe_applied {
-            return CallFailure::Unknown(format!("nodes tried:\n{lines}"));
-        }
-        let why = match (self.unavailable, self.answered) {
-            (true, _) => {
-                "nodes answered, but none can do this now; if there is no leader, `riftmesh quorum` shows which voters are missing:"
-            }
-            (false, true) if self.limited => "the key has reached a limit:",
-            (false, false) if lines.contains(BAD_CERTIFICATE) => {
-                "a node's certificate is not trusted; give --ca the output of `riftmesh cert authority`, and use a name that the certificate lists:"
-            }
-            (false, true) => "nodes gave unexpected answers:",
-            (false, false) => "no node answered; is the cluster running?",
-        };
-        CallFailure::Unavailable(format!("{why}\n{lines}"))
-    }
-}
-
-/// True if the request was definitely not sent.
-fn was_never_sent(error: &ureq::Error) -> bool {
-    match error {
-        ureq::Error::Io(io) if io.to_string().starts_with(BAD_CERTIFICATE) => true,
-        ureq::Error::Io(io) => matches!(
-            io.kind(),
-            ErrorKind::ConnectionRefused
-                | ErrorKind::HostUnreachable
-                | ErrorKind::NetworkUnreachable
-                | ErrorKind::AddrNotAvailable
-        ),
-        ureq::Error::ConnectionFailed
-        | ureq::Error::HostNotFound
-        | ureq::Error::BadUri(_)
-        | ureq::Error::Timeout(ureq::Timeout::Connect | ureq::Timeout::Resolve) => true,
-        _ => false,
-    }
-}
-
-/// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds.
+/// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds, unless the
+/// client [waits at rate limits](Asker::with_patience).
 #[derive(Debug, Clone)]
 pub struct Asker {
     /// The `host:port` of each node, or the error from parsing the addresses.
@@ -114,6 +58,7 @@ pub struct Asker {
     agent: ureq::Agent,
     key: Option<ApiKey>,
     trace: TraceId,
+    patience: Option<RatePatience>,
 }
 
 impl Asker {
@@ -122,9 +67,10 @@ impl Asker {
     pub fn new(addresses: &[String]) -> Self {
         Self {
             addresses: parse_addresses(&addresses.join(",")),
-            agent: agent(RootCerts::WebPki),
+            agent: direct_agent(None),
             key: None,
             trace: inherited_or_new(),
+            patience: None,
         }
     }
 
@@ -150,10 +96,18 @@ impl Asker {
         self
     }
 
-    /// Trusts these certificate authorities instead of the public ones.
+    /// Trusts these certificate authorities instead of the system's and the public ones.
     #[must_use]
     pub fn with_roots(mut self, roots: &TrustRoots) -> Self {
-        self.agent = agent(roots.0.clone());
+        self.agent = direct_agent(Some(roots));
+        self
+    }
+
+    /// Waits as long as a rate limit asks for and then goes on. A limit that outlasts the patience refuses the call.
+    /// With `None`, which is the default, a rate limit is [`CallFailure::Unavailable`] at once.
+    #[must_use]
+    pub fn with_patience(mut self, patience: Option<RatePatience>) -> Self {
+        self.patience = patience;
         self
     }
 
@@ -215,12 +169,21 @@ impl Asker {
         path: &str,
         deadline: Duration,
     ) -> Result<Envelope<T>, AskError> {
-        self.try_nodes(
-            |agent, url, left| self.prepare(agent.get(url), left).call(),
+        Ok(self.query(path, deadline)?.0)
+    }
+
+    fn query<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        deadline: Duration,
+    ) -> Result<(Envelope<T>, &str), AskError> {
+        self.call(&Call {
             path,
-            false,
-            deadline,
-        )
+            changes: false,
+            deadline: Some(deadline),
+            send: &|url, left| self.prepare(self.agent.get(url), left).call(),
+            read: &read_answer,
+        })
     }
 
     /// Like [`Asker::get`], but also returns a client that talks only to the node that responded.
@@ -231,12 +194,7 @@ impl Asker {
         &self,
         path: &str,
     ) -> Result<(Envelope<T>, Self), AskError> {
-        let (envelope, address) = self.first_response(
-            |agent, url, left| self.prepare(agent.get(url), left).call(),
-            path,
-            false,
-            DEADLINE,
-        )?;
+        let (envelope, address) = self.query(path, DEADLINE)?;
         let pinned = Self {
             addresses: Ok(vec![address.to_owned()]),
             ..self.clone()
@@ -254,24 +212,34 @@ impl Asker {
         path: &str,
         body: &impl Serialize,
     ) -> Result<Envelope<T>, AskError> {
-        self.try_nodes(
-            |agent, url, left| self.prepare(agent.post(url), left).send_json(body),
+        self.post_within(path, body, DEADLINE)
+    }
+
+    /// Like [`Asker::post`], but with another deadline, for requests that take long.
+    ///
+    /// # Errors
+    /// See [`CallFailure`].
+    pub fn post_within<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        deadline: Duration,
+    ) -> Result<Envelope<T>, AskError> {
+        let call = Call {
             path,
-            true,
-            DEADLINE,
-        )
+            changes: true,
+            deadline: Some(deadline),
+            send: &|url, left| self.prepare(self.agent.post(url), left).send_json(body),
+            read: &read_answer,
+        };
+        Ok(self.call(&call)?.0)
     }
 
     /// Returns an id for a new order. If a node responds quickly, the id includes an [`OrderMark`], which prevents a
     /// second execution even after the cluster has forgotten the order.
     pub fn new_id(&self, order: &Order) -> OrderId {
         // A stale read is enough, because any index that it returns precedes the order.
-        let response: Result<Envelope<OrderMark>, _> = self.try_nodes(
-            |agent, url, left| self.prepare(agent.get(url), left).call(),
-            "/v1/orders?read=stale",
-            false,
-            MARK_TIMEOUT,
-        );
+        let response = self.get_within::<OrderMark>("/v1/orders?read=stale", MARK_TIMEOUT);
         let mark = response.map(|envelope| envelope.answer).unwrap_or_default();
         OrderId::new(rand::random(), order).marked(mark)
     }
@@ -286,15 +254,22 @@ impl Asker {
         path: &str,
         bytes: &[u8],
     ) -> Result<Envelope<T>, AskError> {
-        self.try_nodes(
-            |agent, url, left| {
-                let request = agent.post(url).content_type("application/octet-stream");
+        let call = Call {
+            path,
+            changes: true,
+            deadline: Some(FILE_DEADLINE),
+            send: &|url, left| {
+                let request = self
+                    .agent
+                    .post(url)
+                    .content_type("application/octet-stream");
+                // A node that refuses the key hangs up without reading the body, and its answer would be lost.
+                let request = request.header("expect", "100-continue");
                 self.prepare(request, left).send(bytes)
             },
-            path,
-            true,
-            FILE_DEADLINE,
-        )
+            read: &read_answer,
+        };
+        Ok(self.call(&call)?.0)
     }
 
     /// Sends an order. Retries with the same id are deduplicated.
@@ -311,31 +286,14 @@ impl Asker {
     /// # Errors
     /// See [`CallFailure`].
     pub fn download(&self, path: &str, max: u64) -> Result<Vec<u8>, AskError> {
-        let addresses = self.addresses()?;
-        let mut failures = Failures::default();
-        for address in addresses {
-            let request = self.agent.get(url(address, path));
-            let read = self
-                .prepare(request, FILE_DEADLINE)
-                .call()
-                .and_then(|mut response| {
-                    let status = response.status();
-                    let body = response.body_mut().with_config().limit(max);
-                    Ok((status, body.read_to_vec()?))
-                });
-            match read {
-                Ok((status, bytes)) if status.is_success() => return Ok(bytes),
-                Ok((status, text)) => {
-                    let text = String::from_utf8_lossy(&text);
-                    if is_refusal(status) && !text.is_empty() {
-                        return Err(CallFailure::Refused(text.into_owned()));
-                    }
-                    failures.error_status(address, status, &text);
-                }
-                Err(error) => failures.note(address, &error),
-            }
-        }
-        Err(failures.error())
+        let call = Call {
+            path,
+            changes: false,
+            deadline: None,
+            send: &|url, _| self.prepare(self.agent.get(url), FILE_DEADLINE).call(),
+            read: &|mut response| response.body_mut().with_config().limit(max).read_to_vec(),
+        };
+        Ok(self.call(&call)?.0)
     }
 
     /// Opens a streaming response from the first node that accepts the request. Reading has no deadline.
@@ -343,94 +301,88 @@ impl Asker {
     /// # Errors
     /// See [`CallFailure`].
     pub fn stream(&self, path: &str) -> Result<impl BufRead + use<>, AskError> {
-        let addresses = self.addresses()?;
-        let mut failures = Failures::default();
-        for address in addresses {
-            let request = self.agent.get(url(address, path));
-            let connect = connect_timeout(&request);
-            let request = self
-                .with_headers(request)
-                .config()
-                .timeout_connect(Some(connect));
-            match request.build().call() {
-                Ok(response) if response.status().is_success() => {
-                    let body = response.into_body();
-                    return Ok(BufReader::new(body.into_reader()));
-                }
-                Ok(mut response) => {
-                    let text = response.body_mut().read_to_string().unwrap_or_default();
-                    if is_refusal(response.status()) && !text.is_empty() {
-                        return Err(CallFailure::Refused(text));
-                    }
-                    failures.error_status(address, response.status(), &text);
-                }
-                Err(error) => failures.note(address, &error),
+        let call = Call {
+            path,
+            changes: false,
+            deadline: None,
+            send: &|url, _| {
+                let request = self.agent.get(url);
+                let connect = connect_timeout(&request);
+                let config = self.with_headers(request).config();
+                config.timeout_connect(Some(connect)).build().call()
+            },
+            read: &|response| Ok(BufReader::new(response.into_body().into_reader())),
+        };
+        Ok(self.call(&call)?.0)
+    }
+
+    /// Returns the first successful response and the address that gave it, after waiting at rate limits.
+    fn call<T>(&self, call: &Call<'_, T>) -> Result<(T, &str), AskError> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let mut failures = Failures::default();
+            if let Some(answer) = self.try_nodes(call, &mut failures)? {
+                self.patience.iter().for_each(RatePatience::note_answer);
+                return Ok(answer);
+            }
+            let Some((patience, limit)) = self.patience.as_ref().zip(failures.limit()) else {
+                return Err(failures.error());
+            };
+            waited = waited.saturating_add(limit.pause);
+            if !patience.wait(limit.pause, waited) {
+                return Err(CallFailure::Refused(limit.text.clone()));
             }
         }
-        Err(failures.error())
     }
 
-    /// Tries the nodes in turn and returns the first successful response. `changes` marks a write, which a node may
-    /// have applied even if its response was lost.
-    fn try_nodes<T: DeserializeOwned>(
+    /// Tries each node once, until one succeeds or refuses for good.
+    fn try_nodes<T>(
         &self,
-        call: impl Fn(&ureq::Agent, &str, Duration) -> HttpResult,
-        path: &str,
-        changes: bool,
-        deadline: Duration,
-    ) -> Result<Envelope<T>, AskError> {
-        Ok(self.first_response(call, path, changes, deadline)?.0)
-    }
-
-    /// Like [`Self::try_nodes`], but also returns the address that responded.
-    fn first_response<T: DeserializeOwned>(
-        &self,
-        call: impl Fn(&ureq::Agent, &str, Duration) -> HttpResult,
-        path: &str,
-        changes: bool,
-        deadline: Duration,
-    ) -> Result<(Envelope<T>, &str), AskError> {
-        let addresses = self.addresses()?;
-        let end = Instant::now() + deadline;
-        let mut failures = Failures::default();
+        call: &Call<'_, T>,
+        failures: &mut Failures,
+    ) -> Result<Option<(T, &str)>, AskError> {
+        let (addresses, began) = (self.addresses()?, Instant::now());
         for address in addresses {
-            let left = end.saturating_duration_since(Instant::now());
-            let left = match addresses.len() {
-                1 => left,
-                // Leave some time for the other addresses.
-                _ => left.min(deadline * 5 / 6),
-            };
+            let left = call.deadline.map_or(Duration::MAX, |deadline| {
+                let left = deadline.saturating_sub(began.elapsed());
+                match addresses.len() {
+                    1 => left,
+                    // Leave some time for the other addresses.
+                    _ => left.min(deadline * 5 / 6),
+                }
+            });
             if left < Duration::from_millis(50) {
                 failures.note(address, &"not asked, no time left");
                 continue;
             }
-            let mut response = match call(&self.agent, &url(address, path), left) {
+            let mut response = match (call.send)(&url(address, call.path), left) {
                 Ok(response) => response,
                 Err(error) => {
-                    failures.maybe_applied |= changes && !was_never_sent(&error);
-                    failures.note(address, &error);
+                    let failure = HttpFailure::from(error);
+                    failures.maybe_applied |= call.changes && failure.may_have_arrived();
+                    failures.no_response(address, &failure);
                     continue;
                 }
             };
             let status = response.status();
             if status.is_success() {
-                match read_answer(&mut response) {
-                    Ok(answer) => return Ok((answer, address)),
+                match (call.read)(response) {
+                    Ok(answer) => return Ok(Some((answer, address))),
                     Err(error) => {
-                        failures.maybe_applied |= changes;
-                        failures.unreadable(address, &error);
+                        failures.maybe_applied |= call.changes;
+                        failures.unreadable(address, &error.into());
                     }
                 }
                 continue;
             }
             let text = response.body_mut().read_to_string();
-            let text = text.unwrap_or_else(|error| error.to_string());
-            if status == GONE {
+            let text = text.unwrap_or_else(|error| HttpFailure::from(error).to_string());
+            if status == StatusCode::GONE {
                 return Err(CallFailure::Forgotten(text));
             }
             // A conflict comes from the log, so it is final whatever earlier nodes did. Any other refusal only
             // describes this node.
-            if status == CONFLICT || (is_refusal(status) && !failures.maybe_applied) {
+            if status == StatusCode::CONFLICT || (is_refusal(status) && !failures.maybe_applied) {
                 return Err(CallFailure::Refused(match text.is_empty() {
                     true => {
                         format!("{address} answered {status}; is it another version of riftmesh?")
@@ -438,41 +390,25 @@ impl Asker {
                     false => text,
                 }));
             }
-            failures.maybe_applied |= changes && status != UNAVAILABLE && !status.is_client_error();
-            failures.error_status(address, status, &text);
+            // Of a server's errors, only 503 guarantees that nothing was done.
+            failures.maybe_applied |= call.changes
+                && status != StatusCode::SERVICE_UNAVAILABLE
+                && !status.is_client_error();
+            failures.error_status(address, &response, text);
         }
-        Err(failures.error())
+        Ok(None)
     }
 }
 
-/// The only status that guarantees that nothing was done and that another node may succeed.
-const UNAVAILABLE: ureq::http::StatusCode = ureq::http::StatusCode::SERVICE_UNAVAILABLE;
-const CONFLICT: ureq::http::StatusCode = ureq::http::StatusCode::CONFLICT;
-const LIMITED: ureq::http::StatusCode = ureq::http::StatusCode::TOO_MANY_REQUESTS;
-const GONE: ureq::http::StatusCode = ureq::http::StatusCode::GONE;
-
 /// True if a retry will not help.
-fn is_refusal(status: ureq::http::StatusCode) -> bool {
-    status.is_client_error() && status != LIMITED
+fn is_refusal(status: StatusCode) -> bool {
+    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
 }
 
 /// Parses a JSON body. It has no size limit, because the request's deadline bounds it.
-fn read_answer<T: DeserializeOwned>(
-    response: &mut ureq::http::Response<ureq::Body>,
-) -> Result<T, ureq::Error> {
+fn read_answer<T: DeserializeOwned>(mut response: HttpResponse) -> Result<T, ureq::Error> {
     let body = response.body_mut().with_config().limit(u64::MAX);
     Ok(serde_json::from_slice(&body.read_to_vec()?)?)
-}
-
-fn agent(roots: RootCerts) -> ureq::Agent {
-    let config = ureq::Agent::config_builder()
-        .http_status_as_error(false)
-        // Ignore proxies from the environment. Nodes are on the local network, which a web proxy may not reach, and
-        // the proxy could read every order.
-        .proxy(None)
-        .tls_config(TlsConfig::builder().root_certs(roots).build())
-        .build();
-    config.into()
 }
 
 fn connect_timeout<B>(request: &ureq::RequestBuilder<B>) -> Duration {

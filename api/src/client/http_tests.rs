@@ -94,3 +94,36 @@ fn a_wrong_address_is_refused() {
         "{refused}"
     );
 }
+
+/// The handshake fails before the request is sent, so a write is definitely not applied.
+#[test]
+fn https_at_a_plain_port_is_named_and_changes_nothing() {
+    let plain = format!("https://{}", node(Some("400 Bad Request")));
+    let posted = Asker::new(&[plain]).post::<Value>("/v1/orders", &());
+    assert!(
+        matches!(&posted, Err(CallFailure::Unavailable(why)) if why.contains("leave out https://")),
+        "{posted:?}"
+    );
+}
+
+#[test]
+fn a_rate_limit_is_final_only_when_patience_has_run_out() {
+    const LIMITED: Option<&str> = Some("429 Too Many Requests\r\nretry-after: 600");
+    let patience = RatePatience::new(Duration::from_secs(5), Duration::MAX, |_| ());
+    let post = |nodes: &[String], patience: Option<&RatePatience>| {
+        outcome(
+            Asker::new(nodes)
+                .with_patience(patience.cloned())
+                .post("/v1/orders", &()),
+        )
+    };
+    assert_eq!(post(&[node(LIMITED)], None), "unavailable");
+    assert_eq!(
+        post(&[closed_port(), node(LIMITED)], Some(&patience)),
+        "refused"
+    );
+    assert_eq!(
+        post(&[node(None), node(LIMITED)], Some(&patience)),
+        "unknown"
+    );
+}

@@ -42,13 +42,17 @@
 
 mod access;
 mod address;
+mod failures;
 mod http;
+mod patience;
+pub mod policy;
 
 use riftmesh_statemachine::reply::Refusal;
 
 pub use access::{CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
 pub use address::parse_addresses;
 pub use http::{AskError, Asker};
+pub use patience::RatePatience;
 
 /// A failed call, classified by its possible effect. The refusal `R` is a typed value between nodes and a string over
 /// HTTP.

@@ -1,0 +1,152 @@
+//! The rules for every HTTP request that leaves riftmesh, whether for a node or for a webhook.
+//!
+//! - HTTPS trusts the system's authorities and Mozilla's, or only the given [`TrustRoots`].
+//! - A request for a node takes no proxy: a web proxy may not reach the cluster's network, and could read every order.
+//!   A request for another server follows the proxy variables as curl does, except on loopback.
+//! - A failure is an [`HttpFailure`], which names its cause and no part of the address.
+
+mod connector;
+mod failure;
+mod proxy;
+#[cfg(test)]
+mod tests;
+mod trust;
+
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+use riftmesh_base::time::wall_clock;
+use ureq::config::ConfigBuilder;
+use ureq::http::{Response, StatusCode, Uri, header};
+use ureq::typestate::AgentScope;
+
+use self::connector::{PolicyConnector, PolicyResolver};
+pub use self::failure::{HttpCause, HttpFailure};
+use self::proxy::ChosenProxy;
+pub use self::proxy::is_loopback_host;
+use super::TrustRoots;
+
+/// The response of a server outside the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PostReceipt {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// The pause that the server asks for.
+    pub retry_after: Option<Duration>,
+    /// The variable that names the proxy, if the response may be the proxy's own.
+    pub proxy: Option<&'static str>,
+}
+
+fn config() -> ConfigBuilder<AgentScope> {
+    ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        .user_agent("riftmesh")
+        .proxy(None)
+}
+
+/// Returns an agent for requests to nodes.
+pub(super) fn direct_agent(roots: Option<&TrustRoots>) -> ureq::Agent {
+    ureq::Agent::with_parts(
+        config().build(),
+        PolicyConnector::new(roots.cloned(), None),
+        PolicyResolver,
+    )
+}
+
+/// Posts `body` to a server outside the cluster, without following redirects. A user and password in `url` are sent as
+/// basic authentication.
+///
+/// # Errors
+/// Fails if no response arrives within `deadline`.
+pub fn post(
+    url: &Uri,
+    headers: &[(&str, &str)],
+    body: &str,
+    deadline: Duration,
+) -> Result<PostReceipt, HttpFailure> {
+    let proxy = ChosenProxy::for_url(url, |name| std::env::var(name).ok())?;
+    let (origin, path) = (
+        origin(url),
+        url.path_and_query().map_or("/", |path| path.as_str()),
+    );
+    let path = format!("/{}", path.strip_prefix('/').unwrap_or(path));
+    // Proxies usually open tunnels only to port 443, so plain HTTP is handed to the proxy itself.
+    let forwarder = proxy.as_ref().filter(|_| url.scheme_str() == Some("http"));
+    let tunnel = proxy.as_ref().filter(|_| forwarder.is_none());
+    let config = config()
+        .timeout_global(Some(deadline))
+        .max_redirects(0)
+        .proxy(tunnel.map(|proxy| proxy.server.clone()));
+    let connector = PolicyConnector::new(None, forwarder.map(|_| origin.clone()));
+    let agent = ureq::Agent::with_parts(config.build(), connector, PolicyResolver);
+    let mut request = match forwarder {
+        None => agent.post(format!("{origin}{path}")),
+        Some(proxy) => agent
+            .post(format!("{}{path}", self::origin(proxy.server.uri())))
+            .header(header::HOST, host_and_port(url)),
+    };
+    if let Some(credentials) = forwarder.and_then(|proxy| basic_credentials(proxy.server.uri())) {
+        request = request.header(header::PROXY_AUTHORIZATION, credentials);
+    }
+    if let Some(credentials) = basic_credentials(url) {
+        request = request.header(header::AUTHORIZATION, credentials);
+    }
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    let response = request.send(body).map_err(|error| {
+        let mut failure = HttpFailure::from(error);
+        failure.is_at_proxy |= forwarder.is_some() && !failure.may_have_arrived();
+        failure.proxy = proxy.as_ref().map(|proxy| proxy.variable);
+        failure
+    })?;
+    Ok(PostReceipt {
+        status: response.status(),
+        retry_after: retry_after(&response),
+        proxy: forwarder.map(|proxy| proxy.variable),
+    })
+}
+
+/// Reads `Retry-After`, which holds seconds or a date.
+pub(super) fn retry_after<B>(response: &Response<B>) -> Option<Duration> {
+    let text = response
+        .headers()
+        .get(header::RETRY_AFTER)?
+        .to_str()
+        .ok()?
+        .trim();
+    if let Ok(seconds) = text.parse() {
+        return Duration::try_from_secs_f64(seconds).ok();
+    }
+    let date = chrono::DateTime::parse_from_rfc2822(text).ok()?;
+    let millis = u64::try_from(date.timestamp_millis()).ok()?;
+    Some(Duration::from_millis(millis.saturating_sub(wall_clock().0)))
+}
+
+/// Splits the authority of `url` into its user information and the rest.
+fn split_authority(url: &Uri) -> (Option<&str>, &str) {
+    let authority = url.authority().map_or("", |authority| authority.as_str());
+    authority
+        .rsplit_once('@')
+        .map_or((None, authority), |(user, rest)| (Some(user), rest))
+}
+
+fn host_and_port(url: &Uri) -> &str {
+    split_authority(url).1
+}
+
+fn origin(url: &Uri) -> String {
+    format!(
+        "{}://{}",
+        url.scheme_str().unwrap_or("http"),
+        host_and_port(url)
+    )
+}
+
+fn basic_credentials(url: &Uri) -> Option<String> {
+    let written = split_authority(url).0?;
+    let (user, password) = written.split_once(':').unwrap_or((written, ""));
+    let pair: Vec<u8> = percent_decode_str(&format!("{user}:{password}")).collect();
+    Some(format!("Basic {}", data_encoding::BASE64.encode(&pair)))
+}
