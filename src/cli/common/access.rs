@@ -9,6 +9,7 @@ use riftmesh_api::keys::{ApiKey, KEY_PREFIX};
 use riftmesh_userio::path::parse_path;
 
 use super::normalize::unless_empty;
+use super::remote::CommandPatience;
 use super::secret::{SecretOrFile, SecretParser};
 
 /// Options for nodes that ask for a key or speak TLS.
@@ -21,12 +22,14 @@ pub struct AccessArgs {
     /// Certificates to trust for https://, from `cert authority`
     #[arg(long, value_name = "FILE", env = unless_empty(CA_VARIABLE), value_parser = OsStringValueParser::new().try_map(read_roots))]
     ca: Option<TrustRoots>,
+    #[arg(skip)]
+    patience: CommandPatience,
 }
 
 impl AccessArgs {
     /// Returns a client for these addresses.
     pub fn asker(&self, addresses: &[String]) -> Asker {
-        let mut asker = Asker::new(addresses);
+        let mut asker = Asker::new(addresses).with_patience(Some(self.patience.0.clone()));
         if let Some(key) = &self.api_key {
             asker = asker.with_key(key.clone());
         }

@@ -1,10 +1,34 @@
 //! Helpers for commands that make many requests to a cluster.
 
+use std::time::Duration;
+
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use riftmesh_api::client::AskError;
+use riftmesh_api::client::{AskError, RatePatience};
+use riftmesh_base::Millis;
 
 use super::order::report_failure;
 use crate::cli::Exit;
+use crate::output::eprint_line;
+
+/// The wait at a rate limit that a command accepts before it has done anything.
+const FIRST_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The wait that it accepts for each later request.
+const LATER_WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+/// The patience with rate limits that all clients of one command share.
+#[derive(Debug, Clone)]
+pub struct CommandPatience(pub RatePatience);
+
+impl Default for CommandPatience {
+    fn default() -> Self {
+        Self(RatePatience::new(FIRST_WAIT_MAX, LATER_WAIT_MAX, |pause| {
+            eprint_line(&format!(
+                "the key has reached its rate limit; waiting {}, then going on at that rate",
+                Millis::from(pause)
+            ));
+        }))
+    }
+}
 
 /// Gives a failed request its own exit code, and passes other errors on.
 pub fn with_request_exit(outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
