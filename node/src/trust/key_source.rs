@@ -91,6 +91,8 @@ impl KeyRing {
 
     /// Starts a ring that follows a cluster's keys over HTTP. `asker` needs the scope `read`.
     pub fn of_cluster(asker: Asker) -> Self {
+        // A rate limit must count as a failed fetch, which keeps the known keys.
+        let asker = asker.with_patience(None);
         Self::follow_blocking(move || match asker.get("/v1/keys/hashes") {
             Ok(envelope) => Fetched::Current(envelope.answer),
             Err(CallFailure::Refused(reason)) => Fetched::Denied(reason),
