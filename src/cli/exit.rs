@@ -11,7 +11,7 @@ use crate::output::{eprint_line, record_write, write_error};
 pub const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0   healthy, or done
-  1   degraded, or a check or command failed
+  1   degraded, or a check or command failed, also at a rate limit
   2   no quorum
   3   no node could be reached, or none of them a leader; nothing was done
   4   outcome unknown: it may have been done; the output says how to find out

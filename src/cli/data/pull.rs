@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use riftmesh_api::client::{AskError, Asker};
-use riftmesh_api::data::GameFile;
+use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
-use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::checkpoint::write_atomically;
 use riftmesh_learning::segment::{SegmentIndex, split};
 use serde::Serialize;
@@ -22,6 +22,8 @@ use crate::output::{count, eprint_line, json, print_line};
 
 /// The number of times that the files are listed, because some may be merged during the download.
 const LISTINGS_MAX: usize = 5;
+/// After this many failures in a row, the other files of the same holders are skipped, because each costs a timeout.
+const FAILURES_MAX: usize = 3;
 
 /// Options of `data pull`.
 #[derive(Debug, Args)]
@@ -31,7 +33,8 @@ Segments are named by their hash, so pulling again adds only what is new.
 Examples:
   riftmesh data pull hex8_2p --rows 200000 --out runs/games
   riftmesh data export runs/games --out games.npz
-Exit codes: 0 written, 1 no games or a damaged file, 3 no node answered")]
+Games on nodes that are not running are left out, with a warning.
+Exit codes: 0 written, 1 no games or a failed download, 3 no node answered")]
 pub struct PullArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]
@@ -54,6 +57,16 @@ struct Pulled<'a> {
     segments: usize,
     games: usize,
     rows: u64,
+    /// The rows that were asked for and are missing, by cause.
+    left_out: Vec<LeftOutRows>,
+}
+
+#[derive(Serialize)]
+struct LeftOutRows {
+    rows: u64,
+    /// `unavailable`, `unlisted` or `failed`.
+    cause: &'static str,
+    reason: String,
 }
 
 struct Download<'a> {
@@ -62,34 +75,54 @@ struct Download<'a> {
     files: BTreeSet<BlobHash>,
     /// The games and rows of each segment that is in the folder.
     segments: BTreeMap<PathBuf, (usize, u64)>,
+    /// The rows and the error of each file of the last listing that could not be downloaded.
+    failed: Vec<(u32, AskError)>,
 }
 
 /// Runs `data pull`.
 pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     let asker = args.ask.asker();
+    // The totals come first, so that games that arrive during the download do not count as missing.
+    let mut totals: Vec<DataSummary> = asker.get("/v1/data")?.answer;
+    totals.retain(|totals| totals.configuration == args.configuration && totals.games > 0);
+    let Some(totals) = totals.pop() else {
+        bail!(
+            "the cluster has no games of {}; see `riftmesh data list`",
+            args.configuration
+        );
+    };
     let mut download = Download {
         args,
         asker,
         files: BTreeSet::new(),
         segments: BTreeMap::new(),
+        failed: Vec::new(),
     };
-    let mut listings = 1;
-    while let Some(refusal) = download.newest_files()? {
-        ensure!(listings < LISTINGS_MAX, refusal);
-        listings += 1;
+    for _ in 0..LISTINGS_MAX {
+        download.newest_files()?;
+        if !download
+            .failed
+            .iter()
+            .any(|(_, error)| matches!(error, AskError::Refused(_)))
+        {
+            break;
+        }
     }
+    let rows = download.segments.values().map(|(_, rows)| rows).sum();
     let pulled = Pulled {
         configuration: &args.configuration,
         folder: &args.out,
         segments: download.segments.len(),
         games: download.segments.values().map(|(games, _)| games).sum(),
-        rows: download.segments.values().map(|(_, rows)| rows).sum(),
+        rows,
+        left_out: download.left_out(&totals, rows),
     };
-    if let Some(wanted) = args.rows.filter(|wanted| *wanted > pulled.rows) {
-        eprint_line(&format!(
-            "the cluster has only {} of the {wanted} rows",
-            pulled.rows
-        ));
+    pulled.warn(args.rows, &totals);
+    if download.files.is_empty() {
+        return match download.failed.pop() {
+            Some((_, error)) => Err(error.into()),
+            None => bail!("no game of {} can be downloaded now", args.configuration),
+        };
     }
     if args.ask.json {
         json(&pulled)?;
@@ -103,12 +136,67 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
             "{games} of {name}, {rows} rows, {segments} in {folder}"
         ));
     }
-    Ok(Exit::Ok)
+    Ok(Exit::of(download.failed.is_empty()))
+}
+
+impl Pulled<'_> {
+    fn warn(&self, wanted: Option<u64>, totals: &DataSummary) {
+        match wanted {
+            Some(wanted) if wanted > self.rows => eprint_line(&format!(
+                "warning: got only {} of the {wanted} rows",
+                self.rows
+            )),
+            None if !self.left_out.is_empty() => {
+                let missing = totals.games.saturating_sub(self.games as u64);
+                eprint_line(&format!(
+                    "warning: left out {missing} of the cluster's {} games",
+                    totals.games
+                ));
+            }
+            _ => {}
+        }
+        for LeftOutRows { rows, reason, .. } in &self.left_out {
+            eprint_line(&format!("  {rows} rows {reason}"));
+        }
+    }
 }
 
 impl Download<'_> {
-    /// Lists the files and stores them, oldest first. Returns the last refusal if some could not be had.
-    fn newest_files(&mut self) -> anyhow::Result<Option<String>> {
+    /// Explains the difference between the rows that were asked for and the `pulled` ones.
+    fn left_out(&self, totals: &DataSummary, pulled: u64) -> Vec<LeftOutRows> {
+        let mut parts = Vec::new();
+        let mut add = |rows, cause, reason: &str| {
+            parts.extend((rows > 0).then(|| LeftOutRows {
+                rows,
+                cause,
+                reason: reason.to_owned(),
+            }));
+        };
+        let failed = self.failed.iter().map(|(rows, _)| u64::from(*rows)).sum();
+        if let Some((_, error)) = self.failed.first() {
+            add(
+                failed,
+                "failed",
+                &format!("could not be downloaded; pull again. The first error:\n{error}"),
+            );
+        }
+        if self.args.rows.is_none_or(|wanted| wanted > pulled + failed) {
+            add(
+                totals.rows_listed.saturating_sub(totals.rows_available),
+                "unavailable",
+                "are on nodes that are not running, or come from a faulty node;\n    see `riftmesh status --all`",
+            );
+            add(
+                totals.rows.saturating_sub(totals.rows_listed),
+                "unlisted",
+                "are older than the files that the cluster still lists",
+            );
+        }
+        parts
+    }
+
+    /// Lists the files and stores them, oldest first.
+    fn newest_files(&mut self) -> anyhow::Result<()> {
         let PullArgs {
             configuration,
             rows,
@@ -117,26 +205,37 @@ impl Download<'_> {
         } = self.args;
         let path = format!("/v1/data/{configuration}?rows={}", rows.unwrap_or(u64::MAX));
         let mut files: Vec<GameFile> = self.asker.get(&path)?.answer;
-        ensure!(
-            !files.is_empty(),
-            "the cluster has no games of {configuration}; see `riftmesh data list`"
-        );
+        self.failed.clear();
+        if files.is_empty() {
+            return Ok(());
+        }
         fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
         files.retain(|file| !self.files.contains(&file.hash));
         let bar = progress_bar(files.iter().map(|file| u64::from(file.rows)).sum(), "rows")?;
-        let mut refusal = None;
+        let mut streaks = BTreeMap::<Vec<NodeId>, Vec<AskError>>::new();
         for file in files {
             let path = format!("/v1/data/{configuration}/{}", file.hash);
-            match self
-                .stored(file.hash)
-                .map_or_else(|| self.asker.download(&path, BLOB_BYTES_MAX), Ok)
-            {
-                Err(AskError::Refused(reason)) => refusal = Some(reason),
-                bytes => self.store(file.hash, &bytes?)?,
+            let streak = streaks.entry(file.holders).or_default();
+            let bytes = match (self.stored(file.hash), streak.get(FAILURES_MAX - 1)) {
+                (Some(bytes), _) => Ok(bytes),
+                (None, Some(error)) => Err(error.clone()),
+                (None, None) => self.asker.download(&path, BLOB_BYTES_MAX),
+            };
+            match bytes {
+                Ok(bytes) => {
+                    streak.clear();
+                    self.store(file.hash, &bytes)?;
+                }
+                // The file was probably merged, which says nothing about its holders.
+                Err(error @ AskError::Refused(_)) => self.failed.push((file.rows, error)),
+                Err(error) => {
+                    streak.push(error.clone());
+                    self.failed.push((file.rows, error));
+                }
             }
             bar.inc(file.rows.into());
         }
-        Ok(refusal)
+        Ok(())
     }
 
     fn path(&self, segment: BlobHash) -> PathBuf {

@@ -59,9 +59,17 @@ pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
     let (files, asker) = (segments(&args.segments)?, args.ask.asker());
     let bar = progress_bar(files.len() as u64, "files")?;
     let mut pushed = Pushed::default();
-    for file in files {
+    let total = files.len();
+    for (sent, file) in files.into_iter().enumerate() {
         if let Err(error) = for_each_piece(&file, |piece| pushed.upload(&asker, piece)) {
             if !matches!(error.downcast_ref(), None | Some(AskError::Refused(_))) {
+                drop(bar);
+                eprint_line(&format!(
+                    "stopped at {} after {} added; {} of {total} files are left: push again",
+                    file.display(),
+                    count(pushed.games, "game"),
+                    total - sent
+                ));
                 return Err(error);
             }
             let reason = format!("{error:#}");

@@ -7,7 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::{Asker, RatePatience};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::NodeDiagnosis;
 use riftmesh_base::NodeId;
@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 
 use super::archive::DiagnosisArchive;
 
-/// The time for all requests, which leaves five of the promised 30 seconds to finish the archive.
-const DEADLINE: Duration = Duration::from_secs(25);
+/// The time for all requests.
+pub const DEADLINE: Duration = Duration::from_secs(25);
 /// Longer than a voter waits for a node, so that its explanation arrives.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(7);
 const PARALLEL_REQUESTS: usize = 16;
@@ -111,6 +111,10 @@ impl Part<'_> {
         if left.is_zero() {
             return Err("not asked, because the time was up".to_owned());
         }
+        let spare = DEADLINE.saturating_sub(began.elapsed() + left);
+        let voter = voter
+            .clone()
+            .with_patience(Some(RatePatience::new(spare, spare, |_| ())));
         let content = match self {
             Self::Cluster(name) => voter
                 .get_within(&format!("/v1/{name}"), left)
@@ -119,7 +123,7 @@ impl Part<'_> {
                 .get_within(&format!("/v1/nodes/{}/diagnosis", member.node), left)
                 .map(|envelope| Content::Node(envelope.answer)),
         };
-        content.map_err(|error| error.to_string().replace("\n ", ""))
+        content.map_err(|error| error.to_string().replace("\n ", "").replace('\n', " "))
     }
 
     fn store(

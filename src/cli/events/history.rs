@@ -23,6 +23,8 @@ const PATH: &str = "/v1/events/history";
 const PAGE_DEADLINE: Duration = Duration::from_secs(7);
 /// The interval at which new events are fetched. Voters write them sooner than this.
 const POLL_INTERVAL: Millis = Millis(300);
+/// The interval while nothing happens, which leaves half of a rate of 120/m to the key's other users.
+const IDLE_INTERVAL: Millis = Millis(1_000);
 
 /// The filters of `events tail`.
 #[derive(Debug, Default, PartialEq, Eq, Args)]
@@ -118,6 +120,9 @@ fn follow(
         match (page.more, is_over) {
             (true, _) => {}
             (false, true) => break,
+            (false, false) if page.events.is_empty() && until.is_none() => {
+                std::thread::park_timeout(IDLE_INTERVAL.duration())
+            }
             (false, false) => std::thread::park_timeout(POLL_INTERVAL.duration()),
         }
     }

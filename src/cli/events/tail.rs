@@ -3,6 +3,7 @@
 use std::io::BufRead;
 
 use riftmesh_api::answers::EventLine;
+use riftmesh_api::client::policy::HttpFailure;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
@@ -24,19 +25,42 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
     };
     exit_when_stdout_closes()?;
 
+    let (mut last, mut ending) = (after, "the node ended the stream".to_owned());
     for line in lines.lines() {
-        let line = line?;
+        let line = match line {
+            Ok(line) => line,
+            Err(error) => {
+                ending = format!(
+                    "the stream broke off: {}",
+                    HttpFailure::from(ureq::Error::from(error))
+                );
+                break;
+            }
+        };
+        let event = serde_json::from_str::<serde_json::Value>(&line);
+        last = event
+            .as_ref()
+            .ok()
+            .and_then(|event| event["applied"]["index"].as_u64())
+            .or(last);
         if ask.json {
             print_line(&line);
         } else {
-            print(serde_json::from_str(&line)?)?;
+            print(event?)?;
         }
         left -= 1;
         if left == 0 || !is_open() {
             return Ok(Exit::Ok);
         }
     }
-    eprint_line("the node ended the stream; ask another one with --addr, or try again");
+    eprint_line(&format!(
+        "{ending}; ask another one with --addr, or try again"
+    ));
+    if let Some(last) = last {
+        eprint_line(&format!(
+            "`--after {last}` continues with the events that are missing"
+        ));
+    }
     Ok(Exit::Failed)
 }
 
