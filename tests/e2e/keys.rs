@@ -69,7 +69,9 @@ impl Fixture {
             &seeds,
             &["--join", &token, "--slots", "0", "--api", &apis[1]],
         );
-        wait("the worker", &[&voter, &worker], || worker.ask("/v1/keys"));
+        wait("the worker", &[&voter, &worker], || {
+            worker.ask("/v1/keys/hashes")
+        });
         let authority = printed(voter.riftmesh(&["cert", "authority"]));
         fs::write(folder.path().join("ca.pem"), &authority).unwrap();
         let roots = [Certificate::from_pem(authority.as_bytes()).unwrap()];
@@ -349,6 +351,11 @@ fn a_worker_needs_a_key(cluster: &Fixture) {
     assert_fails(&at_worker("", &cancel), 1, "without a key");
     assert_eq!(scope(), "read");
     let admin = cluster.key("admin");
+    for list in ["key list", "token list"] {
+        assert_fails(&at_worker("", list), 1, "needs a key with the scope admin");
+        printed(at_worker(&admin, list));
+    }
+    printed(at_worker("", "node logs w"));
     assert_fails(
         &at_worker(&admin, "config set workers.may-order yes"),
         1,
@@ -368,7 +375,7 @@ fn keys_are_limited_and_rotated(cluster: &Fixture) {
     let old = cluster.key("read --rate 1/d --expires 90d --name board");
     for url in &cluster.urls {
         printed(cluster.run(url, &old, "leader"));
-        assert_fails(&cluster.run(url, &old, "leader"), 3, "limited to 1/d");
+        assert_fails(&cluster.run(url, &old, "leader"), 1, "limited to 1/d");
     }
     let new = cluster.at_voter("key rotate board");
     printed(cluster.run(&cluster.urls[1], &new, "leader"));

@@ -73,16 +73,14 @@ impl Parts {
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
         };
         let ring = source.clone().ring(self.config.api.is_some());
+        let guard = Guard::counting_in(ring, self.keeper.refusals()).with_rights_of(&source);
         let handler = Arc::new(KeyHandler {
             node: self.node,
             name: self.config.name.clone(),
             source,
             keeper: Arc::clone(&self.keeper),
         });
-        (
-            Guard::counting_in(ring, self.keeper.refusals()),
-            keys::routes(&handler),
-        )
+        (guard, keys::routes(&handler))
     }
 
     /// Serves `router` on the `--api` listener.

@@ -20,14 +20,19 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::error::ApiError;
+use super::keyless::Outsider;
 use super::limits::KeyLimits;
 use super::route::{Access, Route, RouteSpec};
 use super::slow_clients::run_with_body_deadline;
 use crate::client::keyed::with_key;
-use crate::trust::{KeyRefusal, KeyRing};
+use crate::trust::{KeyRefusal, KeyRing, KeySource};
 
 /// The interval at which the key of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The routes at which a worker has the rights that the cluster gives it. Its other `admin` routes either concern only
+/// its own machine, or send an order that the leader checks.
+const CLUSTER_RIGHTS: [&str; 3] = ["/v1/whoami", "/v1/keys", "/v1/tokens"];
 
 /// The access rules of a listener. Clones share keys, limits and counters.
 #[derive(Clone)]
@@ -37,6 +42,8 @@ pub struct Guard {
     refusals: Arc<RejectedPeers>,
     /// The scope of requests without a key.
     anonymous: Option<Scope>,
+    /// On a worker, the source that tells whether the cluster asks it for a key.
+    worker: Option<KeySource>,
 }
 
 impl Guard {
@@ -51,6 +58,15 @@ impl Guard {
             limits: Arc::default(),
             refusals,
             anonymous: None,
+            worker: None,
+        }
+    }
+
+    /// Limits requests without a key to the rights of the node, if it is a worker.
+    pub(crate) fn with_rights_of(self, node: &KeySource) -> Self {
+        Self {
+            worker: node.raft.is_none().then(|| node.clone()),
+            ..self
         }
     }
 
@@ -70,7 +86,9 @@ impl Guard {
 
     /// Puts the checks in front of a route's handler, which can then extract `Extension<WhoAmI>`.
     pub fn wrap(&self, spec: &RouteSpec, handler: MethodRouter) -> MethodRouter {
-        let (guard, access) = (Arc::new(self.clone()), spec.access);
+        let mut guard = self.clone();
+        guard.worker = guard.worker.filter(|_| CLUSTER_RIGHTS.contains(&spec.path));
+        let (guard, access) = (Arc::new(guard), spec.access);
         handler.route_layer(middleware::from_fn(move |request: Request, next: Next| {
             let guard = Arc::clone(&guard);
             async move {
@@ -87,11 +105,8 @@ impl Guard {
         next: Next,
     ) -> Result<Response, ApiError> {
         let Some(key) = self.key_in(request.headers())? else {
-            let caller = WhoAmI {
-                scope: self.anonymous,
-                ..WhoAmI::default()
-            };
-            check_scope(&caller, access)?;
+            let outsider = request.extensions_mut().remove::<Outsider>();
+            let caller = self.keyless_caller(access, outsider).await?;
             request.extensions_mut().insert(caller);
             return run_with_body_deadline(request, next).await;
         };
@@ -111,6 +126,32 @@ impl Guard {
             false => with_key(key.clone(), running).await?,
         };
         Ok(response.map(|body| self.while_valid(body, key, needed, permit)))
+    }
+
+    async fn keyless_caller(
+        &self,
+        access: Access,
+        outsider: Option<Outsider>,
+    ) -> Result<WhoAmI, ApiError> {
+        let mut caller = WhoAmI::default();
+        match outsider {
+            Some(_) if access == Access::Public => return Ok(caller),
+            Some(Outsider(reason)) => {
+                return Err(ApiError::new(
+                    StatusCode::UNAUTHORIZED,
+                    "key-missing",
+                    reason,
+                ));
+            }
+            None => caller.scope = self.anonymous,
+        }
+        if let Some(worker) = self.worker.as_ref().filter(|_| caller.scope.is_some())
+            && worker.current().await.is_ok_and(|(_, needs_key)| needs_key)
+        {
+            caller.scope = Some(Scope::Read);
+        }
+        check_scope(&caller, access)?;
+        Ok(caller)
     }
 
     fn key_in(&self, headers: &HeaderMap) -> Result<Option<ApiKey>, ApiError> {
@@ -210,7 +251,7 @@ fn check_scope(caller: &WhoAmI, access: Access) -> Result<(), ApiError> {
 impl From<KeyRefusal> for ApiError {
     fn from(refusal: KeyRefusal) -> Self {
         let KeyRefusal::Fault(fault) = refusal else {
-            let message = "this server cannot fetch the current keys, so it cannot check yours; its log says why";
+            let message = "this server cannot fetch the current keys, so it cannot check yours; its log says why. Without a quorum, run the command on a voter's machine, with no key";
             return Self::new(StatusCode::SERVICE_UNAVAILABLE, "keys-unconfirmed", message)
                 .retry_after(RECHECK_INTERVAL);
         };
@@ -223,7 +264,7 @@ impl From<KeyRefusal> for ApiError {
     }
 }
 
-/// Returns `GET /v1/whoami` for a server that leaves all decisions to its guard.
+/// Returns `GET /v1/whoami`.
 pub fn whoami_route() -> Route {
     let handler = |Extension(caller): Extension<WhoAmI>| async { Json(caller) };
     Route::get(

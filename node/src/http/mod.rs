@@ -8,6 +8,7 @@ pub mod error;
 mod event_stream;
 pub mod events;
 pub mod guard;
+mod keyless;
 pub(crate) mod keys;
 mod limits;
 mod lists;
@@ -24,15 +25,11 @@ pub mod routes;
 mod slow_clients;
 pub mod tls;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context;
-use axum::Router;
-use axum::extract::Request as HttpRequest;
-use axum::http::{StatusCode, header};
-use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::{Router, middleware};
 use riftmesh_api::answers::{MatchRequest, MemberRequest};
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 use riftmesh_base::LogIndex;
@@ -40,6 +37,7 @@ use riftmesh_transport::link::BoxFuture;
 use tokio::net::TcpListener;
 
 use self::events::Lines;
+use self::keyless::KeylessListener;
 use self::mesh::MeshHandler;
 use self::models::ModelHandler;
 use super::service::{AnswerError, CertificateService, QueryService, to_json};
@@ -89,29 +87,26 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     })
 }
 
-/// Serves until the task is dropped. A loopback listener checks the `Host` header, unless `is_open` is set.
-pub async fn serve(listener: TcpListener, router: Router, is_open: bool) -> std::io::Result<()> {
-    let is_private = !is_open && listener.local_addr()?.ip().is_loopback();
-
-    let router = match is_private {
-        true => error::with_json_errors(router.layer(middleware::from_fn(reject_foreign_hosts))),
-        false => router,
+/// Serves a listener without keys until the task is dropped. On loopback, requests that come through a proxy need a
+/// key, unless `is_open` is set by `open_option`.
+pub async fn serve(
+    listener: TcpListener,
+    router: Router,
+    is_open: bool,
+    open_option: &'static str,
+) -> std::io::Result<()> {
+    let address = listener.local_addr()?;
+    let settings = KeylessListener {
+        is_private: !is_open && address.ip().to_canonical().is_loopback(),
+        port: address.port(),
+        open_option,
     };
-    connections::serve(listener, router, connections::limit()).await;
+    let router = router.layer(middleware::from_fn_with_state(settings, keyless::screen));
+    connections::serve(
+        listener,
+        error::with_json_errors(router),
+        connections::limit(),
+    )
+    .await;
     Ok(())
-}
-
-/// Guards against DNS rebinding by rejecting requests whose `Host` is a dotted domain name.
-async fn reject_foreign_hosts(request: HttpRequest, next: Next) -> Response {
-    let host = request.headers().get(header::HOST);
-    let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    // `localhost.` is the same name.
-    let name = name.strip_suffix('.').unwrap_or(name);
-    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    if is_address || !name.contains('.') {
-        return next.run(request).await;
-    }
-    let reason = "this node answers to its machine only: ask it by address, or as `localhost`; behind a proxy it wants --http-open";
-    (StatusCode::MISDIRECTED_REQUEST, reason).into_response()
 }
