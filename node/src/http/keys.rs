@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use axum::Json;
 use axum::extract::State;
-use axum::{Extension, Json};
 use riftmesh_api::answers::{Envelope, ReadMode};
-use riftmesh_api::keys::{KeyList, WhoAmI};
+use riftmesh_api::keys::KeyList;
 use riftmesh_base::{NodeId, Scope};
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
-use super::route::{Access, Route};
+use super::guard::whoami_route;
+use super::route::Route;
 use crate::service::AnswerError;
 use crate::trust::{CertificateKeeper, KeySource};
 
@@ -39,14 +40,7 @@ impl KeyHandler {
 pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
     let state = || Arc::clone(handler);
     vec![
-        Route::get(
-            "/v1/whoami",
-            Access::Public,
-            "Returns the caller's rights.",
-            whoami,
-            state(),
-        )
-        .answers::<WhoAmI>(),
+        whoami_route(),
         Route::get(
             "/v1/keys",
             Scope::Admin,
@@ -72,22 +66,6 @@ pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
         )
         .answers::<Envelope<String>>(),
     ]
-}
-
-async fn whoami(State(handler): Handler, Extension(mut caller): Extension<WhoAmI>) -> Json<WhoAmI> {
-    // Without a key, an order has the rights of this node, which only the voters know.
-    let acts_as_worker =
-        caller.key.is_none() && caller.scope.is_some() && handler.source.raft.is_none();
-    if acts_as_worker
-        && handler
-            .source
-            .current()
-            .await
-            .is_ok_and(|(_, needs_key)| needs_key)
-    {
-        caller.scope = Some(Scope::Read);
-    }
-    Json(caller)
 }
 
 async fn list(State(handler): Handler) -> Answer<Vec<KeyRecord>> {
