@@ -94,7 +94,7 @@ fn respond(content_type: &'static str, text: &'static str) -> Response {
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "no-referrer"),
+        (header::REFERRER_POLICY, "same-origin"),
         // A browser must not mix the modules of two releases after an upgrade.
         (header::CACHE_CONTROL, "no-cache"),
     ];
