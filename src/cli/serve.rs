@@ -188,7 +188,9 @@ async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Lis
     let listener = bind(args.listen, "--listen").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let router = http::router(state, &metrics, &guard.with_anonymous(Scope::Admin));
-    tokio::spawn(riftmesh_node::http::serve(listener, router, args.open));
+    tokio::spawn(riftmesh_node::http::serve(
+        listener, router, args.open, "--open",
+    ));
     Ok(Listeners { url, api_url })
 }
 
