@@ -37,6 +37,12 @@ impl Parts {
             &self.config.name,
             self.authority.clone(),
         ));
+        routes.push(health::webhook_trial_route(
+            self.node,
+            &self.config.name,
+            self.authority.clone(),
+            Arc::clone(&self.inspector),
+        ));
         routes.extend(http::monitoring::routes(&self.inspector));
         routes.extend(self.probes(handlers).await?);
         let (guard, key_routes) = self.guard(clients);
@@ -66,7 +72,7 @@ impl Parts {
         let router = mount(&guard.with_anonymous(Scope::Admin));
         let (failed, is_open) = (self.failed.clone(), self.config.http_open);
         self.work.spawn(async move {
-            if let Err(error) = http::serve(listener, router, is_open).await {
+            if let Err(error) = http::serve(listener, router, is_open, "--http-open").await {
                 failed.send_replace(Some(format!("HTTP: {error}")));
             }
         });

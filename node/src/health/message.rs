@@ -44,9 +44,13 @@ impl FromStr for MessageFormat {
 impl MessageFormat {
     /// Chooses the form by a host name in lower case.
     pub fn of_host(host: &str) -> Self {
+        let is_below = |domain| {
+            host.strip_suffix(domain)
+                .is_some_and(|rest: &str| rest.is_empty() || rest.ends_with('.'))
+        };
         match host {
             "hooks.slack.com" => Self::Slack,
-            "discord.com" | "discordapp.com" => Self::Discord,
+            _ if is_below("discord.com") || is_below("discordapp.com") => Self::Discord,
             _ if host.starts_with("ntfy.") => Self::Ntfy,
             _ => Self::Json,
         }
@@ -54,7 +58,16 @@ impl MessageFormat {
 
     /// Writes the message of voter `sender`. Names and errors come from workers, so they must not mention anybody.
     pub fn render(self, cluster: &str, sender: &str, news: &ProblemNews) -> WebhookMessage {
-        let text = text(cluster, sender, news);
+        self.wrap(text(cluster, sender, news), cluster, sender, news)
+    }
+
+    /// Writes a message that only shows that messages arrive.
+    pub fn render_test(self, cluster: &str, sender: &str) -> WebhookMessage {
+        let text = format!("riftmesh cluster {cluster:.8}: a test message from {sender}");
+        self.wrap(text, cluster, sender, &ProblemNews::default())
+    }
+
+    fn wrap(self, text: String, cluster: &str, sender: &str, news: &ProblemNews) -> WebhookMessage {
         let body = match self {
             Self::Ntfy => return ntfy(text, news),
             Self::Slack => {

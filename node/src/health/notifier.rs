@@ -11,7 +11,6 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::setting::SettingRecord;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::driver::CHECK_EVERY;
@@ -19,16 +18,20 @@ use super::rules::CLUSTER;
 use super::settings::{HealthSettings, leader_write};
 use super::told::{NewsPlanner, ProblemNews, is_due, is_over, tells_of_outage};
 use super::vitals::{self, OUTAGE_FILE};
-use super::webhook::Webhook;
+use super::webhook::{DeliveryFailure, Webhook};
 use super::{HealthMonitor, seal};
 use crate::client::{NodeClient, deadlines};
 use crate::leader::Leadership;
 use crate::trust::AuthorityRing;
 
-/// The longest pause between attempts at a delivery.
+/// The longest pause between attempts at a delivery that definitely failed.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// A new leader waits this long, so that its predecessor can finish and record a delivery.
-const HANDOVER: Duration = Webhook::TIMEOUT.saturating_add(Duration::from_secs(2));
+/// The first and the longest pause after an unanswered delivery, because a slow receiver gets every repeat.
+const UNANSWERED_BACKOFF: [Duration; 2] = [Duration::from_secs(120), Duration::from_secs(1_800)];
+/// The longest pause that a receiver can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+/// A new leader waits this long, so that its predecessor can finish and record a delivery. A slower one is repeated.
+const HANDOVER: Duration = Duration::from_secs(7);
 
 /// One voter's sender of messages.
 pub struct Notifier {
@@ -130,18 +133,25 @@ impl Notifier {
         }
     }
 
-    fn note(&mut self, error: Option<String>) {
-        let pause = self
-            .backoff
-            .map_or(CHECK_EVERY, |(_, pause)| (pause * 2).min(BACKOFF_MAX));
-        self.backoff = error.as_ref().map(|_| (Instant::now(), pause));
-        if let Some(error) = &error {
-            tracing::warn!(error, "cannot tell the webhook; retrying");
-        }
-        self.monitor.memory().webhook_error = error;
+    fn note(&mut self, failure: Option<DeliveryFailure>) {
+        let last = self.backoff.take().map(|(_, pause)| pause);
+        self.monitor.memory().webhook_error = failure.map(|failure| {
+            let pause = pause_after(&failure, last);
+            self.backoff = Some((Instant::now(), pause));
+            tracing::warn!(
+                error = failure.reason,
+                "cannot tell the webhook; retrying in {}",
+                Millis::from(pause)
+            );
+            failure.reason
+        });
     }
 
-    async fn tell(&mut self, webhook: &Webhook, settings: &HealthSettings) -> Result<(), String> {
+    async fn tell(
+        &mut self,
+        webhook: &Webhook,
+        settings: &HealthSettings,
+    ) -> Result<(), DeliveryFailure> {
         if let Some(news) = self.outage_news(settings).await {
             self.send(webhook, settings, &news).await?;
             self.set_told_outage(news.resolved.is_empty()).await;
@@ -151,7 +161,9 @@ impl Notifier {
             return Ok(());
         }
         if !self.unrecorded.is_empty() {
-            return Err("the last message cannot be recorded in the settings".to_owned());
+            return Err("the last message cannot be recorded in the settings"
+                .to_owned()
+                .into());
         }
         let uptime = self.monitor.started.elapsed().into();
         if let Some((news, writes)) =
@@ -235,25 +247,58 @@ impl Notifier {
         webhook: &Webhook,
         settings: &HealthSettings,
         news: &ProblemNews,
-    ) -> Result<(), String> {
+    ) -> Result<(), DeliveryFailure> {
         let cluster = self
             .monitor
             .raft
             .read(|_, state| state.cluster())
             .map(|cluster| cluster.to_string());
         let format = settings.format.unwrap_or_else(|| webhook.format());
-        let (message, webhook) = (
-            format.render(&cluster.unwrap_or_default(), &self.name, news),
-            webhook.clone(),
-        );
-        spawn_blocking(move || webhook.post(&message))
-            .await
-            .map_err(|error| error.to_string())??;
+        let message = format.render(&cluster.unwrap_or_default(), &self.name, news);
+        webhook.deliver(message).await?;
         tracing::info!(
             firing = news.firing.len(),
             resolved = news.resolved.len(),
             "told the webhook"
         );
         Ok(())
+    }
+}
+
+/// Returns the pause before the next attempt. `last` is the pause before the failed one.
+fn pause_after(failure: &DeliveryFailure, last: Option<Duration>) -> Duration {
+    let [first, longest] = match failure.is_unanswered {
+        true => UNANSWERED_BACKOFF,
+        false => [CHECK_EVERY, BACKOFF_MAX],
+    };
+    let own = (last.unwrap_or_default() * 2).clamp(first, longest);
+    own.max(failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds between attempts that all fail alike.
+    fn pauses(retry_after: Option<u64>, is_unanswered: bool) -> Vec<u64> {
+        let failure = DeliveryFailure {
+            reason: String::new(),
+            retry_after: retry_after.map(Duration::from_secs),
+            is_unanswered,
+        };
+        let next = |last: &Duration| Some(pause_after(&failure, Some(*last)));
+        let all = std::iter::successors(Some(pause_after(&failure, None)), next);
+        all.take(7).map(|pause| pause.as_secs()).collect()
+    }
+
+    #[test]
+    fn the_pause_depends_on_the_failure() {
+        assert_eq!(pauses(None, false), [1, 2, 4, 8, 16, 32, 60]);
+        assert_eq!(
+            pauses(None, true),
+            [120, 240, 480, 960, 1_800, 1_800, 1_800]
+        );
+        assert_eq!(pauses(Some(120), false), [120; 7]);
+        assert_eq!(pauses(Some(u64::MAX), false), [3_600; 7]);
     }
 }

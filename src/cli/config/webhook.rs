@@ -1,15 +1,22 @@
-//! Reads the webhook's address and has a voter encrypt it.
+//! Reads the webhook's address, has a voter encrypt it, and tests it.
+
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use riftmesh_api::client::AskError;
 use riftmesh_api::problem::{SealAnswer, SealRequest};
 use riftmesh_userio::text::read_text;
 
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::secret::SecretOrFile;
+use crate::output::{json, print_line};
 
 /// Far more than any address.
 const FILE_BYTES_MAX: u64 = 16 << 10;
+/// Longer than a voter waits for the webhook, so that its explanation arrives.
+const TEST_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Reads the address from `@FILE` or `@-`.
 ///
@@ -40,4 +47,17 @@ pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
         .asker()
         .post::<SealAnswer>("/v1/webhook/seal", &SealRequest { address })?;
     Ok(envelope.answer.sealed)
+}
+
+/// Runs `config test-webhook`.
+pub fn test(ask: &AskArgs) -> anyhow::Result<Exit> {
+    match ask
+        .asker()
+        .post_within::<String>("/v1/webhook/test", &(), TEST_DEADLINE)
+    {
+        Ok(envelope) if ask.json => json(&envelope)?,
+        Ok(envelope) => print_line(&envelope.answer),
+        Err(error) => return Ok(report_failure(&error)),
+    }
+    Ok(Exit::Ok)
 }
