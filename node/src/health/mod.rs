@@ -22,6 +22,7 @@ mod tracker;
 mod trends;
 mod vitals;
 mod webhook;
+mod webhook_trial;
 
 pub use self::drains::{ExcludedGames, drain_reason};
 pub use self::driver::HealthDriver;
@@ -31,3 +32,4 @@ pub use self::rules::no_voter_answers;
 pub use self::seal::routes;
 pub(crate) use self::settings::SETTINGS;
 pub use self::vitals::{Vitals, VitalsService};
+pub use self::webhook_trial::webhook_trial_route;

@@ -63,6 +63,13 @@ Exit codes: 0 shown, 3 no node answered")]
         #[command(flatten)]
         ask: AskArgs,
     },
+    /// Have a voter send a test message to notify.webhook
+    #[command(after_help = "\
+Example:
+  riftmesh config test-webhook --addr 127.0.0.1:7701
+Any voter may have to send a message, so test each one.
+Exit codes: 0 delivered, 1 not delivered, 3 no node answered, 4 outcome unknown")]
+    TestWebhook(AskArgs),
 }
 
 /// Runs a `config` command.
@@ -81,5 +88,6 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
         } => set::run(key, Some(value), &write, &ask),
         ConfigCommand::Unset { key, write, ask } => set::run(key, None, &write, &ask),
         ConfigCommand::History { key, ask } => history::run(key, &ask),
+        ConfigCommand::TestWebhook(ask) => webhook::test(&ask),
     }
 }
