@@ -1,16 +1,19 @@
 //! Access to local blobs. Missing blobs are fetched from other nodes over QUIC and verified against their hash.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_storage::{BlobStore, StorageError};
 use riftmesh_transport::CallError;
 use riftmesh_transport::link::{SharedLink, Target};
+use tempfile::TempPath;
 use tokio::time::{Instant, sleep};
 
 use super::client::{NodeClient, deadlines};
@@ -19,10 +22,12 @@ use crate::job::fault::{MachineFault, MissingBlob};
 
 /// The timeout for one download.
 const FETCH_MAX: Duration = Duration::from_secs(120);
-/// The total time for retrying downloads: long enough for a holder to restart.
+/// The time for retrying downloads after the first round: long enough for a holder to restart.
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
 /// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Downloads at a time, which hides the round trips and the syncs of small files.
+const DOWNLOADS: usize = 8;
 
 /// A blob is larger than its declared or permitted size.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +48,19 @@ pub struct Obtained {
     pub missing: BTreeSet<BlobHash>,
     /// Local segments for which the state does not list this node as a holder.
     pub unlisted: BTreeSet<BlobHash>,
+}
+
+/// A blob for reading once. If it had to be downloaded, dropping this removes the file.
+pub struct BorrowedBlob {
+    path: PathBuf,
+    _download: Option<TempPath>,
+}
+
+impl BorrowedBlob {
+    /// Returns the path of the file.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
 }
 
 /// The local blob store, plus downloads from other nodes.
@@ -161,13 +179,16 @@ impl BlobAccess {
         needed: &[BlobHash],
         optional: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
-        let end = Instant::now() + OBTAIN_MAX;
-        let mut obtained = Obtained::default();
+        let (mut end, mut obtained) = (None, Obtained::default());
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
+        let mut places = BTreeMap::new();
         loop {
-            let tried = self
-                .try_each(client, configuration, &open, &mut obtained)
-                .await;
+            let tried = match locate(client, configuration, &open, &mut places).await {
+                Ok(()) => self.try_each(&open, &places, &mut obtained).await,
+                Err(error) => Err(error),
+            };
+            // The first round of a large window may take longer than all retries.
+            let end = *end.get_or_insert_with(|| Instant::now() + OBTAIN_MAX);
             let is_last = Instant::now() + PAUSE >= end;
             let error = match tried {
                 Ok(mut refused) => {
@@ -198,28 +219,41 @@ impl BlobAccess {
     /// Tries once to fetch each blob. Returns the errors by blob.
     async fn try_each(
         &self,
-        client: &NodeClient,
-        configuration: &ConfigurationName,
         wanted: &[BlobHash],
+        places: &BTreeMap<BlobHash, Located>,
         obtained: &mut Obtained,
     ) -> anyhow::Result<BTreeMap<BlobHash, anyhow::Error>> {
         let (mut refused, mut silent) = (BTreeMap::new(), BTreeSet::new());
-        for chunk in wanted.chunks(LOCATE_BLOBS_MAX) {
-            let located = client
-                .locate(configuration, chunk.to_vec(), deadlines::COMMAND)
-                .await?;
-            for hash in chunk {
-                let place = located.iter().find(|place| place.blob == *hash);
-                let got = self.get(*hash, place, &mut silent, obtained).await;
-                if let Err(error) = got {
-                    if MachineFault::of(&error) == Some(MachineFault::NoSpace) {
-                        return Err(error);
-                    }
-                    refused.insert(*hash, error);
+        let (mut waiting, mut running) = (wanted.iter(), FuturesUnordered::new());
+        loop {
+            while running.len() < DOWNLOADS
+                && let Some(&hash) = waiting.next()
+            {
+                let mut skipped = silent.clone();
+                running.push(async move {
+                    (
+                        hash,
+                        self.get(hash, places.get(&hash), &mut skipped).await,
+                        skipped,
+                    )
+                });
+            }
+            let Some((hash, got, skipped)) = running.next().await else {
+                return Ok(refused);
+            };
+            silent.extend(skipped);
+            match got {
+                Ok(got) => {
+                    obtained.files.extend(got.files);
+                    obtained.manifests.extend(got.manifests);
+                    obtained.unlisted.extend(got.unlisted);
                 }
+                Err(error) if MachineFault::of(&error) == Some(MachineFault::NoSpace) => {
+                    return Err(error);
+                }
+                Err(error) => refused.extend([(hash, error)]),
             }
         }
-        Ok(refused)
     }
 
     /// Fetches a segment, or a model with its manifest, from the holders in `place`.
@@ -228,10 +262,10 @@ impl BlobAccess {
         hash: BlobHash,
         place: Option<&Located>,
         silent: &mut BTreeSet<NodeId>,
-        obtained: &mut Obtained,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Obtained> {
         let holders = place.map_or(&[][..], |place| place.holders.as_slice());
         let file = self.fetch_from(hash, holders, silent).await?;
+        let mut obtained = Obtained::default();
         if let Some(manifest) = place.and_then(|place| place.manifest) {
             let manifest = self.fetch_manifest(manifest, holders).await?;
             obtained.manifests.insert(hash, manifest);
@@ -239,7 +273,7 @@ impl BlobAccess {
             obtained.unlisted.insert(hash);
         }
         obtained.files.insert(hash, file);
-        Ok(())
+        Ok(obtained)
     }
 
     /// Fetches a model's manifest, within the size limit for manifests.
@@ -288,18 +322,58 @@ impl BlobAccess {
         self.fetch_from(hash, holders, &mut BTreeSet::new()).await
     }
 
+    /// Like [`Self::fetch`], but does not store the download. Garbage collection keeps every file that the ledger
+    /// names, so a node that stored what it only reads would collect whole ledgers.
+    ///
+    /// # Errors
+    /// See [`Self::fetch`].
+    pub async fn borrow_blob(
+        &self,
+        hash: BlobHash,
+        holders: &[Holder],
+    ) -> anyhow::Result<BorrowedBlob> {
+        if let Some(path) = self.local(&hash) {
+            return Ok(BorrowedBlob {
+                path,
+                _download: None,
+            });
+        }
+        // The store removes files with such names when it is opened, so a crash leaves nothing behind.
+        let path = self
+            .store
+            .path(&hash)
+            .with_extension(format!("{:x}.borrowed", rand::random::<u64>()));
+        let download = TempPath::try_from_path(&path)?;
+        self.download(hash, holders, &mut BTreeSet::new(), &path)
+            .await?;
+        Ok(BorrowedBlob {
+            path,
+            _download: Some(download),
+        })
+    }
+
     /// Like [`Self::fetch`], but skips the nodes in `silent` and adds unresponsive nodes to it. A dead node then costs
     /// one timeout instead of one per blob.
-    pub(crate) async fn fetch_from(
+    async fn fetch_from(
         &self,
         hash: BlobHash,
         holders: &[Holder],
         silent: &mut BTreeSet<NodeId>,
     ) -> anyhow::Result<PathBuf> {
         let path = self.store.path(&hash);
-        if self.store.contains(&hash) {
-            return Ok(path);
+        if !self.store.contains(&hash) {
+            self.download(hash, holders, silent, &path).await?;
         }
+        Ok(path)
+    }
+
+    async fn download(
+        &self,
+        hash: BlobHash,
+        holders: &[Holder],
+        silent: &mut BTreeSet<NodeId>,
+        path: &Path,
+    ) -> anyhow::Result<()> {
         let mut missing = MissingBlob {
             hash,
             is_held: false,
@@ -314,10 +388,10 @@ impl BlobAccess {
                 node: Some(holder.node),
                 address: holder.address,
             };
-            match self.link.fetch(target, hash, &path, FETCH_MAX).await {
+            match self.link.fetch(target, hash, path, FETCH_MAX).await {
                 Ok(bytes) => {
                     tracing::info!(hash = hash.short(), bytes, from = %holder.node, "fetched and verified");
-                    return Ok(path);
+                    return Ok(());
                 }
                 Err(error @ CallError::Local(_)) => {
                     return Err(error).with_context(|| format!("blob {}", hash.short()));
@@ -334,6 +408,27 @@ impl BlobAccess {
     }
 }
 
+/// Updates the places of all `wanted` blobs. A file that was merged since the last call has left the ledger, but its
+/// holders still serve it, so its place is kept.
+async fn locate(
+    client: &NodeClient,
+    configuration: &ConfigurationName,
+    wanted: &[BlobHash],
+    places: &mut BTreeMap<BlobHash, Located>,
+) -> anyhow::Result<()> {
+    for chunk in wanted.chunks(LOCATE_BLOBS_MAX) {
+        for place in client
+            .locate(configuration, chunk.to_vec(), deadlines::COMMAND)
+            .await?
+        {
+            if !place.holders.is_empty() || !places.contains_key(&place.blob) {
+                places.insert(place.blob, place);
+            }
+        }
+    }
+    Ok(())
+}
+
 impl MissingBlob {
     fn refused_by(&mut self, reason: String) {
         (self.is_held, self.reason) = (true, reason);
@@ -341,62 +436,5 @@ impl MissingBlob {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::net::SocketAddr;
-
-    use bytes::Bytes;
-    use riftmesh_base::Seed;
-    use riftmesh_transport::Peer;
-    use riftmesh_transport::link::{BoxFuture, Handler, Lane, Link as _, Refused};
-    use riftmesh_transport::memory::MemoryNetwork;
-
-    use super::*;
-
-    /// Serves blobs to any peer.
-    struct BlobServer(Arc<BlobStore>);
-
-    impl Handler for BlobServer {
-        fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-            Box::pin(async { Err(Refused("it gives blobs and nothing else".to_owned())) })
-        }
-        fn datagram(&self, _: Peer, _: Bytes) {}
-        fn blob(&self, _: Peer, hash: BlobHash) -> Option<PathBuf> {
-            self.0.contains(&hash).then(|| self.0.path(&hash))
-        }
-    }
-
-    /// A worker can register files of any size, and every voter copies them. An oversized download is discarded, but a
-    /// blob that was already stored is kept.
-    #[tokio::test]
-    async fn oversized_download_is_discarded() {
-        let folders = [1, 2].map(|_| tempfile::tempdir().unwrap());
-        let [theirs, ours] = [0, 1].map(|i| {
-            let store = BlobStore::open(folders[i].path()).unwrap();
-            Arc::new(store)
-        });
-        let network = MemoryNetwork::new(Seed(1));
-        let address = |i: u16| SocketAddr::from(([127, 0, 0, 1], 7_000 + i));
-        let server = network.link(NodeId(1), address(1));
-        server.serve(Arc::new(BlobServer(Arc::clone(&theirs))));
-        let link = network.link(NodeId(2), address(2));
-        let blobs = BlobAccess::new(Arc::clone(&ours), link, NodeId(2));
-        let holders = [Holder {
-            node: NodeId(1),
-            address: address(1),
-        }];
-
-        let large = theirs.put(&[7; 1_000]).unwrap();
-        let refused = blobs.fetch_within(large, 999, &holders).await.unwrap_err();
-        assert!(refused.is::<TooLarge>(), "{refused:#}");
-        assert_eq!(blobs.local(&large), None);
-        blobs.fetch_within(large, 1_000, &holders).await.unwrap();
-        assert_eq!(
-            blobs.read(&large, 1_000).map(|bytes| bytes.len()),
-            Some(1_000)
-        );
-
-        assert!(blobs.fetch_within(large, 999, &holders).await.is_err());
-        assert!(blobs.local(&large).is_some());
-        assert_eq!(blobs.read(&large, 999), None);
-    }
-}
+#[path = "blobs_tests.rs"]
+mod tests;

@@ -163,11 +163,8 @@ impl CurveRecorder {
                 continue;
             }
             let holders = reachable(&self.mesh, &entry.holders);
-            let path = self
-                .blobs
-                .fetch_within(entry.record.hash, FILE_BYTES_MAX, &holders)
-                .await?;
-            tally = spawn_blocking(move || add_games(tally, &path, configuration)).await??;
+            let blob = self.blobs.borrow_blob(entry.record.hash, &holders).await?;
+            tally = spawn_blocking(move || add_games(tally, blob.path(), configuration)).await??;
         }
         Ok(tally)
     }
@@ -209,6 +206,11 @@ fn add_games(
     path: &Path,
     configuration: Configuration,
 ) -> anyhow::Result<GameTally> {
+    // The size in the ledger comes from a worker.
+    anyhow::ensure!(
+        path.metadata()?.len() <= FILE_BYTES_MAX,
+        "the file is larger than its record says"
+    );
     let segment = SegmentIndex::of_file(path)?
         .pop()
         .context("the file is empty")?;

@@ -197,12 +197,15 @@ async fn download(
             hash.short()
         ))
     })?;
-    let path = node
+    let blob = node
         .blobs
-        .fetch(hash, &place.holders)
+        .borrow_blob(hash, &place.holders)
         .await
         .map_err(unavailable)?;
-    let file = tokio::fs::File::open(path).await.map_err(unavailable)?;
+    // The open file outlives its name.
+    let file = tokio::fs::File::open(blob.path())
+        .await
+        .map_err(unavailable)?;
     let chunks = futures::stream::try_unfold(file, |mut file| async move {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let read = file.read_buf(&mut chunk).await;
