@@ -12,7 +12,7 @@ use riftmesh_statemachine::preemption::JobCheckpoint;
 use super::GrantedJob;
 use super::grant::GrantRunner;
 use crate::client::deadlines;
-use crate::data::fetch::fetch_list;
+use crate::data::fetch::resolve_list;
 use crate::job::wire::Assignment;
 use crate::protocol::{Request, Response};
 
@@ -52,24 +52,23 @@ impl GrantRunner {
             },
             (Payload::Selfplay { .. }, None) => (None, self.selfplay_model(grant).await?),
         };
+        let configuration = &grant.spec.configuration;
+        if let Payload::Train(order) = &mut payload
+            && let Some(list) = order.list.take()
+        {
+            order
+                .segments
+                .extend(resolve_list(&self.client, configuration, list).await?);
+        }
         let (mut needed, games) = match &payload {
             Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
             Payload::Selfplay { .. } | Payload::Evaluate { .. } => (payload.inputs(), &[][..]),
         };
         needed.extend(champion);
-        let configuration = &grant.spec.configuration;
-        let mut obtained = self
+        let obtained = self
             .blobs
             .gather(&self.client, configuration, &needed, games)
             .await?;
-        if let Payload::Train(order) = &mut payload
-            && let Some(list) = order.list.take()
-        {
-            let own = (self.node, &*self.client, &*self.blobs);
-            order
-                .segments
-                .extend(fetch_list(own, configuration, list, &mut obtained).await?);
-        }
         if !obtained.missing.is_empty() {
             let missing = obtained.missing.len();
             tracing::warn!(job = %grant.job, missing, "some segments are unavailable; training without them");
