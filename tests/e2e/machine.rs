@@ -67,6 +67,18 @@ impl Machine {
         self.spawn(command);
     }
 
+    /// Starts the node with nothing but `variables` in its environment.
+    pub fn start_with_variables(
+        &mut self,
+        variables: &[(&str, &str)],
+        seeds: &str,
+        options: &[&str],
+    ) {
+        let mut command = self.command(seeds, options);
+        command.env_clear().envs(variables.iter().copied());
+        self.spawn(command);
+    }
+
     /// Starts the node with a limit of `files` open file descriptors.
     pub fn start_with_files(&mut self, files: u32, seeds: &str, options: &[&str]) {
         let node = self.command(seeds, options);

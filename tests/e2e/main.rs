@@ -2,6 +2,7 @@
 
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "tests")]
 
+mod clients;
 mod cluster;
 mod exec;
 mod fuzz;
@@ -22,6 +23,7 @@ mod queue;
 mod serve;
 mod start;
 mod terminal;
+mod transfers;
 mod user_files;
 mod voters;
 mod worker;

@@ -1,0 +1,136 @@
+//! Games on their way between nodes and clients: at a rate limit, through other nodes, and while a holder is away.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use riftmesh_base::JobId;
+use riftmesh_learning::segment::{Segment, SegmentWriter};
+use serde_json::{Value, json};
+
+use crate::clients::{assert_has, lone_voter, run, run_with};
+use crate::machine::{Machine, wait};
+
+/// Starts a voter and a worker that only trains, and writes four files of one game each into `a` and into `b`.
+fn start(folder: &Path) -> [Machine; 2] {
+    let voter = lone_voter(folder, &[]);
+    let mut worker = Machine::new(folder, "w", voter.port + 2);
+    let options = "--credential ../credential --role worker --slots 1 --kinds train";
+    worker.start(&voter.address(), &Vec::from_iter(options.split(' ')));
+    run(
+        &voter,
+        "selfplay square8_2p --games 1 --simulations 2 --out played",
+        0,
+    );
+    let mut played = files(&folder.join("played"));
+    played.retain(|path| path.extension().is_some_and(|kind| kind == "segment"));
+    let mut segment = Segment::read(&played[0]).unwrap();
+    for (job, name) in (1..).zip(["a", "b"].repeat(4)) {
+        segment.header.job = JobId(job);
+        fs::create_dir_all(folder.join(name)).unwrap();
+        let mut writer =
+            SegmentWriter::create(&folder.join(format!("{name}/{job}")), &segment.header).unwrap();
+        writer.push(&segment.games[0]).unwrap();
+        writer.finish().unwrap();
+    }
+    wait("the worker", &[&voter, &worker], || {
+        (voter.ask("/v1/queue")?["sessions"] == 1).then_some(())
+    });
+    [voter, worker]
+}
+
+/// Returns the files below a folder.
+fn files(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries
+            .flat_map(|entry| files(&entry.unwrap().path()))
+            .collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
+fn blobs(node: &Machine) -> Vec<PathBuf> {
+    files(&node.dir.join("data/blobs"))
+}
+
+#[test]
+fn commands_of_many_requests_wait_at_a_rate_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    let [voter, _worker] = start(folder.path());
+    let key = run(&voter, "key create --scope admin --rate 3/s", 0);
+    let key = [("RIFTMESH_KEY", key.lines().next().unwrap())];
+    assert_has(&run_with(&voter, &key, "data push a b", 0), "8 games added");
+    assert_has(
+        &run_with(&voter, &key, "data pull square8_2p --out pulled", 0),
+        "8 games",
+    );
+    let key = run(&voter, "key create --scope read --rate 1/s", 0);
+    let key = [("RIFTMESH_KEY", key.lines().next().unwrap())];
+    run_with(&voter, &key, "events tail --since 1h --count 1", 0);
+}
+
+#[test]
+fn a_node_keeps_no_games_that_it_only_reads_and_missing_ones_are_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let [voter, mut worker] = start(folder.path());
+    run(&worker, "data push a", 0);
+    wait("a sample of the games", &[&voter], || {
+        let curves = voter.ask("/v1/curves?configuration=square8_2p")?;
+        (curves[0]["points"].as_array()?.last()?["sampled_games"].as_u64()? > 0).then_some(())
+    });
+    let whole = run(&voter, "data pull square8_2p --out whole", 0);
+    assert!(
+        whole.starts_with("4 games") && !whole.contains("warning"),
+        "{whole}"
+    );
+    wait("an empty store", &[&voter], || {
+        blobs(&voter).is_empty().then_some(())
+    });
+
+    let diagnosis = run(&worker, "diagnose --out diagnosis.tar.gz", 0);
+    assert_has(&diagnosis, "through w, for at most 25 s");
+    assert_has(&diagnosis, "warning: a worker");
+
+    run(&voter, "data push b", 0);
+    fs::remove_file(&blobs(&worker)[0]).unwrap();
+    let lost = run(&voter, "data pull square8_2p --out lost", 1);
+    assert_has(&lost, "left out 1 of the cluster's 8 games");
+    assert_has(&lost, "could not be downloaded");
+
+    worker.terminate();
+    worker.wait_for_exit();
+    wait("the worker's absence", &[&voter], || {
+        (voter.ask("/v1/data/square8_2p")?.as_array()?.len() == 4).then_some(())
+    });
+    let part = run(&voter, "data pull square8_2p --out part --json", 0);
+    assert_has(&part, "left out 4 of the cluster's 8 games");
+    assert_has(&part, r#""unavailable""#);
+}
+
+#[test]
+fn a_listed_window_waits_for_its_holder() {
+    let folder = tempfile::tempdir().unwrap();
+    let [voter, worker] = start(folder.path());
+    run(&voter, "data push a b", 0);
+    let (file, hidden) = (blobs(&voter).remove(0), folder.path().join("hidden"));
+    fs::rename(&file, &hidden).unwrap();
+    let payload = json!({
+        "do": "train", "seed": 1, "shape": "tiny", "parent": null, "steps": 1, "batch": 8, "rows": 0,
+        "segments": [], "list": {"last": 8, "rows": 1_000_000},
+    });
+    run(
+        &voter,
+        &format!("job submit --configuration square8_2p --payload {payload}"),
+        0,
+    );
+    wait("a failed download", &[&worker], || {
+        worker.log().find("are unavailable")
+    });
+    fs::rename(&hidden, &file).unwrap();
+    wait("a model", &[&voter, &worker], || {
+        voter.ask("/v1/models")?.as_array()?.first().map(drop)
+    });
+    run(&voter, "model export latest:square8_2p --out net", 0);
+    let manifest: Value =
+        serde_json::from_slice(&fs::read(folder.path().join("net/manifest")).unwrap()).unwrap();
+    assert_eq!(manifest["data"]["games"], 8);
+}
