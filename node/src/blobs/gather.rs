@@ -1,0 +1,180 @@
+//! Downloads the inputs of a job, several at a time, and retries while their holders are away.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use tokio::time::{Instant, sleep};
+
+use super::BlobAccess;
+use crate::client::{NodeClient, deadlines};
+use crate::job::fault::MachineFault;
+use crate::protocol::{LOCATE_BLOBS_MAX, Located};
+
+/// The time for retrying downloads after the first round: long enough for a holder to restart.
+const OBTAIN_MAX: Duration = Duration::from_secs(30);
+/// The delay before a blob is located again.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Downloads at a time, which hides the round trips and the syncs of small files.
+const DOWNLOADS: usize = 8;
+
+/// Files of segments and models that a job needs.
+#[derive(Debug, Default)]
+pub struct Obtained {
+    /// Segments and weights.
+    pub files: BTreeMap<BlobHash, PathBuf>,
+    /// Manifests, by the model they belong to.
+    pub manifests: BTreeMap<BlobHash, PathBuf>,
+    /// Segments that no node could serve.
+    pub missing: BTreeSet<BlobHash>,
+    /// Local segments for which the state does not list this node as a holder.
+    pub unlisted: BTreeSet<BlobHash>,
+}
+
+impl BlobAccess {
+    /// Locates segments and models, and downloads the ones that are missing locally.
+    ///
+    /// # Errors
+    /// Fails if a blob cannot be downloaded in time.
+    pub async fn obtain(
+        &self,
+        client: &NodeClient,
+        configuration: &ConfigurationName,
+        wanted: &[BlobHash],
+    ) -> anyhow::Result<Obtained> {
+        self.gather(client, configuration, wanted, &[]).await
+    }
+
+    /// Like [`Self::obtain`], but the `optional` blobs are optional: unavailable ones are listed in
+    /// [`Obtained::missing`].
+    ///
+    /// # Errors
+    /// Fails if a `needed` blob cannot be downloaded in time.
+    pub async fn gather(
+        &self,
+        client: &NodeClient,
+        configuration: &ConfigurationName,
+        needed: &[BlobHash],
+        optional: &[BlobHash],
+    ) -> anyhow::Result<Obtained> {
+        let (mut end, mut obtained) = (None, Obtained::default());
+        let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
+        let mut places = BTreeMap::new();
+        loop {
+            let tried = match locate(client, configuration, &open, &mut places).await {
+                Ok(()) => self.try_each(&open, &places, &mut obtained).await,
+                Err(error) => Err(error),
+            };
+            // The first round of a large window may take longer than all retries.
+            let end = *end.get_or_insert_with(|| Instant::now() + OBTAIN_MAX);
+            let is_last = Instant::now() + PAUSE >= end;
+            let error = match tried {
+                Ok(mut refused) => {
+                    open.retain(|hash| refused.contains_key(hash));
+                    let lacking = needed.iter().find_map(|hash| refused.remove(hash));
+                    if lacking.is_none() && (open.is_empty() || is_last) {
+                        obtained.missing = open.into_iter().collect();
+                        return Ok(obtained);
+                    }
+                    lacking.or_else(|| refused.into_values().next())
+                }
+                // Retrying does not help if the disk is full.
+                Err(error) if MachineFault::of(&error) == Some(MachineFault::NoSpace) => {
+                    return Err(error);
+                }
+                Err(error) => Some(error),
+            };
+            if let Some(error) = error {
+                if is_last {
+                    return Err(error);
+                }
+                tracing::info!(%error, blobs = open.len(), "inputs are unavailable; retrying");
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Tries once to fetch each blob. Returns the errors by blob.
+    async fn try_each(
+        &self,
+        wanted: &[BlobHash],
+        places: &BTreeMap<BlobHash, Located>,
+        obtained: &mut Obtained,
+    ) -> anyhow::Result<BTreeMap<BlobHash, anyhow::Error>> {
+        let (mut refused, mut silent) = (BTreeMap::new(), BTreeSet::new());
+        let (mut waiting, mut running) = (wanted.iter(), FuturesUnordered::new());
+        loop {
+            while running.len() < DOWNLOADS
+                && let Some(&hash) = waiting.next()
+            {
+                let mut skipped = silent.clone();
+                running.push(async move {
+                    (
+                        hash,
+                        self.get(hash, places.get(&hash), &mut skipped).await,
+                        skipped,
+                    )
+                });
+            }
+            let Some((hash, got, skipped)) = running.next().await else {
+                return Ok(refused);
+            };
+            silent.extend(skipped);
+            match got {
+                Ok(got) => {
+                    obtained.files.extend(got.files);
+                    obtained.manifests.extend(got.manifests);
+                    obtained.unlisted.extend(got.unlisted);
+                }
+                Err(error) if MachineFault::of(&error) == Some(MachineFault::NoSpace) => {
+                    return Err(error);
+                }
+                Err(error) => refused.extend([(hash, error)]),
+            }
+        }
+    }
+
+    /// Fetches a segment, or a model with its manifest, from the holders in `place`.
+    async fn get(
+        &self,
+        hash: BlobHash,
+        place: Option<&Located>,
+        silent: &mut BTreeSet<NodeId>,
+    ) -> anyhow::Result<Obtained> {
+        let holders = place.map_or(&[][..], |place| place.holders.as_slice());
+        let file = self.fetch_from(hash, holders, silent).await?;
+        let mut obtained = Obtained::default();
+        if let Some(manifest) = place.and_then(|place| place.manifest) {
+            let manifest = self.fetch_manifest(manifest, holders).await?;
+            obtained.manifests.insert(hash, manifest);
+        } else if holders.iter().all(|holder| holder.node != self.node) {
+            obtained.unlisted.insert(hash);
+        }
+        obtained.files.insert(hash, file);
+        Ok(obtained)
+    }
+}
+
+/// Updates the places of all `wanted` blobs. A file that was merged since the last call has left the ledger, but its
+/// holders still serve it, so its place is kept.
+async fn locate(
+    client: &NodeClient,
+    configuration: &ConfigurationName,
+    wanted: &[BlobHash],
+    places: &mut BTreeMap<BlobHash, Located>,
+) -> anyhow::Result<()> {
+    for chunk in wanted.chunks(LOCATE_BLOBS_MAX) {
+        for place in client
+            .locate(configuration, chunk.to_vec(), deadlines::COMMAND)
+            .await?
+        {
+            if !place.holders.is_empty() || !places.contains_key(&place.blob) {
+                places.insert(place.blob, place);
+            }
+        }
+    }
+    Ok(())
+}
