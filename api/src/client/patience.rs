@@ -61,3 +61,18 @@ impl RatePatience {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_to_any_clone_extends_the_patience() {
+        let minute = Duration::from_secs(60);
+        let patience = RatePatience::new(Duration::ZERO, minute, |_| ());
+        assert!(!patience.wait(Duration::ZERO, minute));
+        patience.clone().note_answer();
+        assert!(patience.wait(Duration::ZERO, minute));
+        assert!(!patience.wait(Duration::ZERO, 2 * minute));
+    }
+}

@@ -64,9 +64,16 @@ struct Pulled<'a> {
 #[derive(Serialize)]
 struct LeftOutRows {
     rows: u64,
-    /// `unavailable`, `unlisted` or `failed`.
-    cause: &'static str,
+    cause: LeftOutCause,
     reason: String,
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum LeftOutCause {
+    Unavailable,
+    Unlisted,
+    Failed,
 }
 
 struct Download<'a> {
@@ -155,8 +162,20 @@ impl Pulled<'_> {
             }
             _ => {}
         }
-        for LeftOutRows { rows, reason, .. } in &self.left_out {
+        for LeftOutRows {
+            rows,
+            cause,
+            reason,
+        } in &self.left_out
+        {
             eprint_line(&format!("  {rows} rows {reason}"));
+            match cause {
+                LeftOutCause::Unavailable => {
+                    eprint_line("  `riftmesh status --all` names those nodes")
+                }
+                LeftOutCause::Failed => eprint_line("  pull again to add them"),
+                LeftOutCause::Unlisted => {}
+            }
         }
     }
 }
@@ -176,19 +195,19 @@ impl Download<'_> {
         if let Some((_, error)) = self.failed.first() {
             add(
                 failed,
-                "failed",
-                &format!("could not be downloaded; pull again. The first error:\n{error}"),
+                LeftOutCause::Failed,
+                &format!("could not be downloaded: {error}"),
             );
         }
         if self.args.rows.is_none_or(|wanted| wanted > pulled + failed) {
             add(
                 totals.rows_listed.saturating_sub(totals.rows_available),
-                "unavailable",
-                "are on nodes that are not running, or come from a faulty node;\n    see `riftmesh status --all`",
+                LeftOutCause::Unavailable,
+                "are on nodes that are not running, or come from a faulty node",
             );
             add(
                 totals.rows.saturating_sub(totals.rows_listed),
-                "unlisted",
+                LeftOutCause::Unlisted,
                 "are older than the files that the cluster still lists",
             );
         }
