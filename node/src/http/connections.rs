@@ -1,6 +1,8 @@
 //! Accepts HTTP connections and closes them. Their number is bounded, so that clients which leak connections do not
 //! harm others.
 
+mod unread_body;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -198,9 +200,17 @@ async fn serve_connection(
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |request: Request<Incoming>| {
         let answering = Answering::begin(&usage);
+        let (request, unread) = unread_body::lend(request);
         let answer = router.call(request);
         async move {
             let response = answer.await?;
+            // A refused client must not hold its connection against others, so it counts as idle meanwhile.
+            let usage = Arc::clone(&answering.0);
+            drop(answering);
+            if response.status() != StatusCode::REQUEST_TIMEOUT {
+                unread.discard().await;
+            }
+            let answering = Answering::begin(&usage);
             Ok::<_, Infallible>(response.map(|body| AnswerBody { body, answering }))
         }
     });
