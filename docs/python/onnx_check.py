@@ -23,6 +23,9 @@ def differences(model: str, games_file: str, expected_file: str) -> dict[str, fl
         legal_per_row = numpy.diff(games["policy_start"].astype(numpy.int64))
         logits = policy[numpy.repeat(numpy.arange(len(policy)), legal_per_row), games["policy_index"]]
         players = values.shape[1]
+        empty = session.run(["policy", "values"], {"planes": games["planes"][:0], "globals": games["globals"][:0]})
+        if [output.shape for output in empty] != [policy[:0].shape, values[:0].shape]:
+            sys.exit("an empty batch does not give empty outputs")
         return {
             "rows": len(policy),
             "logits_differ_by": float(numpy.abs(logits - expected["logits"]).max()),

@@ -44,9 +44,11 @@ impl GraphProto {
         output
     }
 
-    /// Reshapes `value`. In `shape`, 0 keeps a dimension and -1 takes the rest.
-    pub fn reshape(&mut self, value: &str, shape: &[i64]) -> String {
-        let shape = self.integers(shape);
+    /// Gives each row of `value` the sizes in `shape`. All are spelled out, because none can be inferred from no rows.
+    pub fn reshape(&mut self, value: &str, shape: &[usize]) -> String {
+        // A 0 keeps the number of rows.
+        let sizes = std::iter::once(0).chain(shape.iter().map(|&size| size as i64));
+        let shape = self.integers(&sizes.collect::<Vec<_>>());
         self.apply("Reshape", &[value, &shape])
     }
 

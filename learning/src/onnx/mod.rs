@@ -92,7 +92,7 @@ impl Layers<'_> {
         let spatial = self.conv3("stem.conv", planes);
         let weight = self.parameter("stem.globals.weight", &[dims.globals, dims.channels]);
         let shift = self.graph.apply("MatMul", &[globals, &weight]);
-        let shift = self.graph.reshape(&shift, &[0, -1, 1, 1]);
+        let shift = self.graph.reshape(&shift, &[dims.channels, 1, 1]);
         let sum = self.graph.apply("Add", &[&spatial, &shift]);
         self.activate(&sum)
     }
@@ -108,7 +108,7 @@ impl Layers<'_> {
         let squeezed = self.linear(&format!("block.{block}.squeeze"), &mean);
         let squeezed = self.graph.apply("Relu", &[&squeezed]);
         let excited = self.linear(&format!("block.{block}.excite"), &squeezed);
-        let excited = self.graph.reshape(&excited, &[0, -1, 1, 1]);
+        let excited = self.graph.reshape(&excited, &[2 * channels, 1, 1]);
         let gain = self.graph.gather(&excited, 1, 0..channels);
         let gain = self.graph.apply("Sigmoid", &[&gain]);
         let shift = self.graph.gather(&excited, 1, channels..2 * channels);
@@ -128,7 +128,8 @@ impl Layers<'_> {
         let hidden = self.conv1("policy.conv1", trunk);
         let hidden = self.graph.apply("Relu", &[&hidden]);
         let by_square = self.conv1("policy.conv2", &hidden);
-        let by_square = self.graph.reshape(&by_square, &[0, 0, -1]);
+        let shape = [self.weights.layout.dims.action_planes, self.frame.area()];
+        let by_square = self.graph.reshape(&by_square, &shape);
         let squares = self.frame.squares().iter().copied().map(usize::from);
         let by_cell = self.graph.gather(&by_square, 2, squares);
         let by_cell = self.graph.apply("Flatten", &[&by_cell]);
