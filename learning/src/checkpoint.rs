@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
@@ -22,6 +22,8 @@ use crate::weights::{Layout, NetDims, NetShape, Weights};
 pub const MANIFEST_VERSION: u16 = 1;
 /// The maximum size of a weights or optimiser file.
 pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
+/// More than the names and shapes of the largest network's tensors take in a weights file.
+const HEADER_BYTES_MAX: usize = 1 << 20;
 
 /// The training window of a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -176,15 +178,10 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError`] if either file is invalid or they do not match.
     pub fn from_bytes(manifest: &[u8], weights: &[u8]) -> Result<Self, CheckpointError> {
-        bounded("the manifest", manifest.len() as u64, MANIFEST_BYTES_MAX)?;
-        // Editors on Windows put a byte order mark in front.
-        let manifest = manifest.strip_prefix(b"\xef\xbb\xbf").unwrap_or(manifest);
-        let manifest: Manifest = serde_json::from_slice(manifest)?;
-        if manifest.version != MANIFEST_VERSION {
-            return Err(CheckpointError::Version {
-                found: manifest.version,
-            });
-        }
+        Self::with_weights(parse_manifest(manifest)?, weights)
+    }
+
+    fn with_weights(manifest: Manifest, weights: &[u8]) -> Result<Self, CheckpointError> {
         let found = BlobHash::of(weights);
         if found != manifest.weights {
             return Err(CheckpointError::Hash {
@@ -202,10 +199,11 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError`] if either file is unreadable or invalid, or they do not match.
     pub fn read(manifest: &Path, weights: &Path) -> Result<Self, CheckpointError> {
-        let read = Self::from_bytes(
-            &to_utf8(read_bounded(manifest, "the manifest", MANIFEST_BYTES_MAX)?),
-            &read_bounded(weights, "the weights", WEIGHTS_BYTES_MAX)?,
-        );
+        let manifest = parse_manifest(&read_manifest_bytes(manifest)?)?;
+        check_dims(&manifest.dims)?;
+        let expected = 4 * Layout::new(manifest.dims).len() + HEADER_BYTES_MAX;
+        let bytes = read_bounded(weights, "the weights", expected.min(WEIGHTS_BYTES_MAX))?;
+        let read = Self::with_weights(manifest, &bytes);
         read.map_err(|error| match error {
             CheckpointError::Hash { expected, found } => CheckpointError::Damaged {
                 path: weights.to_owned(),
@@ -240,6 +238,27 @@ impl Checkpoint {
         write_atomically(weights, &self.weights_bytes())?;
         write_atomically(manifest, &self.manifest_bytes())
     }
+}
+
+/// Reads a manifest's file as UTF-8, without parsing it.
+///
+/// # Errors
+/// [`CheckpointError`] if the file is unreadable or too large for a manifest.
+pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
+    read_bounded(path, "the manifest", MANIFEST_BYTES_MAX).map(to_utf8)
+}
+
+fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
+    bounded("the manifest", bytes.len() as u64, MANIFEST_BYTES_MAX)?;
+    // Editors on Windows put a byte order mark in front.
+    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    let manifest: Manifest = serde_json::from_slice(bytes)?;
+    if manifest.version != MANIFEST_VERSION {
+        return Err(CheckpointError::Version {
+            found: manifest.version,
+        });
+    }
+    Ok(manifest)
 }
 
 /// Rejects implausible network dimensions.
@@ -472,8 +491,15 @@ fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>
         path: path.to_owned(),
         reason,
     };
-    bounded(what, fs::metadata(path).map_err(io)?.len(), limit)?;
-    fs::read(path).map_err(io)
+    let file = File::open(path).map_err(io)?;
+    let length = file.metadata().map_err(io)?.len();
+    bounded(what, length, limit)?;
+    // A pipe or a device has no length.
+    let mut bytes = Vec::with_capacity(length as usize);
+    let mut start = file.take(limit as u64 + 1);
+    start.read_to_end(&mut bytes).map_err(io)?;
+    bounded(what, bytes.len() as u64, limit)?;
+    Ok(bytes)
 }
 
 /// Writes a file under a temporary name, syncs and renames it.

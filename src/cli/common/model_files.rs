@@ -3,9 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use riftmesh_base::limits::MANIFEST_BYTES_MAX;
-use riftmesh_base::text::to_utf8;
-use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
+use riftmesh_learning::checkpoint::{Checkpoint, CheckpointError, Manifest, read_manifest_bytes};
 
 use super::json_text;
 
@@ -69,14 +67,15 @@ impl ModelFiles {
 /// # Errors
 /// Fails if the file is missing, too large or invalid.
 pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    anyhow::ensure!(
-        bytes.len() <= MANIFEST_BYTES_MAX,
-        "{} is too large for a manifest",
-        path.display()
-    );
+    let bytes = match read_manifest_bytes(path) {
+        Err(CheckpointError::TooLarge { .. }) => anyhow::bail!(
+            "{} is too large for a manifest: name a folder that `riftmesh train` wrote",
+            path.display()
+        ),
+        read => read?,
+    };
     let read = || {
-        let text = String::from_utf8(to_utf8(bytes))?;
+        let text = String::from_utf8(bytes)?;
         Ok::<_, anyhow::Error>(json_text::parse(text.trim_start_matches('\u{feff}'))?)
     };
     read().with_context(|| format!("{} is not a manifest", path.display()))
