@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use riftmesh_api::payload::Payload;
@@ -223,24 +223,31 @@ impl<'a> LocalRunner<'a> {
         champion: Option<BlobHash>,
     ) -> anyhow::Result<Vec<JobOutput>> {
         let bar = Bar::new(unit, total, jobs.len())?;
-        let results: Vec<_> = std::thread::scope(|scope| {
+        // No job begins until all have a thread, so that a lack of threads is reported at once.
+        let all_started = OnceLock::new();
+        let results = std::thread::scope(|scope| {
             let start = |(number, (job, payload, out)): (usize, &(JobId, Payload, PathBuf))| {
                 let (bar, payload, out) = (&bar, payload.clone(), out.clone());
-                let job = *job;
-                scope.spawn(move || {
+                let (job, all_started) = (*job, &all_started);
+                std::thread::Builder::new().spawn_scoped(scope, move || {
+                    anyhow::ensure!(*all_started.wait(), "another job has no thread");
                     let mut listener = |advance: run::ProgressReport| bar.advance(number, advance);
                     self.run(job, payload, champion, &out, &mut listener)
                 })
             };
-            let handles: Vec<_> = jobs.iter().enumerate().map(start).collect();
+            let handles: std::io::Result<Vec<_>> = jobs.iter().enumerate().map(start).collect();
+            all_started.get_or_init(|| handles.is_ok());
             let join = |handle: std::thread::ScopedJoinHandle<'_, _>| {
                 handle
                     .join()
                     .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             };
-            handles.into_iter().map(join).collect()
+            handles.map(|handles| handles.into_iter().map(join).collect::<Vec<_>>())
         });
         bar.clear();
+        let results = results.with_context(|| {
+            format!("cannot start {} threads; give fewer --workers", jobs.len())
+        })?;
         results.into_iter().collect()
     }
 }
