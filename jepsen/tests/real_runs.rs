@@ -14,7 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 const HARNESS: &str = env!("CARGO_BIN_EXE_riftmesh-jepsen");
 
 fn skip(why: &str) {
-    eprintln!("SKIPPED: {why}");
+    // The test runner would hide the output of `eprintln!`.
+    let notice = format!("SKIPPED: {why}\n");
+    std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).ok();
 }
 
 /// Returns the binary under test, if it exists next to the harness.

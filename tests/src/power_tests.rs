@@ -86,7 +86,9 @@ fn write(log: &SledLog, seed: u64, history: &Mutex<WriteHistory>, cuts: &AtomicU
 #[test]
 fn sled_survives_power_cuts() {
     if let Some(why) = missing() {
-        eprintln!("SKIPPED: no disk that can lose its power: {why}");
+        // The test runner would hide the output of `eprintln!`.
+        let notice = format!("SKIPPED: no disk that can lose its power: {why}\n");
+        std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).ok();
         return;
     }
     let (live, left) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -207,7 +207,11 @@ fn has(modules: &str) -> bool {
     let there = python().args(["-c", &format!("import {modules}")]).output();
     let there = there.is_ok_and(|output| output.status.success());
     if !there {
-        eprintln!("SKIPPED: Python cannot import {modules}; set RIFTMESH_PYTHON to one that can");
+        // The test runner would hide the output of `eprintln!`.
+        let notice = format!(
+            "SKIPPED: Python cannot import {modules}; set RIFTMESH_PYTHON to one that can\n"
+        );
+        std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).ok();
     }
     there
 }
