@@ -16,14 +16,19 @@ use flate2::read::GzDecoder;
 use riftmesh_rules::contract::ContractCases;
 use riftmesh_rules::record::{VerifiedGame, parse_game, verify_game};
 
-/// The recorded games in `folder`, sorted; none when the folder is not there.
+/// Returns a path in the data outside the repository. Tests that call this are marked as ignored.
+fn shared(path: &str) -> PathBuf {
+    Path::new(&std::env::var_os("RIFTMESH_SHARED").unwrap()).join(path)
+}
+
+/// The recorded games in `folder`, sorted.
 fn files(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else {
-        return Vec::new();
-    };
+    let entries =
+        fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.to_string_lossy().ends_with(".jsonl.gz"));
     files.sort();
+    assert!(!files.is_empty(), "{} has no games", folder.display());
     files
 }
 
@@ -64,12 +69,11 @@ fn committed_sample_is_reproduced() {
     assert!(games.len() >= 100, "the sample has {} games", games.len());
 }
 
-/// Verifies the full data set if it exists next to the repository. Long games are subsampled to keep the test short;
-/// the command line can replay all of them.
+/// Long games are subsampled to keep the test short; the command line can replay all of them.
 #[test]
-fn full_set_is_reproduced_where_present() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/ringrift/games");
-    verify_all(&files(&folder), |file| {
+#[ignore = "needs ../shared/ringrift/games"]
+fn full_set_is_reproduced() {
+    verify_all(&files(&shared("ringrift/games")), |file| {
         let name = file.file_name().unwrap().to_string_lossy();
         let large = name.starts_with("square19") || name.starts_with("hexagonal");
         match (large, name.ends_with("p.jsonl.gz")) {
@@ -82,12 +86,11 @@ fn full_set_is_reproduced_where_present() {
 
 /// The reference project's hand-written contract cases cover effects that are rare in games.
 #[test]
-fn contract_cases_hold_where_present() {
-    let file =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/ringrift/contract/vectors.json");
-    let Ok(json) = fs::read_to_string(file) else {
-        return;
-    };
+#[ignore = "needs ../shared/ringrift/contract"]
+fn contract_cases_hold() {
+    let file = shared("ringrift/contract/vectors.json");
+    let json =
+        fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let cases: ContractCases = json.parse().unwrap();
     let checked: Result<Vec<()>, _> = cases.check().collect();
     assert_eq!(checked.map(|held| held.len()), Ok(31));

@@ -155,7 +155,10 @@ fn text_finding(line: &str, rust: bool) -> Option<String> {
         return Some(format!("leftover `{word}`: do it now, or open an issue"));
     }
     // Read as text, because the tokens of test modules are left out.
-    let ignored = rust && line.trim_start().starts_with("#[ignore");
+    let line = line.trim_start();
+    // `.ci/run` includes the tests that need data from outside the repository, wherever that data is.
+    let needs_data = line.starts_with("#[ignore = \"needs ../shared/");
+    let ignored = rust && line.starts_with("#[ignore") && !needs_data;
     ignored
         .then(|| "an ignored test proves nothing; assert today's behaviour with a note".to_owned())
 }
@@ -197,6 +200,8 @@ mod tests {
         let source = "#[cfg(test)]\nmod tests {\n    #[ignore = \"slow\"]\n    fn f() {}\n}";
         let findings = banned_text(&SourceTree::of(&[("src/a.rs", source)]));
         assert_eq!(findings.iter().map(|f| f.line).collect::<Vec<_>>(), [3]);
+        let needs_data = "    #[ignore = \"needs ../shared/games\"]";
+        assert_eq!(text_finding(needs_data, true), None);
     }
 
     /// Markers match only as whole words.
