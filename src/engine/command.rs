@@ -124,11 +124,25 @@ impl GoLimits {
         Ok(())
     }
 
+    /// Returns these limits, with those of `base` where there are none. A level brings its own budget.
+    pub fn over(self, base: Self) -> Self {
+        Self {
+            level: self.level.or(base.level),
+            simulations: self
+                .simulations
+                .or(base.simulations.filter(|_| self.level.is_none())),
+            movetime: self.movetime.or(base.movetime),
+            mistakes: self.mistakes.or(base.mistakes),
+            infinite: self.infinite,
+        }
+    }
+
     /// Returns the effort. A search that only time or `stop` ends grows to `open_budget` simulations at most.
     pub fn effort(&self, open_budget: u32) -> SearchEffort {
         let budget = self
             .simulations
-            .or(self.level.map(|level| level.simulations));
+            .or(self.level.map(|level| level.simulations))
+            .filter(|_| !self.infinite);
         let deepens = budget.is_none() && (self.infinite || self.movetime.is_some());
         let level = self.level.unwrap_or_default();
         SearchEffort {
@@ -137,7 +151,7 @@ impl GoLimits {
             } else {
                 SIMULATIONS_DEFAULT
             }),
-            time: self.movetime,
+            time: self.movetime.filter(|_| !self.infinite),
             deepens,
             varies: level.varies,
             mistakes: self.mistakes.unwrap_or(level.mistakes),
@@ -148,7 +162,7 @@ impl GoLimits {
 /// The values of the options.
 #[derive(Debug, Default)]
 pub struct EngineOptions {
-    /// The limits of a `go` that names none.
+    /// The limits that a `go` does not name.
     pub limits: GoLimits,
     pub seed: u64,
     pub swap: bool,
@@ -168,7 +182,11 @@ impl EngineOptions {
             "last_standing_rounds" => {
                 self.last_standing_rounds = NonZeroU8::new(number(name, value, 1, 255)? as u8)
             }
-            _ => self.limits.set(name, value)?,
+            _ => {
+                let mut limit = GoLimits::default();
+                limit.set(name, value)?;
+                self.limits = limit.over(self.limits);
+            }
         }
         Ok(())
     }

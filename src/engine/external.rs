@@ -32,15 +32,12 @@ pub struct ExternalEngine {
 }
 
 impl ExternalEngine {
-    /// Starts `command`, a program with arguments separated by spaces. Without `simulations` it sets its own limits.
+    /// Starts `command`, a program with its arguments. Without `simulations` it sets its own limits.
     ///
     /// # Errors
     /// Fails if the program does not start or does not answer `hello`.
     pub fn start(command: &str, simulations: Option<u32>) -> anyhow::Result<Self> {
-        let words = match Path::new(command).is_file() {
-            true => vec![command],
-            false => command.split_whitespace().collect(),
-        };
+        let words = words_of(command)?;
         let (program, arguments) = words
             .split_first()
             .context("expected a program after `engine:`")?;
@@ -140,6 +137,22 @@ impl ExternalEngine {
             "its {} s are over; does it flush its output after each line?",
             deadline.as_secs()
         )
+    }
+}
+
+/// Splits a command as a shell does, if it quotes a word or escapes a space. Otherwise it is split at spaces only, so
+/// that an apostrophe in a name or the quotes of a JSON argument need no escape.
+pub(super) fn words_of(command: &str) -> anyhow::Result<Vec<String>> {
+    if Path::new(command).is_file() {
+        return Ok(vec![command.to_owned()]);
+    }
+    let plain: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
+    let is_quoted = plain.iter().any(|word| word.starts_with(['"', '\'']));
+    let has_space = |word: &String| word.contains(char::is_whitespace);
+    match shlex::split(command) {
+        Some(words) if is_quoted || words.iter().any(has_space) => Ok(words),
+        None if is_quoted => bail!("a quote is not closed in `engine:{command}`"),
+        _ => Ok(plain),
     }
 }
 

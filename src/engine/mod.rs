@@ -1,9 +1,10 @@
 //! The engine: its models and playing strengths, which `serve` shares, and both ends of its text protocol
 //! (`docs/engine.md`).
 
-mod command;
+pub mod command;
 pub mod external;
 pub mod game;
+mod inbox;
 pub mod levels;
 mod lines;
 pub mod models;

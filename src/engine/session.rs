@@ -1,7 +1,6 @@
 //! The engine's end of the text protocol.
 
 use std::io::Read;
-use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use riftmesh_api::play::MoveRequest;
@@ -15,6 +14,7 @@ use super::PROTOCOL;
 use super::TREE_CELLS_MAX;
 use super::command::{EngineCommand, EngineOptions, GoLimits, OPTIONS};
 use super::game::{legal_moves, position_of, shorten};
+use super::inbox::Inbox;
 use super::lines::{InputLine, read_lines};
 use super::models::ModelSet;
 
@@ -31,13 +31,6 @@ pub struct EngineSession<'a> {
     game: Option<(Configuration, Box<dyn CountingEvaluator>)>,
     position: Option<Position>,
     say: &'a dyn Fn(&str),
-}
-
-/// The commands not yet executed.
-struct Inbox {
-    lines: Receiver<InputLine>,
-    /// A line that arrived during a search and waits for its end.
-    held: Option<InputLine>,
 }
 
 impl<'a> EngineSession<'a> {
@@ -66,20 +59,28 @@ impl<'a> EngineSession<'a> {
     /// # Errors
     /// Fails if the reading thread cannot start.
     pub fn run(mut self, input: impl Read + Send + 'static) -> std::io::Result<()> {
-        let mut inbox = Inbox {
-            lines: read_lines(input)?,
-            held: None,
-        };
-        while let Some(line) = inbox.held.take().or_else(|| inbox.lines.recv().ok()) {
-            let command = line.and_then(|line| EngineCommand::parse(&line));
+        let mut inbox = Inbox::new(read_lines(input)?);
+        while let Some(line) = inbox.next_line() {
+            let command = line.clone().and_then(|line| EngineCommand::parse(&line));
             if command == Ok(EngineCommand::Quit) {
                 break;
             }
             if let Err(error) = command.and_then(|command| self.execute(command, &mut inbox)) {
+                self.forget_replaced(&line);
                 (self.say)(&format!("error {}", shorten(&error)));
             }
         }
         Ok(())
+    }
+
+    /// Forgets what the `failed` line was to replace, so that `go` does not answer for an earlier position.
+    fn forget_replaced(&mut self, failed: &InputLine) {
+        match failed.as_ref().map(|line| line.split_whitespace().next()) {
+            Ok(Some("newgame")) => (self.game, self.position) = (None, None),
+            // Of all commands, only a position can be too long to be read.
+            Ok(Some("position")) | Err(_) => self.position = None,
+            Ok(_) => {}
+        }
     }
 
     fn execute(&mut self, command: EngineCommand, inbox: &mut Inbox) -> Result<(), String> {
@@ -100,10 +101,7 @@ impl<'a> EngineSession<'a> {
                     .collect();
                 (self.say)(&format!("legal {}", moves.join(" ")));
             }
-            EngineCommand::Go(limits) if limits == GoLimits::default() => {
-                self.go(self.options.limits, inbox)?
-            }
-            EngineCommand::Go(limits) => self.go(limits, inbox)?,
+            EngineCommand::Go(limits) => self.go(limits.over(self.options.limits), inbox)?,
             // A `stop` may cross the move on its way.
             EngineCommand::Stop | EngineCommand::Quit => {}
         }
@@ -137,8 +135,6 @@ impl<'a> EngineSession<'a> {
     }
 
     fn set_position(&mut self, text: Option<String>, moves: Vec<String>) -> Result<(), String> {
-        // After an error, `go` must not answer for the previous position.
-        self.position = None;
         let configuration = match text {
             Some(_) => None,
             None => Some(
@@ -173,8 +169,7 @@ impl<'a> EngineSession<'a> {
             effort,
             self.options.seed,
         ));
-        let (start, mut next_info, mut reported, mut is_stopped) =
-            (Instant::now(), INFO_INTERVAL, 0, false);
+        let (start, mut next_info, mut reported) = (Instant::now(), INFO_INTERVAL, 0);
         while analysis.step(start.elapsed()) == Step::Evaluate {
             let evaluations = evaluator.evaluate(&analysis.leaves().collect::<Vec<_>>());
             analysis.resume(evaluations);
@@ -186,50 +181,20 @@ impl<'a> EngineSession<'a> {
                     (self.say)(&info(position, &result, start.elapsed()));
                 }
             }
-            if inbox.held.is_none() && inbox.stops(inbox.lines.try_recv(), limits, self.say) {
-                is_stopped = true;
+            if inbox.stops(limits.infinite, self.say) {
                 analysis.stop();
             }
         }
         let result = analysis.result();
         (self.say)(&info(position, &result, start.elapsed()));
-        while limits.infinite && !is_stopped {
-            is_stopped = inbox.stops(
-                inbox.lines.recv().map_err(TryRecvError::from),
-                limits,
-                self.say,
-            );
+        if limits.infinite {
+            inbox.wait_for_stop(self.say);
         }
         (self.say)(&format!(
             "bestmove {}",
             notation::format(position, result.line[0])
         ));
         Ok(())
-    }
-}
-
-impl Inbox {
-    /// Handles input during a search, and returns true if it ends the search. Commands that wait for the end of an
-    /// infinite search would wait forever, so they end it.
-    fn stops(
-        &mut self,
-        received: Result<InputLine, TryRecvError>,
-        limits: GoLimits,
-        say: &dyn Fn(&str),
-    ) -> bool {
-        match received {
-            Err(TryRecvError::Empty) => false,
-            Err(TryRecvError::Disconnected) => limits.infinite,
-            Ok(Ok(line)) if line == "isready" => {
-                say("readyok");
-                false
-            }
-            Ok(line) => {
-                let stops = limits.infinite || matches!(line.as_deref(), Ok("stop" | "quit"));
-                self.held = Some(line);
-                stops
-            }
-        }
     }
 }
 

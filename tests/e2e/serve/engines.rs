@@ -22,7 +22,11 @@ fn play(configuration: &str, player: &str) -> Output {
 
 #[test]
 fn an_engine_beats_random_play() {
-    let output = play("hex8_3p", &format!("engine:{BINARY} engine heuristic@2"));
+    let folder = tempfile::tempdir().unwrap();
+    let program = folder.path().join("my engine");
+    std::os::unix::fs::symlink(BINARY, &program).unwrap();
+    let player = format!("engine:'{}' engine heuristic@2", program.display());
+    let output = play("hex8_3p", &player);
     assert!(output.status.success(), "{output:?}");
     let result: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(result["wins"].as_u64() >= Some(4), "{result}");
