@@ -6,6 +6,8 @@
 
 pub mod cli;
 mod engine;
+#[doc(hidden)]
+pub mod fuzz;
 mod interrupt;
 mod output;
 mod serve;

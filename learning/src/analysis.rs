@@ -12,6 +12,7 @@ use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues
 
 use crate::decision::{Choice, Decision};
 use crate::heuristic_evaluator::log_odds;
+use crate::restrictions::{MoveRestrictions, narrow};
 
 /// The first budget of a deepening search.
 const FIRST_BUDGET: u32 = 16;
@@ -48,8 +49,8 @@ pub struct AnalysisTask {
     pub seed: u64,
     /// The legal moves to choose from; empty for all.
     pub candidates: Vec<Action>,
-    /// True if the player to move may never decline a capture, now or later.
-    pub must_capture: bool,
+    /// What the player to move may not do, now or later.
+    pub restrictions: MoveRestrictions,
 }
 
 impl AnalysisTask {
@@ -60,7 +61,7 @@ impl AnalysisTask {
             effort,
             seed,
             candidates: Vec::new(),
-            must_capture: false,
+            restrictions: MoveRestrictions::default(),
         }
     }
 }
@@ -146,8 +147,9 @@ impl Analysis {
             return None;
         }
         let choices = self.root.choices();
+        let is_allowed = self.allowed(&self.root);
         let allowed: Vec<_> = (0..choices.len())
-            .filter(|index| self.allows(&self.root, choices[*index]))
+            .filter(|index| is_allowed[*index])
             .collect();
         let drawn = (0..MISTAKE_DRAWS).filter_map(|_| allowed.choose(&mut self.rng));
         let rated = drawn.map(|index| (*index, log_odds(&self.root, choices[*index])));
@@ -167,22 +169,23 @@ impl Analysis {
         self.search = Some(Search::with_noise(root, settings, noise));
     }
 
-    /// True if the task permits `choice` at `decision`, which is the root until that has been evaluated.
-    fn allows(&self, decision: &Decision, choice: Choice) -> bool {
-        let AnalysisTask {
-            candidates,
-            must_capture,
-            position,
-            ..
-        } = &self.task;
-        if *must_capture && choice == Choice::Act(Action::SkipCapture) {
-            return decision.decider() != position.to_move();
+    /// Returns whether the task permits each choice of `decision`, which is the root until that has been evaluated.
+    fn allowed(&self, decision: &Decision) -> Vec<bool> {
+        let (task, is_root) = (&self.task, !self.is_root_evaluated);
+        let is_restricted = task.restrictions != MoveRestrictions::default()
+            && decision.decider() == task.position.to_move();
+        let mut allowed = match is_restricted {
+            true => task.restrictions.allowed(decision, is_root),
+            false => vec![true; decision.choices().len()],
+        };
+        if is_root {
+            narrow(&mut allowed, |index| {
+                let mut candidates = task.candidates.iter();
+                candidates
+                    .any(|action| decision.choice_toward(*action) == decision.choices()[index])
+            });
         }
-        self.is_root_evaluated
-            || candidates.is_empty()
-            || candidates
-                .iter()
-                .any(|action| decision.choice_toward(*action) == choice)
+        allowed
     }
 
     /// Makes the analysis end as soon as it has a move.
@@ -222,8 +225,8 @@ impl Analysis {
     pub fn resume(&mut self, mut evaluations: Vec<Evaluation>) {
         // Logits are masked here, because an evaluator's cache expects the same moves whenever it meets a position.
         for (leaf, evaluation) in self.leaves().zip(&mut evaluations) {
-            for (choice, logit) in leaf.actions.iter().zip(&mut evaluation.logits) {
-                if !self.allows(leaf.game, *choice) {
+            for (logit, is_allowed) in evaluation.logits.iter_mut().zip(self.allowed(leaf.game)) {
+                if !is_allowed {
                     *logit = EXCLUDED;
                 }
             }

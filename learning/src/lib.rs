@@ -33,6 +33,7 @@ pub mod ratings;
 pub mod record;
 pub mod reference;
 pub mod replay;
+pub mod restrictions;
 pub mod resume;
 pub mod rows;
 mod running_game;

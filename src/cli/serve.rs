@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -32,6 +32,7 @@ use crate::output::print_line;
 use crate::serve::champions::ChampionFollower;
 use crate::serve::http;
 use crate::serve::pool::{ANSWER_DEADLINE, SearchPool};
+use crate::serve::ringrift::GameNotices;
 use crate::serve::state::ServeState;
 
 /// The model that stands for a cluster's champions.
@@ -108,12 +109,12 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
         follow_parent()?;
     }
     let interrupts = interrupts()?;
-    let threads = match args.threads {
-        Some(threads) => threads.into(),
-        None => std::thread::available_parallelism().map_or(1, NonZeroUsize::get),
-    };
+    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let threads = args.threads.map_or(cores, usize::from);
+    let http_threads = threads.min(cores).div_ceil(2);
+    try_threads(http_threads).with_context(|| too_many(threads))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads.div_ceil(2))
+        .worker_threads(http_threads)
         .enable_all()
         .build()?;
     let state = start(args, threads)?;
@@ -123,6 +124,25 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
     let is_drained = drain(&state, &interrupts);
     runtime.shutdown_background();
     Ok(Exit::of(is_drained))
+}
+
+/// Checks that `count` more threads can run at once. The runtime panics and then hangs if one of its own cannot start.
+fn try_threads(count: usize) -> std::io::Result<()> {
+    let done = OnceLock::new();
+    std::thread::scope(|scope| {
+        let start = |_| std::thread::Builder::new().spawn_scoped(scope, || *done.wait());
+        let started: std::io::Result<Vec<_>> = (0..count).map(start).collect();
+        done.get_or_init(|| ());
+        // Only a join waits until a thread has given back its stack.
+        for thread in started? {
+            thread.join().ok();
+        }
+        Ok(())
+    })
+}
+
+fn too_many(threads: usize) -> String {
+    format!("cannot start {threads} threads; give fewer --threads")
 }
 
 /// Must run before any thread starts, because threads inherit their priority.
@@ -146,13 +166,16 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
         .cloned()
         .collect();
     let models = load_models(&paths)?;
+    let pool = SearchPool::start(threads, args.queue, Backend::resolve(args.device)?)
+        .with_context(|| too_many(threads))?;
     let state = Arc::new(ServeState {
         models: watch::Sender::new(None),
-        pool: SearchPool::start(threads, args.queue, Backend::resolve(args.device)?)?,
+        pool,
         simulations_max: args.simulations_max,
         is_stopping: false.into(),
         is_stale: false.into(),
         calls: 0.into(),
+        notices: GameNotices::default(),
     });
     if args.follows_cluster() {
         ChampionFollower::new(args.ask.asker(), models, Arc::clone(&state)).start()?;

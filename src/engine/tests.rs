@@ -11,9 +11,12 @@ use rand::{RngExt, SeedableRng};
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
 use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::restrictions::MoveRestrictions;
 use riftmesh_rules::{Action, Position, RuleOptions, VictoryRule, notation};
 use riftmesh_search::{Evaluator, Step, UniformEvaluator};
 
+use super::command::{EngineCommand, EngineOptions};
+use super::external::words_of;
 use super::game::{legal_moves, position_of};
 use super::levels::effort_of;
 use super::models::ModelSet;
@@ -89,7 +92,10 @@ fn excluded_moves_are_never_played() {
                 captures += 1;
                 assert_ne!(
                     analyse(AnalysisTask {
-                        must_capture: true,
+                        restrictions: MoveRestrictions {
+                            must_capture: true,
+                            ..MoveRestrictions::default()
+                        },
                         ..task.clone()
                     })
                     .line[0],
@@ -243,4 +249,102 @@ fn random_input_never_stops_the_engine() {
     }
     input.extend(b"\nhello");
     assert_eq!(talk(input).last().unwrap(), "hellook 1");
+}
+
+#[test]
+fn no_command_delays_the_urgent_ones() {
+    let held = "setoption name level value 3\n".repeat(100);
+    for end in ["stop", "quit"] {
+        let lines = talk(format!(
+            "newgame hex8_2p\ngo simulations 100000\n{held}go movetime 600000\nisready\n{end}\n"
+        ));
+        let words = lines.iter().filter_map(|line| line.split(' ').next());
+        let words: Vec<_> = words.filter(|word| *word != "info").collect();
+        assert_eq!(words, ["readyok", "bestmove", "bestmove"]);
+    }
+}
+
+#[test]
+fn a_stop_does_not_end_a_later_search() {
+    let lines = talk("newgame hex8_2p\ngo infinite\nlegal\nstop\ngo simulations 5");
+    assert!(
+        lines[lines.len() - 2].starts_with("info simulations 5 "),
+        "{lines:?}"
+    );
+}
+
+#[test]
+fn a_limit_replaces_only_its_own_option() {
+    for (options, go, expected) in [
+        ("level=1", "go movetime 100", (0, Some(100), 1.0)),
+        ("level=1", "go simulations 8", (8, None, 1.0)),
+        ("level=1 movetime=5", "go infinite", (999, None, 1.0)),
+        ("simulations=5 level=9", "go", (400, None, 0.0)),
+        ("level=9 simulations=5", "go", (5, None, 0.0)),
+        ("simulations=5 mistakes=50", "go level 9", (400, None, 0.5)),
+        ("movetime=7", "go simulations 5 level 9", (5, Some(7), 0.0)),
+    ] {
+        let mut set = EngineOptions::default();
+        for (name, value) in options.split(' ').filter_map(|pair| pair.split_once('=')) {
+            set.set(name, value).unwrap();
+        }
+        let Ok(EngineCommand::Go(limits)) = EngineCommand::parse(go) else {
+            panic!("{go}")
+        };
+        let effort = limits.over(set.limits).effort(999);
+        let time = effort.time.map(|time| time.as_millis());
+        assert_eq!(
+            (effort.simulations, time, effort.mistakes),
+            expected,
+            "{options}, {go}"
+        );
+    }
+    let answer = |go| {
+        talk(format!(
+            "setoption name level value 1\nnewgame hex8_2p\n{go}"
+        ))
+        .pop()
+    };
+    assert_eq!(answer("go simulations 8"), answer("go"));
+}
+
+#[test]
+fn a_failed_position_or_game_leaves_none() {
+    let long = format!("position startpos moves {}", "nl ".repeat(100_000));
+    for bad in [
+        "position startpos P30x2",
+        "position",
+        &long,
+        "newgame",
+        "newgame square8\nposition startpos",
+    ] {
+        let lines = talk(format!("newgame hex8_2p\n{bad}\nlegal\ngo"));
+        assert!(
+            lines.iter().all(|line| line.starts_with("error ")),
+            "{lines:?}"
+        );
+    }
+}
+
+#[test]
+fn a_command_is_split_like_a_shell_only_if_it_quotes() {
+    for (command, expected) in [
+        (
+            r#""./my engines/rm" engine"#,
+            &["./my engines/rm", "engine"][..],
+        ),
+        (
+            r"./my\ engines/rm 'a b' ''",
+            &["./my engines/rm", "a b", ""],
+        ),
+        (r#"rm --model="a b""#, &["rm", "--model=a b"]),
+        (
+            r#"./bob's  {"a":1} #2 a\b"#,
+            &["./bob's", r#"{"a":1}"#, "#2", r"a\b"],
+        ),
+        (r#"rm {"a":1}"#, &["rm", r#"{"a":1}"#]),
+    ] {
+        assert_eq!(words_of(command).unwrap(), expected);
+    }
+    assert!(words_of("'./my engines/rm engine").is_err());
 }

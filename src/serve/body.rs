@@ -1,8 +1,8 @@
 //! Reads JSON bodies, with errors that start with the place of the mistake.
 
-use axum::extract::{FromRequest, Request};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
-use bytes::Bytes;
+use futures::StreamExt;
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::route::JSON;
 use serde::de::DeserializeOwned;
@@ -20,6 +20,19 @@ pub async fn read_json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
 ) -> Result<T, ApiError> {
+    read_filtered(request, bytes_max, bytes_max, Vec::extend_from_slice).await
+}
+
+/// Reads a body of up to `sent_max` bytes, of which `append` may keep `kept_max` as the JSON to be parsed.
+///
+/// # Errors
+/// See [`read_json`].
+pub async fn read_filtered<T: DeserializeOwned>(
+    request: Request,
+    sent_max: usize,
+    kept_max: usize,
+    mut append: impl FnMut(&mut Vec<u8>, &[u8]),
+) -> Result<T, ApiError> {
     // Pages of other origins cannot send this content type, and so cannot keep the server busy.
     let kind = request.headers().get(header::CONTENT_TYPE);
     if !kind.is_some_and(|kind| {
@@ -33,21 +46,32 @@ pub async fn read_json<T: DeserializeOwned>(
             "body: send it with `Content-Type: application/json`",
         ));
     }
-    let body = Bytes::from_request(request, &())
-        .await
-        .map_err(|error| match error.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => ApiError::new(
-                error.status(),
-                "too-large",
-                format!("body: it is over the limit of {bytes_max} bytes"),
-            ),
-            status => ApiError::new(status, "invalid", format!("body: {error}")),
-        })?;
-    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
-    blocking_if(text.len() > SMALL_BYTES, || parse(text)).map_err(invalid)
+    let (mut pieces, mut sent, mut kept) = (request.into_body().into_data_stream(), 0, Vec::new());
+    while let Some(piece) = pieces.next().await {
+        let piece = piece.map_err(|error| invalid(format!("body: {error}")))?;
+        sent += piece.len();
+        check_size(sent, sent_max)?;
+        append(&mut kept, &piece);
+        check_size(kept.len(), kept_max)?;
+    }
+    blocking_if(kept.len() > SMALL_BYTES, || parse(&kept)).map_err(invalid)
 }
 
-fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
+fn check_size(bytes: usize, limit: usize) -> Result<(), ApiError> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    let message = format!("body: it is over the limit of {limit} bytes");
+    Err(ApiError::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        "too-large",
+        message,
+    ))
+}
+
+/// Parses a whole body. The error starts with the place of the mistake.
+pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let mut json = serde_json::Deserializer::from_slice(text);
     let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
         match error.path().to_string().as_str() {

@@ -43,6 +43,17 @@ pub fn gather(state: &ServeState, http: &HttpMetrics, guard: &Guard) -> Expositi
             .into_iter()
             .map(|(reason, count)| (reason, count as f64)),
     );
+    out.counter(
+        "riftmesh_serve_unsupported_total",
+        "Requests of RingRift's game server about a game that this server cannot play.",
+    )
+    .by(
+        "reason",
+        state
+            .notices
+            .counts()
+            .map(|(reason, count)| (reason, count as f64)),
+    );
     out.gauge(
         "riftmesh_serve_queued",
         "Places in the queue that are taken.",

@@ -6,6 +6,6 @@ pub mod http;
 mod metrics;
 mod moves;
 pub mod pool;
-mod ringrift;
+pub mod ringrift;
 pub mod state;
 mod worker;

@@ -16,6 +16,7 @@ use riftmesh_rules::Position;
 use tokio::sync::watch;
 
 use super::pool::SearchPool;
+use super::ringrift::GameNotices;
 use crate::engine::models::{LoadedModel, ModelSet};
 
 /// The time after which any search plays its best move so far.
@@ -35,6 +36,8 @@ pub struct ServeState {
     pub is_stale: AtomicBool,
     /// The number of requests being handled.
     pub calls: AtomicUsize,
+    /// What has been counted and logged about the games of RingRift's game server.
+    pub notices: GameNotices,
 }
 
 impl ServeState {
@@ -154,6 +157,11 @@ impl ServeCall {
         self.models
             .get(position.configuration())
             .map_err(|message| ApiError::new(StatusCode::NOT_FOUND, "no-model", message))
+    }
+
+    /// The notices about the games of RingRift's game server.
+    pub fn notices(&self) -> &GameNotices {
+        &self.state.notices
     }
 
     /// The milliseconds since the request arrived.

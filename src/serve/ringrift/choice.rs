@@ -2,7 +2,9 @@
 
 use axum::Json;
 use axum::extract::{Path, Request};
-use riftmesh_learning::analysis::AnalysisTask;
+use riftmesh_api::play::ServedModel;
+use riftmesh_learning::analysis::{AnalysisTask, SearchEffort};
+use riftmesh_node::http::error::ApiError;
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -11,9 +13,10 @@ use serde_json::{Value, json};
 use super::error::DetailError;
 use super::game_state::ServerGame;
 use super::moves::Coordinates;
-use super::{AI_TYPE, Answer, BODY_BYTES_MAX, Call, level};
+use super::{AI_TYPE, Answer, Call, level, read_request};
 use crate::engine::game::legal_moves;
-use crate::serve::body::{invalid, invalid_position, read_json};
+use crate::serve::body::{invalid, invalid_position};
+use crate::serve::state::ServeCall;
 
 /// More than the largest board has cells.
 const OPTIONS_MAX: usize = 512;
@@ -37,14 +40,14 @@ pub struct AiChoiceRequest {
     options: Vec<Value>,
 }
 
-/// The game server may send no game, or one from before the move that caused the choice. Five errors in a row would
-/// stop its requests for moves too, so it then gets its first option, and `aiType` says so.
+/// The game server may send no game, one from before the move that caused the choice, or one that is not supported. It
+/// then gets its first option, and `aiType` says so.
 pub async fn choose(call: Call, Path(kind): Path<ChoiceKind>, request: Request) -> Answer {
     let AiChoiceRequest {
         game_state,
         difficulty,
         options,
-    } = read_json(request, BODY_BYTES_MAX).await?;
+    } = read_request(request).await?;
     let (difficulty, effort) = level(difficulty)?;
     if !(1..=OPTIONS_MAX).contains(&options.len()) {
         return Err(DetailError(invalid(format!(
@@ -57,6 +60,27 @@ pub async fn choose(call: Call, Path(kind): Path<ChoiceKind>, request: Request) 
     let Some(game) = game_state else {
         return Ok(Json(answer));
     };
+    let call = call?;
+    match search(&call, &game, effort, kind, &options).await {
+        Ok(Some((option, model))) => {
+            answer["selectedOption"] = option.clone();
+            answer["aiType"] = AI_TYPE.into();
+            answer["model"] = json!(model);
+        }
+        Ok(None) => {}
+        Err(error) => answer["unsupported"] = call.notices().unsupported(&game, error)?.into(),
+    }
+    Ok(Json(answer))
+}
+
+/// Returns the best of the `options` that are legal in `game`.
+async fn search<'a>(
+    call: &ServeCall,
+    game: &ServerGame,
+    effort: SearchEffort,
+    kind: ChoiceKind,
+    options: &'a [Value],
+) -> Result<Option<(&'a Value, ServedModel)>, ApiError> {
     let position = game.position().map_err(invalid_position)?;
     let option_of = |action| {
         options
@@ -71,13 +95,11 @@ pub async fn choose(call: Call, Path(kind): Path<ChoiceKind>, request: Request) 
     task.candidates = legal_moves(&position);
     task.candidates
         .retain(|action| option_of(*action).is_some());
-    if !task.candidates.is_empty() {
-        let (result, model) = call?.search(task).await?;
-        answer["selectedOption"] = json!(option_of(result.line[0]));
-        answer["aiType"] = AI_TYPE.into();
-        answer["model"] = json!(model);
+    if task.candidates.is_empty() {
+        return Ok(None);
     }
-    Ok(Json(answer))
+    let (result, model) = call.search(task).await?;
+    Ok(option_of(result.line[0]).map(|option| (option, model)))
 }
 
 /// True if selecting `option` plays `action`.

@@ -35,8 +35,6 @@ impl From<ApiError> for DetailError {
             StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE => {
                 StatusCode::UNPROCESSABLE_ENTITY
             }
-            // A missing network is a 500 there.
-            StatusCode::NOT_FOUND => StatusCode::INTERNAL_SERVER_ERROR,
             status => status,
         };
         Self(error)

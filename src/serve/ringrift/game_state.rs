@@ -1,14 +1,17 @@
 //! Converts the game server's `game_state` to a position.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::num::NonZeroU8;
 
+use riftmesh_learning::restrictions::MoveRestrictions;
 use riftmesh_rules::contract::phase_named;
 use riftmesh_rules::{
     Board, Cell, Configuration, Geometry, Phase, PieceSetup, Position, RuleOptions, Seat,
 };
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use super::moves::Coordinates;
 
@@ -20,8 +23,7 @@ const ROUNDS_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(1);
 #[serde(rename_all = "camelCase")]
 pub struct ServerGame {
     pub id: String,
-    #[schemars(with = "String")]
-    pub board_type: Board,
+    pub board_type: String,
     board: ServerBoard,
     pub players: Vec<ServerPlayer>,
     current_phase: String,
@@ -37,17 +39,40 @@ pub struct ServerGame {
     rules_options: Option<ServerRules>,
     lps_rounds_required: Option<NonZeroU8>,
     lps_tracking: Option<ServerTracker>,
+    total_rings_in_play: Option<i64>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct ServerBoard {
-    #[serde(default)]
-    stacks: BTreeMap<String, ServerStack>,
+    /// In the order in which the stacks came to their cells.
+    #[serde(default, deserialize_with = "stacks_in_order")]
+    #[schemars(with = "BTreeMap<String, ServerStack>")]
+    stacks: Vec<(String, ServerStack)>,
     #[serde(default)]
     markers: BTreeMap<String, ServerMarker>,
     #[serde(default)]
     collapsed_spaces: BTreeMap<String, u8>,
+}
+
+fn stacks_in_order<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<(String, ServerStack)>, D::Error> {
+    struct Entries;
+
+    impl<'de> Visitor<'de> for Entries {
+        type Value = Vec<(String, ServerStack)>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a map")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            std::iter::from_fn(|| map.next_entry().transpose()).collect()
+        }
+    }
+
+    from.deserialize_map(Entries)
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -95,6 +120,11 @@ struct ServerTracker {
     consecutive_exclusive_player: Option<u8>,
 }
 
+fn mover_has_stack(position: &Position) -> bool {
+    let mover = position.to_move();
+    mover.is_some_and(|seat| !position.stacks_of(seat).is_empty())
+}
+
 impl ServerGame {
     /// True if nobody is to move any more.
     pub fn is_over(&self) -> bool {
@@ -102,10 +132,51 @@ impl ServerGame {
             || matches!(self.game_status.as_str(), "completed" | "abandoned")
     }
 
+    /// True if the browser's sandbox plays the game. The game server passes its games on without a count of rings,
+    /// a tracker or a seed.
+    pub fn is_sandbox(&self) -> bool {
+        self.total_rings_in_play == Some(0)
+            && self.lps_tracking.is_none()
+            && self.rng_seed.is_none()
+    }
+
+    /// Returns the legal moves that the game's host does not offer to the player, or cannot play.
+    pub fn restrictions(&self, position: &Position) -> MoveRestrictions {
+        let mut restrictions = MoveRestrictions {
+            // Both hosts offer such a line again and again, without processing it.
+            avoids_long_lines: true,
+            ..MoveRestrictions::default()
+        };
+        if self.is_sandbox() {
+            restrictions.places_single_rings = true;
+            // Without a stack, declining leads to a recovery, at which the sandbox stalls.
+            restrictions.must_place = !mover_has_stack(position);
+            // Only the first region of a turn can be declined.
+            let mut turn = self.turn().iter();
+            restrictions.must_take_regions = position.phase() == Phase::Territory
+                && turn.any(|past| past.kind == "choose_territory_option");
+            return restrictions;
+        }
+        restrictions.must_capture = true;
+        // The game server settles lines and regions without asking, unless this very request asks.
+        if position.phase() < Phase::Lines {
+            restrictions.must_take_regions = true;
+            let cell = |key: &str| Coordinates::from_key(key)?.cell(position.geometry());
+            let stacks = self.board.stacks.iter();
+            restrictions.payers = stacks.filter_map(|(key, _)| cell(key)).collect();
+        }
+        restrictions
+    }
+
+    fn board(&self) -> Result<Board, String> {
+        let unknown = |_| format!("game_state.boardType: `{}` is not a board", self.board_type);
+        self.board_type.parse().map_err(unknown)
+    }
+
     /// Returns the board and the number of players.
     pub fn configuration(&self) -> Result<Configuration, String> {
         let players = self.players.len();
-        Configuration::new(self.board_type, players)
+        Configuration::new(self.board()?, players)
             .ok_or_else(|| format!("game_state.players: expected 2 to 4, found {players}"))
     }
 
@@ -116,7 +187,7 @@ impl ServerGame {
     /// The message starts with the field at fault.
     pub fn position(&self) -> Result<Position, String> {
         let (board, players, mover) = (
-            self.board_type,
+            self.board()?,
             self.configuration()?.players(),
             self.current_player,
         );
@@ -136,7 +207,6 @@ impl ServerGame {
         let anchor = self
             .anchor(phase)?
             .map_or("-".to_owned(), |cell| cell.to_string());
-        let turn = format!("{mover};{};{anchor};{}", phase.code(), self.flags(phase));
         let pieces = self
             .pieces()?
             .text()
@@ -150,11 +220,17 @@ impl ServerGame {
         let options = RuleOptions {
             swap: is_opening && rules.swap_rule_enabled == Some(true),
         };
-        let parse = |tracker: &str| {
+        let parse = |tracker: &str, line_due| {
+            let turn = format!(
+                "{mover};{};{anchor};{}",
+                phase.code(),
+                self.flags(phase, line_due)
+            );
             let text = format!("RR1;{board};{players};A;{turn};{tracker};{swapped};{pieces}");
             Position::parse_partial(&text, options).map_err(|error| format!("game_state: {error}"))
         };
-        let position = parse(&self.tracker(&parse("0::0:0")?))?;
+        let draft = parse("0::0:0", false)?;
+        let position = parse(&self.tracker(&draft), self.is_line_due(&draft))?;
         let rounds = rules.lps_rounds_required.or(self.lps_rounds_required);
         Ok(position.with_last_standing_rounds(rounds.unwrap_or(ROUNDS_DEFAULT)))
     }
@@ -176,7 +252,7 @@ impl ServerGame {
                 .collapsed
                 .insert(self.keyed_cell("board.collapsedSpaces", key)?, *owner);
         }
-        let supply = self.board_type.rings_per_player();
+        let supply = self.board()?.rings_per_player();
         for seat in self.configuration()?.seats().map(Seat::number) {
             let player = self
                 .players
@@ -203,7 +279,8 @@ impl ServerGame {
     }
 
     fn keyed_cell(&self, field: &str, key: &str) -> Result<Cell, String> {
-        let cell = Coordinates::from_key(key).and_then(|at| at.cell(Geometry::of(self.board_type)));
+        let geometry = Geometry::of(self.board()?);
+        let cell = Coordinates::from_key(key).and_then(|at| at.cell(geometry));
         cell.ok_or_else(|| {
             format!(
                 "game_state.{field}: `{key}` is not a cell of {}",
@@ -253,15 +330,28 @@ impl ServerGame {
         at.map(|at| self.keyed_cell(field, &at.key())).transpose()
     }
 
+    /// True if a line is to be paid. The sandbox does not say so; it asks for the price after the last line.
+    fn is_line_due(&self, position: &Position) -> bool {
+        let is_after_lines = || {
+            let last = self.turn().last();
+            last.is_some_and(|past| past.kind == "process_line")
+                && position.own_lines().is_empty()
+                && mover_has_stack(position)
+        };
+        position.phase() == Phase::Lines
+            && self
+                .pending_line_reward_elimination
+                .unwrap_or_else(|| self.is_sandbox() && is_after_lines())
+    }
+
     /// Returns the flags field of the canonical text.
-    fn flags(&self, phase: Phase) -> String {
+    fn flags(&self, phase: Phase, line_due: bool) -> String {
         let turn = if phase == Phase::Placement {
             &[]
         } else {
             self.turn()
         };
         let kinds = || turn.iter().map(|past| past.kind.as_str());
-        let line_due = phase == Phase::Lines && self.pending_line_reward_elimination == Some(true);
         let territory_due = phase == Phase::Territory
             && matches!(
                 kinds().next_back(),

@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::Query;
-use riftmesh_rules::Board;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -13,8 +12,8 @@ use crate::engine::levels::LEVELS;
 /// Selects tiers; a missing field matches all.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct LadderFilter {
-    #[schemars(with = "Option<String>")]
-    board_type: Option<Board>,
+    /// An unknown board has no tiers.
+    board_type: Option<String>,
     num_players: Option<usize>,
     difficulty: Option<u8>,
 }
@@ -23,7 +22,10 @@ pub async fn tiers(call: Call, Query(filter): Query<LadderFilter>) -> Answer {
     let mut tiers = Vec::new();
     for model in call?.models.labels() {
         let (board, players) = (model.configuration.board(), model.configuration.players());
-        if filter.board_type.unwrap_or(board) != board
+        if filter
+            .board_type
+            .as_ref()
+            .is_some_and(|name| *name != board.to_string())
             || filter.num_players.unwrap_or(players) != players
         {
             continue;

@@ -1,9 +1,14 @@
 //! Tests of the conversions between `rules` and the game server's JSON.
 
+use std::time::Duration;
+
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use riftmesh_rules::{Cell, CellContent, Position, Seat};
+use riftmesh_learning::analysis::{Analysis, AnalysisTask, SearchEffort};
+use riftmesh_learning::decision::{Choice, Decision};
+use riftmesh_rules::{Action, Cell, CellContent, Phase, Position, Seat};
+use riftmesh_search::{Evaluation, Game, Leaf, SeatValues, Step};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -128,4 +133,115 @@ fn damaged_states_are_refused_or_playable() {
         }
     }
     assert!((100..900).contains(&refused), "{refused}");
+}
+
+/// True if the turn comes to a line that is longer than needed after `action`, whatever the game server accepts next.
+fn freezes(position: &Position, action: Action) -> bool {
+    let mut after = position.clone();
+    after.apply(action);
+    let mut next = legal_moves(&after).into_iter();
+    match after.phase() {
+        Phase::Lines => next.any(|action| matches!(action, Action::LineWindow { .. })),
+        _ => next.all(|action| action == Action::SkipCapture || freezes(&after, action)),
+    }
+}
+
+/// Searches under the restrictions of the game server, with an evaluator that likes the moves that are `preferred`.
+fn search(
+    position: &Position,
+    simulations: u32,
+    preferred: impl Fn(&Position, Action) -> bool,
+) -> Vec<Action> {
+    let game = ServerGame::deserialize(game_state(position, &[])).unwrap();
+    let effort = SearchEffort {
+        simulations,
+        ..SearchEffort::default()
+    };
+    let mut analysis = Analysis::new(AnalysisTask {
+        restrictions: game.restrictions(position),
+        ..AnalysisTask::new(position.clone(), effort, 1)
+    });
+    while analysis.step(Duration::ZERO) == Step::Evaluate {
+        let evaluate = |leaf: Leaf<'_, Decision>| {
+            let logit = |choice: &Choice| match choice {
+                Choice::Act(action) if preferred(leaf.game.position(), *action) => 20.0,
+                _ => 0.0,
+            };
+            Evaluation {
+                logits: leaf.actions.iter().map(logit).collect(),
+                values: SeatValues::even(leaf.game.players()),
+            }
+        };
+        let evaluations = analysis.leaves().map(evaluate).collect();
+        analysis.resume(evaluations);
+    }
+    analysis.result().line
+}
+
+#[test]
+fn a_long_line_is_avoided_moves_ahead() {
+    let mut early = 0;
+    for (position, _) in (0..12).flat_map(|seed| random_game("square8_3p", seed)) {
+        if position.phase() != Phase::Movement {
+            continue;
+        }
+        let (bad, good): (Vec<_>, Vec<_>) = legal_moves(&position)
+            .into_iter()
+            .partition(|action| freezes(&position, *action));
+        if bad.is_empty() || good.is_empty() {
+            continue;
+        }
+        let is_early = |action: &Action| {
+            let mut after = position.clone();
+            after.apply(*action);
+            after.phase() < Phase::Lines
+        };
+        early += bad.iter().copied().filter(is_early).count();
+        for simulations in [0, 8] {
+            let line = search(&position, simulations, |_, action| bad.contains(&action));
+            assert!(good.contains(&line[0]), "{position}");
+        }
+    }
+    assert!(early > 0);
+}
+
+#[test]
+fn the_search_expects_that_regions_are_taken_and_the_first_stack_pays() {
+    let mut checked = 0;
+    for game in (0..8).map(|seed| random_game("square8_2p", seed)) {
+        for turn in game.windows(3) {
+            let [
+                (position, played),
+                (_, Action::NoLine),
+                (_, Action::Territory { .. }),
+            ] = turn
+            else {
+                continue;
+            };
+            let line = search(position, 32, |now, action| {
+                (now == position && action == *played) || action == Action::SkipTerritory
+            });
+            let mut now = position.clone();
+            // The keys of the test's JSON are sorted.
+            let key = |cell: &Cell| Coordinates::of(position.geometry(), *cell).key();
+            for action in line {
+                let Some(seat) = now
+                    .to_move()
+                    .filter(|seat| Some(*seat) == position.to_move())
+                else {
+                    break;
+                };
+                assert_ne!(action, Action::SkipTerritory);
+                let stacks = now.stacks_of(seat);
+                let old = stacks.iter().filter(|cell| position.height(*cell) > 0);
+                if let (Action::PayTerritory { from }, Some(first)) = (action, old.min_by_key(key))
+                {
+                    assert_eq!(from, first);
+                    checked += 1;
+                }
+                now.apply(action);
+            }
+        }
+    }
+    assert!(checked > 0);
 }

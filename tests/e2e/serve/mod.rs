@@ -2,6 +2,8 @@
 
 mod champions;
 mod engines;
+mod game_server;
+mod resources;
 mod ringrift;
 mod server;
 

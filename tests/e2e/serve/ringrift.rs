@@ -1,10 +1,8 @@
 //! Tests of the routes for RingRift's game server.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 
-use super::server::ServeProcess;
+use super::server::{ServeProcess, shared_lines};
 
 /// Checks what the game server compares, using only the request.
 fn check_move(game: &Value, played: &Value) {
@@ -33,15 +31,10 @@ fn check_move(game: &Value, played: &Value) {
 }
 
 #[test]
+#[ignore = "needs ../shared/ringrift/service"]
 fn recorded_requests_get_moves_that_the_game_server_accepts() {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/ringrift/service/requests.jsonl");
-    let Ok(recorded) = std::fs::read_to_string(&path) else {
-        return eprintln!("SKIPPED: {} is missing", path.display());
-    };
     let server = ServeProcess::start(&["heuristic"]);
-    for line in recorded.lines() {
-        let mut request: Value = serde_json::from_str(line).unwrap();
+    for mut request in shared_lines("ringrift/service/requests.jsonl") {
         for difficulty in [1, 2, 7] {
             request["difficulty"] = difficulty.into();
             let [answer, again] = [(); 2].map(|()| server.post("/ai/move", &request).json(200));

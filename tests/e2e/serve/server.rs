@@ -30,6 +30,16 @@ pub fn write_network(folder: &Path, configuration: &str) -> String {
     folder.to_str().unwrap().to_owned()
 }
 
+/// Reads JSON lines from the data outside the repository. Tests that call this are marked as ignored.
+pub fn shared_lines(file: &str) -> Vec<Value> {
+    let path = Path::new(&std::env::var_os("RIFTMESH_SHARED").unwrap()).join(file);
+    let text = std::fs::read_to_string(&path)
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    assert!(!text.is_empty(), "{} is empty", path.display());
+    let parse = |line| serde_json::from_str(line).unwrap();
+    text.lines().map(parse).collect()
+}
+
 pub struct HttpReply {
     pub status: u16,
     pub has_retry_after: bool,
@@ -73,10 +83,19 @@ pub struct ServeProcess {
 
 impl ServeProcess {
     pub fn start(arguments: &[&str]) -> Self {
+        Self::start_with(arguments, Stdio::inherit())
+    }
+
+    pub fn start_logging(arguments: &[&str], log: &Path) -> Self {
+        Self::start_with(arguments, std::fs::File::create(log).unwrap().into())
+    }
+
+    fn start_with(arguments: &[&str], log: Stdio) -> Self {
         let mut process = Command::new(BINARY)
             .args(["serve", "--json", "--threads=1", "--listen=127.0.0.1:0"])
             .args(arguments)
             .stdout(Stdio::piped())
+            .stderr(log)
             .spawn()
             .unwrap();
         let line = BufReader::new(process.stdout.as_mut().unwrap())
