@@ -81,6 +81,14 @@ impl FromStr for HostAddress {
 }
 
 impl HostAddress {
+    /// Returns the port.
+    pub fn port(&self) -> u16 {
+        match self {
+            Self::Ip(address) => address.port(),
+            Self::Name(_, port) => *port,
+        }
+    }
+
     /// Parses an address whose port may be left out. Ignores surrounding whitespace.
     ///
     /// # Errors

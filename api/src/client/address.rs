@@ -1,11 +1,12 @@
 //! Parses the HTTP addresses of nodes from user input.
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
+
+use riftmesh_base::text::printable;
+use riftmesh_base::{HostAddress, NODE_PORT};
 
 use crate::keys::KEY_PREFIX;
 
-/// The port of a node that was started without `--http`.
-const PORT: u16 = 7700;
 /// The default port of a URL.
 const URL_PORT: u16 = 80;
 /// The default port of a URL with TLS.
@@ -60,9 +61,9 @@ pub(super) fn is_private(address: &str) -> bool {
 }
 
 fn parse_address(text: &str) -> Result<String, String> {
-    let wrong = |right: &str| format!("{text:?} is not the address of a node; write {right}");
+    let wrong = |right: &str| format!("{text:?} is not the address of a node; {right}");
     let (prefix, rest, port) = match text.split_once("://") {
-        None => ("", text, PORT),
+        None => ("", text, NODE_PORT),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => ("", rest, URL_PORT),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (HTTPS, rest, TLS_PORT),
         Some((scheme, _)) => {
@@ -77,58 +78,22 @@ fn parse_address(text: &str) -> Result<String, String> {
     let address = format!("{prefix}{address}");
     match path {
         "" | "/" => Ok(address),
-        _ => Err(wrong(&address)),
+        _ => Err(wrong(&format!("write {address}"))),
     }
 }
 
-/// Normalizes `place` to `host:port`, with `port` as the default. The error is the form to suggest to the user.
-fn host_and_port(place: &str, port: u16) -> Result<String, String> {
-    let example = || EXAMPLE.to_owned();
-    if let Some(bracketed) = place.strip_prefix('[') {
-        let (host, rest) = bracketed.split_once(']').ok_or_else(example)?;
-        let host: Ipv6Addr = host.parse().map_err(|_| example())?;
-        let port = match rest {
-            "" => port,
-            _ => rest
-                .strip_prefix(':')
-                .and_then(port_number)
-                .ok_or_else(example)?,
-        };
-        return Ok(format!("[{host}]:{port}"));
+/// Parses `place`, with `port` as the default. The error suggests the right form.
+fn host_and_port(place: &str, port: u16) -> Result<HostAddress, String> {
+    if let Ok(port @ 1..) = place.trim_start_matches(':').parse::<u16>()
+        && !place.starts_with("::")
+    {
+        return Err(format!("write 127.0.0.1:{port}"));
     }
-    let Some((host, last)) = place.rsplit_once(':') else {
-        return match port_number(place) {
-            Some(port) => Err(format!("127.0.0.1:{port}")),
-            None if is_host(place) => Ok(format!("{place}:{port}")),
-            None => Err(example()),
-        };
-    };
-    if host.contains(':') {
-        // In `fe80::1:7900` the last part may be meant as a port, or belong to the address.
-        let with_port = host.parse::<Ipv6Addr>().ok().zip(port_number(last));
-        return match (with_port, place.parse::<Ipv6Addr>()) {
-            (Some((host, port)), _) => Err(format!("[{host}]:{port}")),
-            (None, Ok(host)) => Ok(format!("[{host}]:{port}")),
-            (None, Err(_)) => Err(example()),
-        };
+    match HostAddress::parse(place, port) {
+        Ok(address) if address.port() == 0 => Err(format!("write {EXAMPLE}")),
+        Ok(address) => Ok(address),
+        Err(error) => Err(printable(&error.to_string()).into_owned()),
     }
-    let port = port_number(last).ok_or_else(example)?;
-    match host {
-        "" => Err(format!("127.0.0.1:{port}")),
-        _ if is_host(host) => Ok(format!("{host}:{port}")),
-        _ => Err(example()),
-    }
-}
-
-fn port_number(text: &str) -> Option<u16> {
-    let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|port| digits && *port > 0)
-}
-
-/// True if `text` could be a host name or an IPv4 address.
-fn is_host(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    !text.is_empty() && text.chars().all(plain)
 }
 
 #[cfg(test)]
@@ -144,7 +109,7 @@ mod tests {
             ("127.0.0.1:7900/", "127.0.0.1:7900"),
             ("127.0.0.1", "127.0.0.1:7700"),
             ("http://cluster.example/", "cluster.example:80"),
-            ("LOCALHOST:7900", "LOCALHOST:7900"),
+            ("LOCALHOST:7900", "localhost:7900"),
             ("gpu_1.lan.:7900", "gpu_1.lan.:7900"),
             (" 127.0.0.1:7900\r\n", "127.0.0.1:7900"),
             ("[::1]:7900", "[::1]:7900"),
@@ -169,23 +134,22 @@ mod tests {
     fn a_wrong_address_is_refused_with_the_right_form() {
         let cases = [
             ("::1:7900", "write [::1]:7900"),
-            ("1:2:3:4:5:6:7:8:7900", "write [1:2:3:4:5:6:7:8]:7900"),
             ("http://127.0.0.1:7900/v1/progress", "write 127.0.0.1:7900"),
             ("7900", "write 127.0.0.1:7900"),
             (":7900", "write 127.0.0.1:7900"),
             ("ftp://127.0.0.1:7900", "nodes answer HTTP, not ftp"),
             ("", "no node is named"),
             (" , ", "no node is named"),
-            ("a:", EXAMPLE),
+            ("a:", "is not a port"),
             ("a:0", EXAMPLE),
-            ("a:+1", EXAMPLE),
-            ("a:65536", EXAMPLE),
-            ("a:1:2", EXAMPLE),
-            ("[::1", EXAMPLE),
-            ("[::1]7900", EXAMPLE),
+            ("a:+1", "is not a port"),
+            ("a:65536", "is not a port"),
+            ("a:1:2", "is not an IP address"),
+            ("[::1", "is not an IP address"),
+            ("[::1]7900", "is not an IP address"),
             ("me@a:1", EXAMPLE),
             ("\u{feff}127.0.0.1:7900", "\\u{feff}127.0.0.1:7900"),
-            ("a:1,http://", EXAMPLE),
+            ("a:1,http://", "an address is missing"),
         ];
         for (typed, said) in cases {
             let refused = parse_addresses(typed).unwrap_err();

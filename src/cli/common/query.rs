@@ -16,7 +16,8 @@ use crate::output::{json, print_freshness};
 #[derive(Debug, Clone, Args)]
 pub struct AskArgs {
     /// HTTP addresses of nodes, tried in order; any node can answer
-    #[arg(long, env = "RIFTMESH_ADDR", value_parser = AddressParser, default_value = LOCAL_NODES)]
+    #[arg(long, env = "RIFTMESH_ADDR", hide_env_values = true)]
+    #[arg(value_parser = AddressParser, default_value = LOCAL_NODES)]
     pub addr: Vec<String>,
     /// Print the answer as JSON
     #[arg(long)]

@@ -10,8 +10,9 @@ use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
-use riftmesh_learning::checkpoint::write_atomically;
 use riftmesh_learning::segment::{SegmentIndex, split};
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -53,7 +54,8 @@ pub struct PullArgs {
 #[derive(Serialize)]
 struct Pulled<'a> {
     configuration: &'a ConfigurationName,
-    folder: &'a Path,
+    #[serde(serialize_with = "ShownPaths::serialize")]
+    folder: &'a PathBuf,
     segments: usize,
     games: usize,
     rows: u64,
@@ -277,7 +279,8 @@ impl Download<'_> {
             let hash = BlobHash::of(segment);
             let path = self.path(hash);
             if self.stored(hash).is_none() {
-                write_atomically(&path, segment)?;
+                // The name is the hash, so a file in the way is a damaged copy.
+                write_file(&path, segment, Replace::AnyFile)?;
             }
             for index in SegmentIndex::of_file(&path).with_context(|| path.display().to_string())? {
                 self.segments

@@ -7,6 +7,7 @@ use clap::Args;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::data::{PUSH_BYTES_MAX, PushAnswer};
 use riftmesh_learning::segment::{SegmentIndex, SegmentWriter, split};
+use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -50,6 +51,7 @@ struct Pushed {
 
 #[derive(Serialize)]
 struct RefusedFile {
+    #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
     reason: String,
 }

@@ -39,7 +39,8 @@ pub struct GamesArgs {
     #[arg(long, conflicts_with_all = ["local", "device"])]
     cluster: bool,
     /// HTTP addresses of the cluster's nodes, for --cluster
-    #[arg(long, env = "RIFTMESH_ADDR", value_parser = AddressParser, default_value = LOCAL_NODES)]
+    #[arg(long, env = "RIFTMESH_ADDR", hide_env_values = true)]
+    #[arg(value_parser = AddressParser, default_value = LOCAL_NODES)]
     addr: Vec<String>,
     #[command(flatten)]
     access: AccessArgs,
