@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::io::{Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 
+use riftmesh::fuzz::{engine_input, game_server_request};
 use riftmesh_api::client::parse_addresses;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::StoredEventQuery;
@@ -20,11 +21,13 @@ use riftmesh_userio::time::{parse_moment, parse_query_time};
 pub type Target = fn(&[u8]);
 
 /// Each target, with the name of its folder in `corpus`.
-pub const ALL: [(&str, Target); 4] = [
+pub const ALL: [(&str, Target); 6] = [
     ("values", values),
     ("segments", segments),
     ("merged", merged),
     ("events", events),
+    ("engine", |input| engine_input(input).unwrap()),
+    ("positions", |input| drop(game_server_request(input))),
 ];
 
 /// Every value that is accepted is printed in a form that reads back.
