@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
-use riftmesh_learning::arena::{MatchPlayer, MatchSettings, Seating, play_match};
+use riftmesh_learning::arena::{MatchPlayer, MatchSettings, Seating, play_match, seatings};
 use riftmesh_learning::engine::Play;
 use riftmesh_learning::evaluator::NetEvaluator;
 use riftmesh_learning::stats::MatchScore;
@@ -64,6 +64,10 @@ impl JobContext<'_> {
         games: u32,
         progress: &mut Progress<'_>,
     ) -> Result<JobOutcome, JobError> {
+        // Every opening is played in all seatings.
+        let seating = seating(pairing.candidate, pairing.opponent);
+        let group = seatings(self.configuration.players(), seating).len() as u32;
+        let games = games.div_ceil(group).saturating_mul(group);
         let round_games = match pairing.has_untrained() {
             true => DRAW_GAMES,
             false => games,
@@ -87,7 +91,7 @@ impl JobContext<'_> {
             let settings = MatchSettings {
                 games: min(left, round_games),
                 concurrent: CONCURRENT.min(min(left, round_games) as usize),
-                seating: seating(pairing.candidate, pairing.opponent),
+                seating,
                 seed,
                 ..MatchSettings::default()
             };
@@ -214,6 +218,7 @@ mod tests {
         };
         let mut reports = Vec::new();
         let mut print_warning = |advance: crate::job::run::ProgressReport| {
+            assert!(advance.done <= advance.total, "{advance:?}");
             reports.push((advance.done, advance.figures[0].1));
         };
         let outcome = run(&assignment, &mut print_warning, &AtomicBool::new(false)).unwrap();
@@ -238,6 +243,16 @@ mod tests {
         assert!(long.last().unwrap().1 >= short.last().unwrap().1);
         // Progress does not reset between rounds.
         assert!(long.is_sorted_by_key(|reports| reports.0));
+    }
+
+    #[test]
+    fn the_total_counts_whole_seatings() {
+        let bare = Player::Untrained { simulations: 0 };
+        for (configuration, asked, played) in [("hex8_3p", 2, 6), ("hex8_4p", 13, 18)] {
+            let reports = scores(configuration, bare.clone(), bare.clone(), asked);
+            let (reported, result) = (reports[reports.len() - 2], reports[reports.len() - 1]);
+            assert_eq!((reported.0, result.0), (played, played));
+        }
     }
 
     /// Among random players, each side's win rate equals its share of the seats.

@@ -50,8 +50,18 @@ pub enum GrantSignal {
     Continue,
     /// The grant was fenced or cancelled. A cancellation waits for the process to exit.
     Over,
-    /// The session ends, and all its grants with it.
-    Leaving,
+    /// The session ends for this reason, and all its grants with it.
+    Leaving(Loss),
+}
+
+impl GrantSignal {
+    /// Returns the outcome of a grant that was stopped while this was the signal.
+    fn end(self) -> GrantEnd {
+        GrantEnd::Stopped(match self {
+            Self::Leaving(reason) => reason,
+            Self::Continue | Self::Over => Loss::TakenBack,
+        })
+    }
 }
 
 impl GrantRunner {
@@ -99,12 +109,12 @@ impl GrantRunner {
         };
         let prepared = tokio::select! {
             prepared = self.prepare(granted, payload, scratch) => prepared?,
-            _ = signal.changed() => return Ok(GrantEnd::Stopped),
+            _ = signal.changed() => return Ok(signal.borrow().end()),
         };
         let assignment = &prepared.assignment;
         let started = tokio::select! {
             started = JobChild::start(&self.program, assignment, self.slicer.is_some()) => started,
-            _ = signal.changed() => return Ok(GrantEnd::Stopped),
+            _ = signal.changed() => return Ok(signal.borrow().end()),
         };
         let mut child = match started {
             Ok(child) => child,
@@ -128,7 +138,11 @@ impl GrantRunner {
         }
         let end = match supervised {
             SupervisionEnd::Ended(end) => return self.conclude(granted, assignment, end).await,
-            SupervisionEnd::GrantOver => GrantEnd::Stopped,
+            SupervisionEnd::GrantOver => signal.borrow().end(),
+            SupervisionEnd::Overdue => GrantEnd::Release(
+                Loss::Process,
+                "its process did not stop in time for a more urgent job".to_owned(),
+            ),
             SupervisionEnd::OverTime(limit) => GrantEnd::TimedOut(limit),
             SupervisionEnd::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
         };
@@ -195,7 +209,7 @@ impl GrantRunner {
 
 /// Completes [`FINAL_REPORT_TIMEOUT`] after the session starts to close.
 async fn final_report_deadline(signal: &mut watch::Receiver<GrantSignal>) {
-    let leaves = |signal: &GrantSignal| *signal == GrantSignal::Leaving;
+    let leaves = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
     // An error means that the session was dropped, which also counts as closing.
     drop(signal.wait_for(leaves).await);
     tokio::time::sleep(FINAL_REPORT_TIMEOUT).await;

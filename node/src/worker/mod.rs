@@ -278,7 +278,11 @@ impl WorkerAgent {
         // Abort pending claims: they would block the client, and their grants would belong to a closed session.
         claims.shutdown().await;
         let (id, begin) = (session.id, Instant::now());
-        self.leave(session).await;
+        let reason = match end {
+            SessionEnd::Stopping => Loss::Left,
+            SessionEnd::Over => Loss::Silent,
+        };
+        self.leave(session, reason).await;
         if let SessionEnd::Stopping = end {
             let left = LEAVE_MAX.saturating_sub(begin.elapsed());
             self.close_session(id, left.max(GOODBYE_MIN)).await;
@@ -296,9 +300,9 @@ impl WorkerAgent {
     }
 
     /// Stops all jobs and waits for their processes. Aborts runners that do not finish in time.
-    async fn leave(&self, mut session: Session) {
+    async fn leave(&self, mut session: Session, reason: Loss) {
         for held in session.held.values() {
-            held.signal.send_replace(GrantSignal::Leaving);
+            held.signal.send_replace(GrantSignal::Leaving(reason));
         }
         let ended = async { while session.jobs.join_next().await.is_some() {} };
         if timeout(LEAVE_MAX - GOODBYE_MIN, ended).await.is_err() {

@@ -28,8 +28,8 @@ pub enum GrantEnd {
     Release(Loss, String),
     /// The job was preempted, possibly with a checkpoint.
     Preempted(Option<JobCheckpoint>),
-    /// The grant was fenced or cancelled, or the session is closing.
-    Stopped,
+    /// The grant was fenced or cancelled, or the session is closing. The reason is recorded if the lease still holds.
+    Stopped(Loss),
 }
 
 impl GrantRunner {
@@ -99,7 +99,7 @@ impl GrantRunner {
         if let GrantEnd::Preempted(Some(checkpoint)) = &end {
             drop(self.report_checkpoint(grant, checkpoint.clone()).await);
         }
-        let deadline = if matches!(end, GrantEnd::Stopped) {
+        let deadline = if matches!(end, GrantEnd::Stopped(_)) {
             deadlines::KEEPALIVE
         } else {
             deadlines::COMPLETE
@@ -206,11 +206,7 @@ pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
             Body::Release { job, token, reason }
         }
         // A cancellation waits for this release. If the grant was fenced, the release is refused harmlessly.
-        GrantEnd::Stopped => Body::Release {
-            job,
-            token,
-            reason: Loss::Left,
-        },
+        GrantEnd::Stopped(reason) => Body::Release { job, token, reason },
     }
 }
 

@@ -9,7 +9,7 @@ use riftmesh_statemachine::bounds::PREEMPTION_GRACE;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::Grant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
-use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::reply::{Refusal, Reply};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -32,8 +32,10 @@ const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 
 pub enum SupervisionEnd {
     /// The process has exited.
     Ended(ChildEnd),
-    /// The grant was fenced or cancelled, or a preempted process did not stop in time.
+    /// The grant was fenced or cancelled, or the session is closing.
     GrantOver,
+    /// The process was preempted and did not stop in time.
+    Overdue,
     /// The process is hung. Holds a message for operators.
     Stalled(String),
     /// The job exceeded this time limit.
@@ -134,10 +136,7 @@ impl GrantRunner {
                         }
                     }
                 }
-                () = &mut save => {
-                    tracing::warn!(job = %grant.job, "the job process did not stop in time");
-                    return SupervisionEnd::GrantOver;
-                }
+                () = &mut save => return SupervisionEnd::Overdue,
             }
         }
     }
@@ -174,18 +173,25 @@ impl GrantRunner {
         })
     }
 
-    /// Reports progress and returns the instruction in the reply.
+    /// Reports progress and returns the instruction in the reply. Only the end of the lease stops the job.
     async fn progress(&self, grant: &Grant, (done, total): (u64, u64)) -> Instruction {
         let body = Body::Progress {
             job: grant.job,
             token: grant.token,
             done,
-            total,
+            // The state refuses more than the total, and a refusal cannot tell of a preemption.
+            total: total.max(done),
         };
         match self.client.propose(body, deadlines::KEEPALIVE).await {
-            Err(CallFailure::Refused(refusal)) => {
+            Err(CallFailure::Refused(
+                refusal @ (Refusal::Fenced { .. } | Refusal::SessionOver(_)),
+            )) => {
                 tracing::warn!(job = %grant.job, %refusal, "the grant is over");
                 Instruction::Stop
+            }
+            Err(CallFailure::Refused(refusal)) => {
+                tracing::warn!(job = %grant.job, %refusal, "a progress report was refused; the job goes on");
+                Instruction::Continue
             }
             Ok(Reply::Cancelled { .. }) => {
                 tracing::info!(job = %grant.job, "cancelled");

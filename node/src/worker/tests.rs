@@ -38,6 +38,8 @@ struct Leader {
     segments: BTreeMap<BlobHash, NodeId>,
     /// Claims are never answered.
     is_stuck: bool,
+    /// The answer to every progress report.
+    refuses_progress: Option<Refusal>,
 }
 
 impl Leader {
@@ -53,6 +55,10 @@ impl Leader {
                 session: SessionId(1),
                 ttl: SESSION_TTL,
             },
+            Body::Progress { .. } => self
+                .refuses_progress
+                .clone()
+                .map_or(Reply::Done, Reply::Refused),
             _ => Reply::Done,
         }
     }
@@ -249,6 +255,51 @@ async fn job_output_is_reported() {
     };
     assert_eq!(proposed, done);
     assert!(!fixture.is_in_cooldown());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_lost_lease_stops_a_job_that_reports_progress() {
+    let run = async |refusal| {
+        let fixture = Fixture::new(Leader {
+            refuses_progress: Some(refusal),
+            ..Leader::default()
+        });
+        let mark = fixture.folder.path().join("reported");
+        let script = format!(
+            r#"read job
+            step() {{ echo '{{"say":"progress","done":5,"total":4}}'; sleep 0.05; }}
+            until test -e '{}'; do step; done
+            for _ in $(seq 10); do step; done
+            echo '{{"say":"done","made":{{"made":"match","wins":3,"losses":1}}}}'"#,
+            mark.display()
+        );
+        let is_report = |body: &Body| {
+            matches!(
+                body,
+                Body::Progress {
+                    done: 5,
+                    total: 5,
+                    ..
+                }
+            )
+        };
+        let marking = async {
+            while !fixture.leader.proposed().iter().any(is_report) {
+                sleep(Duration::from_millis(20)).await;
+            }
+            std::fs::write(&mark, "").unwrap();
+        };
+        let payload = a_match();
+        let both = futures::future::join(fixture.run(&payload, &script), marking);
+        timeout(Duration::from_secs(60), both).await.unwrap().0
+    };
+    let (invalid, fenced) = tokio::join!(
+        run(Refusal::Invalid("no".to_owned())),
+        run(Refusal::Fenced { job: JobId(7) })
+    );
+    assert!(matches!(invalid, Body::Complete { .. }), "{invalid:?}");
+    let is_stopped = matches!(fenced, Body::Release { reason, .. } if reason != Loss::Left);
+    assert!(is_stopped, "{fenced:?}");
 }
 
 /// Otherwise a worker with a missing binary would use up all attempts of all jobs within seconds.
