@@ -58,7 +58,7 @@ macro_rules! problem_codes {
                 }
             }
 
-            /// Returns the severity of all problems with this code.
+            /// Returns the usual severity of problems with this code. [`Problem::severity`] may be higher.
             pub fn severity(self) -> Severity {
                 match self {
                     $(Self::$code => Severity::$severity,)*
@@ -122,7 +122,7 @@ problem_codes! {
     NothingLearned = "nothing-learned", Warning;
     /// Messages cannot be delivered.
     WebhookFailing = "webhook-failing", Warning;
-    /// A worker does not respond or has left.
+    /// A worker does not respond or has left. With the subject `cluster`, it is a warning that most slots have vanished.
     WorkerGone = "worker-gone", Note;
     /// Workers have an operator's rights.
     WorkersMayOrder = "workers-may-order", Note;

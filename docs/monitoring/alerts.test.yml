@@ -13,6 +13,21 @@ tests:
         eval_time: 2m
         exp_samples: []
 
+  - name: single workers that are gone stay silent
+    interval: 15s
+    input_series:
+      - series: riftmesh_problems{job="riftmesh", instance="a", code="worker-gone", severity="note"}
+        values: 3x20 28x20
+      - series: riftmesh_problems{job="riftmesh", instance="a", code="worker-gone", severity="warning"}
+        values: 0x20 1x20
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="RiftmeshWorkerGone"}', value: 1}]
+
   - name: an election does not restart the wait
     interval: 15s
     input_series:

@@ -93,7 +93,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A running node has not renewed its certificate.
+          summary: A running node's certificate or its --api-cert expires soon.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshAuthorityExpiring
@@ -110,6 +110,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No node takes jobs.
+          description: Run `riftmesh status` for the subject and what to do.
+
+      # Single workers that are gone have the same code, as notes.
+      - alert: RiftmeshWorkerGone
+        expr: >-
+          max by (job, code) (riftmesh_problems{code="worker-gone", severity="warning"}
+          or last_over_time(riftmesh_problems{code="worker-gone", severity="warning"}[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Most slots have vanished with their workers.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshJobsUnschedulable

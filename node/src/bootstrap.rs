@@ -86,6 +86,11 @@ impl Introductions {
         }
     }
 
+    /// Returns this node's next step, given the introductions that it has received.
+    pub fn decide(&self, raft: &RaftNode) -> BootstrapDecision {
+        decide_bootstrap(&self.own(raft), &self.fresh())
+    }
+
     fn fresh(&self) -> Vec<SeedFact> {
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.retain(|_, (at, _)| at.elapsed() < FRESH);
@@ -116,8 +121,7 @@ pub async fn join(
     let mut disagreeing: Option<Instant> = None;
     let mut said = String::new();
     loop {
-        let own = known.own(raft);
-        let decision = decide_bootstrap(&own, &known.fresh());
+        let decision = known.decide(raft);
         if said != decision.to_string() {
             said = decision.to_string();
             tracing::info!("{said}");

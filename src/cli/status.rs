@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, Health, ProgressAnswer, StatusAnswer};
 use riftmesh_api::client::{AskError, CallFailure};
-use riftmesh_api::problem::ProblemCode;
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 
@@ -138,15 +137,10 @@ fn print_status(status: &StatusAnswer, all: bool) {
     }
     print_line(&leader_line(&status.leader));
     print_line(&quorum_line(&status.quorum));
-    // Workers come and go. An absent voter still counts, because the quorum depends on it.
-    let departed = status
-        .problem_details
-        .iter()
-        .filter(|problem| problem.code == ProblemCode::WorkerGone);
     print_line(&format!(
         "members {} of {} up, {} with {}",
         status.members_up,
-        status.members.saturating_sub(departed.count()),
+        status.members,
         count(status.sessions, "worker session"),
         count(status.slots as usize, "slot")
     ));

@@ -1,7 +1,7 @@
 //! Formats the problems in `status`.
 
 use chrono::{DateTime, Local};
-use riftmesh_api::problem::{Problem, Severity};
+use riftmesh_api::problem::{Problem, ProblemCode, Severity};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 
@@ -15,7 +15,19 @@ const ALIKE_MAX: usize = 3;
 /// Formats problems that are sorted by code. Unless `all` is set, long runs of one code are cut.
 pub fn problem_lines(problems: &[Problem], all: bool) -> Vec<String> {
     let mut lines = Vec::new();
-    for alike in problems.chunk_by(|one, next| one.code == next.code) {
+    for alike in
+        problems.chunk_by(|one, next| (one.code, one.severity) == (next.code, next.severity))
+    {
+        if let [first, _, ..] = alike
+            && (first.code, first.severity, all) == (ProblemCode::WorkerGone, Severity::Note, false)
+        {
+            let (note, gone) = (paint(Colour::Dim, first.severity.name()), alike.len());
+            lines.push(format!(
+                "  {note} {}: {gone} workers are gone; --all lists them",
+                first.code
+            ));
+            continue;
+        }
         let (shown, hidden) = alike
             .split_at_checked(ALIKE_MAX)
             .filter(|_| !all)
@@ -97,15 +109,13 @@ fn wrap(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_api::problem::ProblemCode;
-
     use super::*;
 
     #[test]
     fn commands_stay_whole_and_long_runs_are_cut() {
         let problem = Problem {
-            code: ProblemCode::WorkerGone,
-            severity: Severity::Note,
+            code: ProblemCode::VoterDown,
+            severity: Severity::Warning,
             subject: "w".to_owned(),
             summary: "w is down".to_owned(),
             advice: format!("{}`riftmesh node retire w`", "word ".repeat(12)),
@@ -113,10 +123,18 @@ mod tests {
             age_ms: 0,
             silenced: None,
         };
-        let problems = vec![problem; 5];
+        let mut problems = vec![problem; 5];
         let lines = problem_lines(&problems, false);
         assert_eq!(lines[3], "    `riftmesh node retire w`");
-        assert_eq!(lines[12..], ["  and 2 more worker-gone; --all shows them"]);
+        assert_eq!(lines[12..], ["  and 2 more voter-down; --all shows them"]);
+        assert_eq!(problem_lines(&problems, true).len(), 20);
+
+        for problem in &mut problems {
+            (problem.code, problem.severity) = (ProblemCode::WorkerGone, Severity::Note);
+        }
+        problems[0].severity = Severity::Warning;
+        let folded = "  note worker-gone: 4 workers are gone; --all lists them";
+        assert_eq!(problem_lines(&problems, false)[4..], [folded]);
         assert_eq!(problem_lines(&problems, true).len(), 20);
     }
 }

@@ -33,11 +33,14 @@ pub fn quorum_line(quorum: &QuorumAnswer) -> String {
     } else {
         paint(Colour::Red, "not confirmed")
     };
+    if quorum.voters.is_empty() {
+        return format!("quorum {state}: this node knows no voters yet");
+    }
     let tolerance = quorum
         .failure_tolerance
-        .map_or_else(|| "unknown".to_owned(), |n| n.to_string());
+        .map_or_else(String::new, |n| format!(", {n} may fail"));
     format!(
-        "quorum {state}: {} of {} voters needed, {tolerance} may fail",
+        "quorum {state}: {} of {} voters needed{tolerance}",
         quorum.needed,
         quorum.voters.len()
     )

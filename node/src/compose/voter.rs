@@ -54,6 +54,7 @@ impl Parts {
             self.keeper.expires(),
             report.subscribe(),
         ));
+        answers.health().follow_bootstrap(Arc::clone(&known));
         let introduction = {
             let (known, raft) = (Arc::clone(&known), raft.clone());
             Box::new(move || known.own(&raft))

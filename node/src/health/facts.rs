@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use riftmesh_api::problem::ProblemCode;
 use riftmesh_base::text::printable;
 use riftmesh_base::{ConfigurationName, JobId, Millis, NodeId, Role};
 use riftmesh_statemachine::State;
@@ -14,6 +15,7 @@ use riftmesh_statemachine::waiting::UnschedulableJobs;
 
 use super::drains::DrainRecord;
 use super::settings::HealthSettings;
+use super::tracker::ProblemKey;
 use crate::gossip::MeshState;
 use crate::trust::workers_may_order;
 
@@ -26,6 +28,10 @@ pub struct Surroundings {
     pub date: Millis,
     pub time_since_entry: Millis,
     pub has_quorum: bool,
+    /// The nodes that have a vote. The roster also lists spares, and the voters from before a restore.
+    pub voters: Vec<NodeId>,
+    /// The progress of the bootstrap, while this voter belongs to no cluster.
+    pub bootstrap: Option<String>,
     /// The Raft term, if it has a leader.
     pub term: Option<u64>,
     /// The error that stopped Raft on this voter.
@@ -70,6 +76,15 @@ impl NodeFacts {
     /// True if the node is up or merely suspected.
     pub fn is_present(&self) -> bool {
         self.gossip.state.is_some_and(|state| !state.is_gone())
+    }
+
+    /// Returns the problem that the node has while it is not up.
+    pub fn absence(&self) -> ProblemKey {
+        let code = match self.role {
+            Role::Voter => ProblemCode::VoterDown,
+            Role::Worker => ProblemCode::WorkerGone,
+        };
+        (code, self.name.clone())
     }
 
     pub fn takes_jobs(&self) -> bool {

@@ -7,6 +7,7 @@ use riftmesh_base::{ConfigurationName, NodeId, Role};
 
 use super::evidence::NodeEvidence;
 use super::facts::{HealthFacts, NodeFacts};
+use super::fleet::SlotHistory;
 use super::rules;
 use super::tracker::ProblemTracker;
 use super::trends::Trends;
@@ -16,6 +17,7 @@ use super::vitals::VitalsReading;
 #[derive(Debug, Default)]
 pub struct HealthMemory {
     pub trends: Trends,
+    pub slots: SlotHistory,
     pub evidence: NodeEvidence,
     /// The configurations that have the rows for their next training.
     pub trainings_due: Vec<ConfigurationName>,
@@ -30,6 +32,7 @@ impl HealthMemory {
     /// Records a periodic check and returns its problems.
     pub fn check(&mut self, facts: &HealthFacts) -> Vec<Problem> {
         self.trends.update(facts);
+        self.slots.update(facts);
         let findings = rules::apply(facts, self);
         self.tracker.update(&findings, facts);
         self.tracker.problems(findings, facts)

@@ -8,6 +8,7 @@ mod drains;
 mod driver;
 mod evidence;
 mod facts;
+mod fleet;
 mod memory;
 mod message;
 mod monitor;

@@ -1,7 +1,7 @@
 //! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use riftmesh_api::answers::LearningState;
 use riftmesh_api::problem::{Problem, SilenceAnswer};
@@ -16,6 +16,7 @@ use super::evidence::RecentAttempts;
 use super::facts::{GossipFacts, HealthFacts, Surroundings};
 use super::memory::HealthMemory;
 use super::{actions, vitals};
+use crate::bootstrap::Introductions;
 use crate::gossip::SharedMesh;
 use crate::leader::effort::efforts;
 use crate::leader::overview::overview;
@@ -39,6 +40,7 @@ pub struct HealthMonitor {
     pub(super) started: Instant,
     expires: watch::Receiver<Expiries>,
     autopilot: watch::Receiver<AutopilotReport>,
+    bootstrap: OnceLock<Arc<Introductions>>,
     memory: Mutex<HealthMemory>,
     current: watch::Sender<Arc<Vec<Problem>>>,
 }
@@ -57,9 +59,15 @@ impl HealthMonitor {
             started: Instant::now(),
             expires,
             autopilot,
+            bootstrap: OnceLock::new(),
             memory: Mutex::default(),
             current: watch::Sender::default(),
         }
+    }
+
+    /// Lets the monitor say what a voter without a cluster waits for. Later calls have no effect.
+    pub fn follow_bootstrap(&self, known: Arc<Introductions>) {
+        self.bootstrap.get_or_init(|| known);
     }
 
     /// Returns the problems of the last periodic check, without waiting for the state.
@@ -128,11 +136,14 @@ impl HealthMonitor {
 
     fn facts(&self, has_quorum: bool) -> HealthFacts {
         let (status, date) = (self.raft.status(), wall_clock());
+        let bootstrap = self.bootstrap.get().filter(|_| !status.initialised);
         let mut around = Surroundings {
             uptime: self.started.elapsed().into(),
             date,
             time_since_entry: self.raft.time_since_entry().into(),
             has_quorum,
+            voters: self.voters(),
+            bootstrap: bootstrap.map(|known| known.decide(&self.raft).to_string()),
             term: status.leader.map(|_| status.term.0),
             raft_error: status.dead,
             autopilot: self.autopilot.borrow().problem.clone(),

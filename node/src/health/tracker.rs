@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use riftmesh_api::dates::rfc3339;
-use riftmesh_api::problem::{Problem, ProblemCode};
+use riftmesh_api::problem::{Problem, ProblemCode, Severity, SilenceAnswer};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 
@@ -18,6 +18,9 @@ pub type ProblemKey = (ProblemCode, String);
 #[derive(Debug, Clone)]
 pub struct RuleFinding {
     key: ProblemKey,
+    severity: Severity,
+    /// The problems from which it follows. If all of them are silenced, so is this one.
+    causes: Vec<ProblemKey>,
     summary: String,
     advice: String,
     /// The time for which the condition must hold to be a problem.
@@ -36,11 +39,40 @@ impl RuleFinding {
     ) -> Self {
         Self {
             key: (code, subject.to_owned()),
+            severity: code.severity(),
+            causes: Vec::new(),
             summary: summary.into(),
             advice: advice.into(),
             after: Millis(0),
             progress: 0,
         }
+    }
+
+    /// Makes the finding more urgent than its code.
+    pub fn raised_to(self, severity: Severity) -> Self {
+        Self { severity, ..self }
+    }
+
+    /// Names the problems that together explain this one.
+    pub fn caused_by(self, causes: impl IntoIterator<Item = ProblemKey>) -> Self {
+        let causes = causes.into_iter().collect();
+        Self { causes, ..self }
+    }
+
+    /// Returns the silence that covers the finding for longest, itself or through all its causes.
+    fn silence<'a>(&self, silences: &'a [SilenceAnswer]) -> Option<&'a SilenceAnswer> {
+        let longest = |(code, subject): &ProblemKey| {
+            let all = silences.iter();
+            all.filter(|one| one.silence.covers(*code, subject))
+                .max_by_key(|one| one.left_ms)
+        };
+        let of_causes: Option<Vec<_>> = self.causes.iter().map(longest).collect();
+        let of_causes = of_causes
+            .into_iter()
+            .flatten()
+            .min_by_key(|one| one.left_ms);
+        let both = longest(&self.key).into_iter().chain(of_causes);
+        both.max_by_key(|one| one.left_ms)
     }
 
     /// Makes the finding a problem only after `progress` has stayed the same for `after`.
@@ -58,7 +90,7 @@ impl RuleFinding {
         let (code, subject) = self.key;
         Problem {
             code,
-            severity: code.severity(),
+            severity: self.severity,
             subject,
             // Summaries quote the errors of jobs.
             summary: printable(&self.summary).into_owned(),
@@ -125,6 +157,7 @@ impl ProblemTracker {
         let (silences, around) = (facts.settings.silences(facts.now), &facts.around);
         let problems = findings.into_iter().filter_map(|finding| {
             let standing = self.standing(&finding).unwrap_or_default();
+            let silenced = finding.silence(&silences).cloned();
             let mut problem = (standing.held >= finding.after).then(|| finding.into_problem())?;
             let seen = standing
                 .since
@@ -137,10 +170,7 @@ impl ProblemTracker {
                 .and_then(|told| told.subjects.get(&problem.subject));
             let age = told.map_or(seen, |since| seen.max(around.date.since(*since)));
             (problem.age_ms, problem.since) = (age.0, rfc3339(around.date.since(age)));
-            let covering = silences
-                .iter()
-                .filter(|one| one.silence.covers(problem.code, &problem.subject));
-            problem.silenced = covering.max_by_key(|one| one.left_ms).cloned();
+            problem.silenced = silenced;
             Some(problem)
         });
         let mut problems: Vec<_> = problems.collect();

@@ -4,21 +4,28 @@ use riftmesh_api::problem::{Problem, ProblemCode as Code};
 use riftmesh_base::limits::SESSION_TTL;
 
 use super::CLUSTER;
-use crate::health::facts::HealthFacts;
+use crate::health::facts::{HealthFacts, NodeFacts};
 use crate::health::memory::HealthMemory;
 use crate::health::tracker::RuleFinding;
 use crate::health::trends::RECENT;
 
 /// More than a rolling restart of five voters can cause.
 const ELECTIONS_MAX: usize = 5;
-const QUORUM_ADVICE: &str = "start or reconnect the voters that `riftmesh quorum` shows as down";
+const QUORUM_ADVICE: &str = "start or reconnect the voters that `riftmesh quorum` shows as down; if most of them are \
+    lost for good, see `riftmesh recover --help`";
+const BOOTSTRAP_ADVICE: &str = "start all voters with the same `--seeds` and `--bootstrap-expect`, and open their UDP \
+    ports to each other; an existing cluster adds this node with `riftmesh raft add-voter`";
 
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let (around, mut found) = (&facts.around, invalid_settings(facts));
+    found.extend(blocked_autopilot(facts));
     let mut add = |code, summary: String, advice| {
         found.push(RuleFinding::new(code, CLUSTER, summary, advice))
     };
-    if !around.has_quorum {
+    if let Some(progress) = &around.bootstrap {
+        let summary = format!("this voter belongs to no cluster yet, and is {progress}");
+        add(Code::NoQuorum, summary, BOOTSTRAP_ADVICE);
+    } else if !around.has_quorum {
         let summary = format!(
             "no quorum could be confirmed: nothing is granted or promoted, and running jobs are given up after \
              {SESSION_TTL} of it"
@@ -32,10 +39,6 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             format!("consensus has died on this node: {reason}"),
             advice,
         );
-    }
-    if let Some(problem) = &around.autopilot {
-        let advice = "start another voter; `riftmesh raft status` shows what autopilot does";
-        add(Code::AutopilotBlocked, format!("voters: {problem}"), advice);
     }
     let elections = memory.trends.elections();
     if elections > ELECTIONS_MAX {
@@ -70,6 +73,15 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
         );
     }
     found
+}
+
+fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
+    let summary = format!("voters: {}", facts.around.autopilot.as_ref()?);
+    let advice = "start another voter; `riftmesh raft status` shows what autopilot does";
+    let nodes = facts.nodes.iter();
+    let lost = nodes.filter(|node| facts.around.voters.contains(&node.id) && !node.is_present());
+    let finding = RuleFinding::new(Code::AutopilotBlocked, CLUSTER, summary, advice);
+    Some(finding.caused_by(lost.map(NodeFacts::absence)))
 }
 
 fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {

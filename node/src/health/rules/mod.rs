@@ -1,6 +1,7 @@
 //! The rules: pure functions from facts to findings.
 
 mod cluster;
+mod fleet;
 mod nodes;
 mod progress;
 
@@ -17,11 +18,16 @@ use super::trends::RECENT;
 /// The subject of problems that concern no single node, job or configuration.
 pub const CLUSTER: &str = "cluster";
 /// The time that a new process needs to hear from gossip and from the other nodes.
-const FIRST_ANSWERS: Millis = Millis::from_secs(10);
+pub const FIRST_ANSWERS: Millis = Millis::from_secs(10);
 
 /// Applies all rules.
 pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
-    let groups = [cluster::findings, nodes::findings, progress::findings];
+    let groups = [
+        cluster::findings,
+        fleet::findings,
+        nodes::findings,
+        progress::findings,
+    ];
     groups
         .iter()
         .flat_map(|group| group(facts, memory))

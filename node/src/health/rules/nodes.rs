@@ -127,17 +127,23 @@ impl NodeRules<'_> {
             Some(MeshState::Left) => "has left",
             None => "is absent",
         };
-        let (code, advice) = match self.node.role {
-            Role::Voter => (
-                Code::VoterDown,
-                "start it; if it is gone for good, `riftmesh raft remove-voter NODE` and \
-                 `riftmesh node retire NODE --reason gone`",
-            ),
+        let (around, (code, _)) = (&self.facts.around, self.node.absence());
+        let advice = match self.node.role {
+            Role::Voter if !around.has_quorum => {
+                "start it on its own data directory; no voter can be removed without a quorum"
+            }
+            Role::Voter if !around.voters.contains(&self.node.id) => {
+                "it has no vote, and `riftmesh node retire NODE --reason gone` forgets it; a spare can be started \
+                 again, but a voter from before a restore or a recovery needs an empty directory"
+            }
+            Role::Voter => {
+                "start it if it still has its data directory; if not, or if it is gone for good, \
+                 `riftmesh raft remove-voter NODE` and `riftmesh node retire NODE --reason gone`"
+            }
             Role::Worker if self.memory.is_forgotten(self.facts, self.node) => return None,
-            Role::Worker => (
-                Code::WorkerGone,
-                "it is forgotten by itself, or now by `riftmesh node retire NODE --reason gone`",
-            ),
+            Role::Worker => {
+                "it is forgotten by itself, or now by `riftmesh node retire NODE --reason gone`"
+            }
         };
         Some(self.finding(code, &format!("({}) {state}", self.node.id), advice))
     }
@@ -151,6 +157,7 @@ impl NodeRules<'_> {
                 &what,
                 "check its link and load: `riftmesh mesh ping NODE`",
             )
+            .caused_by([self.node.absence()])
         })
     }
 

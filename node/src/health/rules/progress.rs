@@ -21,7 +21,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
     let mut found = stalled_jobs(facts);
     found.extend(dead_jobs(facts));
     found.extend(growing_queue(facts, memory));
-    // Without workers, the other findings would only repeat that.
+    // Without workers, the other findings would only repeat `no-workers`.
     if facts.nodes.iter().any(NodeFacts::takes_jobs) {
         found.extend(unschedulable(facts));
         for progress in &facts.loops {
@@ -34,31 +34,8 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
                 .flatten(),
             );
         }
-    } else if facts.cluster.is_some() {
-        found.push(no_workers(facts));
     }
     found
-}
-
-fn no_workers(facts: &HealthFacts) -> RuleFinding {
-    let (summary, advice) = match facts
-        .nodes
-        .iter()
-        .filter(|node| node.session.is_some())
-        .count()
-    {
-        0 => (
-            "no worker has a session: nothing runs".to_owned(),
-            "start one; `riftmesh token create` shows how",
-        ),
-        sessions => (
-            format!(
-                "none of the {sessions} workers takes jobs: each is gone, in cooldown or being drained"
-            ),
-            "`riftmesh node list` shows their states",
-        ),
-    };
-    RuleFinding::new(Code::NoWorkers, CLUSTER, summary, advice)
 }
 
 fn unschedulable(facts: &HealthFacts) -> Option<RuleFinding> {

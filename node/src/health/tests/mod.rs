@@ -1,5 +1,6 @@
 //! Planted troubles and healthy hours in virtual time, with the default limits.
 
+mod absences;
 mod troubles;
 mod world;
 
@@ -55,7 +56,7 @@ fn ten_healthy_hours_send_no_message() {
 
 #[test]
 fn a_rental_that_left_is_forgotten() {
-    let mut world = HealthWorld::new(2);
+    let mut world = HealthWorld::new(3);
     world.set("health.forget-after", "1h");
     world.rent(100);
     world.run(1);

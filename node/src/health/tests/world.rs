@@ -83,6 +83,7 @@ impl HealthWorld {
             ..Self::default()
         };
         (world.around.has_quorum, world.around.term) = (true, Some(1));
+        world.around.voters = (1..=3).map(NodeId).collect();
         world.around.learning = vec![board()];
         world.set("workers.may-order", "false");
         (1..=3).for_each(|n| world.admit(n, Role::Voter));
@@ -306,8 +307,7 @@ impl HealthWorld {
         self.apply(body);
     }
 
-    fn check(&mut self, voter: usize, reviews: bool) {
-        let uptime = self.now.since(self.voters[voter].started);
+    pub fn facts(&self, uptime: Millis) -> HealthFacts {
         let gossip = self
             .nodes
             .iter()
@@ -319,10 +319,12 @@ impl HealthWorld {
             gossip,
             ..self.around.clone()
         };
-        let (facts, memory) = (
-            HealthFacts::gather(&self.state, around),
-            &mut self.voters[voter].memory,
-        );
+        HealthFacts::gather(&self.state, around)
+    }
+
+    fn check(&mut self, voter: usize, reviews: bool) {
+        let uptime = self.now.since(self.voters[voter].started);
+        let (facts, memory) = (self.facts(uptime), &mut self.voters[voter].memory);
         memory.vitals = self
             .nodes
             .iter()

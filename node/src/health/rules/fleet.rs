@@ -1,0 +1,74 @@
+//! Rules about the workers as a whole.
+
+use riftmesh_api::problem::{ProblemCode as Code, Severity};
+
+use super::CLUSTER;
+use crate::health::facts::{HealthFacts, NodeFacts};
+use crate::health::memory::HealthMemory;
+use crate::health::tracker::{ProblemKey, RuleFinding};
+
+pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
+    let found = [no_workers(facts, memory), most_slots_gone(facts, memory)];
+    found.into_iter().flatten().collect()
+}
+
+fn no_workers(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
+    if facts.cluster.is_none() || facts.nodes.iter().any(NodeFacts::takes_jobs) {
+        return None;
+    }
+    let sessions = facts.nodes.iter().filter(|node| node.session.is_some());
+    let (summary, advice) = match sessions.count() {
+        0 => (
+            "no worker has a session: nothing runs".to_owned(),
+            "start one; `riftmesh token create` prints the command",
+        ),
+        sessions => (
+            format!(
+                "none of the {sessions} workers takes jobs: each is gone, in cooldown or being drained"
+            ),
+            "`riftmesh node list` shows their states",
+        ),
+    };
+    let idle = facts.nodes.iter();
+    let idle =
+        idle.filter(|node| memory.slots.has_worked(node.id) && !memory.is_forgotten(facts, node));
+    let finding = RuleFinding::new(Code::NoWorkers, CLUSTER, summary, advice);
+    Some(finding.caused_by(idle.map(reason_to_be_idle)))
+}
+
+fn reason_to_be_idle(node: &NodeFacts) -> ProblemKey {
+    match (node.is_present(), node.draining) {
+        (false, _) => node.absence(),
+        (true, true) => (Code::NodeDrained, node.name.clone()),
+        (true, false) => (Code::NodeCooldown, node.name.clone()),
+    }
+}
+
+fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
+    let slots = &memory.slots;
+    let is_missed = |node: &&NodeFacts| {
+        slots.missing(node.id) > 0 && !node.is_present() && !memory.is_forgotten(facts, node)
+    };
+    let gone: Vec<_> = facts.nodes.iter().filter(is_missed).collect();
+    let missing: u64 = gone.iter().map(|node| slots.missing(node.id)).sum();
+    let left = slots.offered();
+    let who = match gone.as_slice() {
+        _ if missing <= left => return None,
+        // `no-workers` says all there is to say.
+        [_] if left == 0 => return None,
+        [only] => only.name.clone(),
+        many => format!("{} workers", many.len()),
+    };
+    let summary = format!(
+        "{missing} of {} slots are gone: {who} vanished without a drain or a leave",
+        missing + left
+    );
+    let advice = "`riftmesh members --state down` lists the machines to restart or replace; if they are gone on \
+        purpose, `riftmesh silence add worker-gone --for 72h --reason intended`";
+    let finding = RuleFinding::new(Code::WorkerGone, CLUSTER, summary, advice);
+    Some(
+        finding
+            .raised_to(Severity::Warning)
+            .caused_by(gone.into_iter().map(NodeFacts::absence)),
+    )
+}
