@@ -3,6 +3,7 @@
 //! This crate depends on neither the learning code nor the consensus code.
 
 pub mod answers;
+pub mod certificate;
 pub mod client;
 pub mod data;
 pub mod dates;

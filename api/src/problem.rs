@@ -90,7 +90,7 @@ problem_codes! {
     ClockSkew = "clock-skew", Warning;
     /// A voter's log writes are slow.
     DiskSlow = "disk-slow", Warning;
-    /// A running node has not renewed its certificate.
+    /// A running node has not renewed its certificate, or its `--api-cert` expires soon.
     CertificateExpiring = "certificate-expiring", Warning;
     /// The certificate authority expires soon.
     AuthorityExpiring = "authority-expiring", Warning;

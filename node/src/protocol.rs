@@ -17,6 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use crate::health::Vitals;
+use crate::trust::ChainValidity;
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_api::keys::{ApiKey, KeyList};
@@ -99,13 +100,15 @@ pub enum Request {
         /// The output of `NodeKey::request`.
         request: Vec<u8>,
     },
+    /// Asks for the validity of a node's `--api-cert`. Answered by any node; older builds reject it as malformed.
+    ApiCertificate,
 }
 
 impl Request {
     /// Returns the lane of the call. It decides whether a worker may answer.
     pub fn lane(&self) -> Lane {
         match self {
-            Self::Inspect(_) | Self::Vitals => Lane::Inspect,
+            Self::Inspect(_) | Self::Vitals | Self::ApiCertificate => Lane::Inspect,
             _ => Lane::Client,
         }
     }
@@ -291,6 +294,8 @@ pub enum Response {
     Vitals(Vitals),
     /// Like [`Response::KeptAlive`], while time slicing is on. Only workers that announce the ability get it.
     KeptAliveSlicing { stop: Vec<JobId> },
+    /// The answer to [`Request::ApiCertificate`]. `None` if the node has no `--api-cert`.
+    ApiCertificate(Option<ChainValidity>),
 }
 
 /// The only version of [`JoinRequest`] so far.
@@ -396,6 +401,7 @@ mod tests {
         assert_eq!(tag(&Request::Keyed { key, request }), 17);
         assert_eq!(tag(&Request::Keys), 18);
         assert_eq!(tag(&Request::ServerCertificate { request: vec![] }), 19);
+        assert_eq!(tag(&Request::ApiCertificate), 20);
     }
 
     /// `Referenced` is the last response of the first release.
@@ -408,6 +414,7 @@ mod tests {
         let (list, needs_key) = (KeyList::default(), false);
         assert_eq!(tag(&Response::Keys { list, needs_key }), 20);
         assert_eq!(tag(&Response::Vitals(Vitals::default())), 21);
+        assert_eq!(tag(&Response::ApiCertificate(None)), 23);
     }
 
     /// A request round-trips. Truncated requests and newer versions are rejected with a reason.

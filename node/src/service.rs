@@ -17,7 +17,7 @@ pub trait QueryService: Send + Sync + 'static {
 
 /// Serves requests about the node's own certificate.
 pub trait CertificateService: Send + Sync + 'static {
-    /// Returns the current certificate as a `CertificateAnswer`.
+    /// Returns the current certificate as `NodeCertificates`.
     fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>>;
     /// Renews the certificate and returns the new one.
     fn renew(&self) -> BoxFuture<'_, Result<String, AnswerError>>;

@@ -90,6 +90,10 @@ impl Parts {
         api.names
             .extend(advertised.map(|address| address.ip().to_string()));
         let issued = || ServerTls::from_keeper(Arc::clone(&self.keeper), api.names);
+        if let Some(own) = &api.own_certificate {
+            self.keeper.watch_api_certificate(own);
+            self.inspector.metrics.http.watch_certificate(own);
+        }
         let tls = api.own_certificate.unwrap_or_else(issued);
         self.work.spawn(connections::serve_tls(
             api.listener,

@@ -378,7 +378,7 @@ impl Parts {
             service,
             self.data.path().to_owned(),
             raft,
-            self.keeper.expires(),
+            Arc::clone(&self.keeper),
         )
     }
 

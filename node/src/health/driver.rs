@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::{HealthMonitor, Notifier, vitals};
 use crate::client::{NodeClient, deadlines};
+use crate::gossip::MeshMember;
 use crate::leader::Leadership;
 
 /// The interval between checks.
@@ -18,7 +19,7 @@ pub const CHECK_EVERY: Duration = Duration::from_secs(1);
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 /// The number of nodes that are asked at once.
 const ASKED_AT_ONCE: usize = 16;
-/// The pause after each request, which limits a voter of a large cluster to 64 requests a second.
+/// The pause after each node, which limits a voter of a large cluster to 64 nodes a second.
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 
 /// Keeps a [`HealthMonitor`] up to date and acts on it.
@@ -73,6 +74,21 @@ impl HealthDriver {
         }
     }
 
+    async fn ask(&self, member: &MeshMember) {
+        let Some(mut reading) = vitals::ask(&self.client, member).await else {
+            return;
+        };
+        let known = self
+            .monitor
+            .memory()
+            .vitals
+            .get(&member.node)
+            .and_then(|known| known.api_certificate);
+        reading.api_certificate =
+            vitals::ask_for_api_certificate(&self.client, member, known).await;
+        self.monitor.memory().vitals.insert(member.node, reading);
+    }
+
     async fn ask_for_vitals(&self) {
         loop {
             let mut members = self.monitor.mesh.members();
@@ -85,9 +101,7 @@ impl HealthDriver {
             let round = futures::stream::iter(members).for_each_concurrent(
                 ASKED_AT_ONCE,
                 |member| async move {
-                    if let Some(reading) = vitals::ask(&self.client, &member).await {
-                        self.monitor.memory().vitals.insert(member.node, reading);
-                    }
+                    self.ask(&member).await;
                     sleep(ASK_PAUSE).await;
                 },
             );

@@ -9,13 +9,13 @@ use riftmesh_base::{Millis, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::{BoxFuture, Target};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::client::{Caller, LocalService, NodeClient};
 use crate::gossip::MeshMember;
 use crate::protocol::{Request, Response};
-use crate::trust::Expiries;
+use crate::trust::{CertificateKeeper, ChainValidity};
 
 /// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
 pub const OUTAGE_FILE: &str = "outage-told";
@@ -45,30 +45,54 @@ pub struct VitalsReading {
     /// The lead of the node's clock over this voter's.
     pub clock_ahead_ms: i64,
     pub vitals: Vitals,
+    /// The validity of its `--api-cert`, if it has one.
+    pub api_certificate: Option<ChainValidity>,
 }
 
 /// Asks a member. Returns `None` if it does not answer, or runs a build that does not know the request.
 pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReading> {
-    let target = Target {
-        node: Some(member.node),
-        address: member.address,
-    };
-    let Response::Vitals(vitals) = client.ask_one(target, &Request::Vitals, TIMEOUT).await? else {
+    let Response::Vitals(vitals) = client
+        .ask_one(target(member), &Request::Vitals, TIMEOUT)
+        .await?
+    else {
         return None;
     };
     let clock_ahead_ms = vitals.date.0.wrapping_sub(wall_clock().0).cast_signed();
     Some(VitalsReading {
         clock_ahead_ms,
         vitals,
+        api_certificate: None,
     })
 }
 
-/// Answers a voter's [`Request::Vitals`] on any node, and passes other requests on.
+/// Asks a member for the validity of its `--api-cert`. Returns `known` if it does not answer.
+pub async fn ask_for_api_certificate(
+    client: &NodeClient,
+    member: &MeshMember,
+    known: Option<ChainValidity>,
+) -> Option<ChainValidity> {
+    match client
+        .ask_one(target(member), &Request::ApiCertificate, TIMEOUT)
+        .await
+    {
+        Some(Response::ApiCertificate(validity)) => validity,
+        Some(_) | None => known,
+    }
+}
+
+fn target(member: &MeshMember) -> Target {
+    Target {
+        node: Some(member.node),
+        address: member.address,
+    }
+}
+
+/// Answers a voter's [`Request::Vitals`] and [`Request::ApiCertificate`] on any node, and passes other requests on.
 pub struct VitalsService {
     inner: Arc<dyn LocalService>,
     dir: PathBuf,
     raft: Option<RaftNode>,
-    expires: watch::Receiver<Expiries>,
+    keeper: Arc<CertificateKeeper>,
     /// One permit, so that a hung disk blocks one thread and not one per request.
     disk: Arc<Semaphore>,
 }
@@ -79,13 +103,13 @@ impl VitalsService {
         inner: Arc<dyn LocalService>,
         dir: PathBuf,
         raft: Option<RaftNode>,
-        expires: watch::Receiver<Expiries>,
+        keeper: Arc<CertificateKeeper>,
     ) -> Arc<dyn LocalService> {
         Arc::new(Self {
             inner,
             dir,
             raft,
-            expires,
+            keeper,
             disk: Arc::new(Semaphore::new(1)),
         })
     }
@@ -103,7 +127,7 @@ impl VitalsService {
         let status = self.raft.as_ref().map(RaftNode::status);
         Ok(Vitals {
             date: wall_clock(),
-            certificate: self.expires.borrow().certificate,
+            certificate: self.keeper.expires().borrow().certificate,
             disk_free_mib: disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20),
             sync_median: status
                 .as_ref()
@@ -125,6 +149,9 @@ pub fn has_quorum(raft: &RaftNode) -> bool {
 impl LocalService for VitalsService {
     fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
         let is_worker = matches!(&caller, Caller::Peer(peer) if peer.role != Role::Voter);
+        if !is_worker && request == Request::ApiCertificate {
+            return Box::pin(async { Response::ApiCertificate(self.keeper.api_certificate()) });
+        }
         if is_worker || request != Request::Vitals {
             return self.inner.handle(caller, request);
         }

@@ -1,32 +1,28 @@
 //! The certificate of an HTTPS listener. It is replaced while the listener runs; open connections are not affected.
 
-use std::fs::File;
-use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, encode};
+use riftmesh_base::{BlobHash, Millis, encode};
 use riftmesh_transport::{ClusterAuthority, NodeKey};
 use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
-use crate::trust::{CertificateKeeper, certify_server};
+use crate::trust::{CertificateKeeper, ChainValidity, ServerChain, certify_server, read_pem};
 
 /// The interval for checking whether the certificate must be replaced.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A certificate from the credential is issued anew in each period of this many milliseconds.
 const REISSUE_MS: u64 = 24 * 3_600 * 1_000;
-/// The size limit for a PEM file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The interval between warnings about one expiring certificate.
+const WARN_EVERY: Millis = Millis::from_secs(3_600);
 
 /// A certificate in use.
 #[derive(Clone)]
@@ -34,6 +30,8 @@ struct Loaded {
     /// The hash of whatever the certificate was made from.
     version: BlobHash,
     acceptor: TlsAcceptor,
+    /// `None` for a certificate that the listener renews by itself.
+    validity: Option<ChainValidity>,
 }
 
 /// The next certificate, or `None` if the current one is up to date.
@@ -42,6 +40,12 @@ type Reload = anyhow::Result<Option<Loaded>>;
 /// A listener's certificate. A task on the current runtime keeps it up to date until the last clone is dropped.
 #[derive(Clone)]
 pub struct ServerTls(watch::Receiver<Option<Loaded>>);
+
+impl std::fmt::Debug for ServerTls {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("ServerTls").field(&self.validity()).finish()
+    }
+}
 
 impl ServerTls {
     /// Serves a PEM certificate chain and its key. When the files change, the last matching pair stays in use.
@@ -90,6 +94,11 @@ impl ServerTls {
         })
     }
 
+    /// Returns the validity of the certificate in use, if it comes from files.
+    pub(crate) fn validity(&self) -> Option<ChainValidity> {
+        self.0.borrow().as_ref()?.validity
+    }
+
     /// Returns the acceptor for a new connection, once there is a certificate.
     pub(super) async fn acceptor(mut self) -> Option<TlsAcceptor> {
         let loaded = self.0.wait_for(Option::is_some).await.ok()?;
@@ -111,7 +120,7 @@ impl ServerTls {
     ) -> Self {
         let (sender, receiver) = watch::channel(first);
         tokio::spawn(async move {
-            let mut was_failing = false;
+            let (mut was_failing, mut warned) = (false, None);
             while !sender.is_closed() {
                 let reloading = reload(sender.borrow().as_ref().map(|loaded| loaded.version));
                 let outcome = reloading.await;
@@ -126,6 +135,9 @@ impl ServerTls {
                     Ok(None) | Err(_) => {}
                 }
                 was_failing = outcome.is_err();
+                if let Some(loaded) = &*sender.borrow() {
+                    warn_of_expiry(loaded, &mut warned);
+                }
                 sleep(CHECK_INTERVAL).await;
             }
         });
@@ -139,22 +151,23 @@ fn load_files(certificate: &Path, key: &Path, current: Option<BlobHash>) -> Relo
     if current == Some(version) {
         return Ok(None);
     }
-    let (certificate, key) = (certificate.display(), key.display());
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_pem.as_bytes()).collect();
-    let chain = chain.with_context(|| format!("{certificate} is damaged"))?;
-    ensure!(!chain.is_empty(), "{certificate} holds no PEM certificate");
-    let secret = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).ok();
-    let secret = secret.with_context(|| format!("{key} holds no unencrypted PEM private key"))?;
-    load(version, chain, secret)
-        .with_context(|| format!("cannot use {certificate} with the key in {key}"))
+    let files = ServerChain::parse((certificate, &chain_pem), (key, &key_pem))?;
+    let validity = Some(files.validity);
+    let loaded = load(version, files.chain, files.key)?;
+    Ok(loaded.map(|loaded| Loaded { validity, ..loaded }))
 }
 
-fn read_pem(path: &Path) -> anyhow::Result<String> {
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
-        .with_context(|| format!("cannot read {} as PEM", path.display()))?;
-    Ok(text.replace('\u{feff}', ""))
+/// Logs a warning if the certificate is of no use now or soon. `warned` is its version and the time of the last one.
+fn warn_of_expiry(loaded: &Loaded, warned: &mut Option<(BlobHash, Millis)>) {
+    let now = wall_clock();
+    let is_known = |(version, at)| version == loaded.version && now.since(at) < WARN_EVERY;
+    let warning = loaded.validity.and_then(|validity| validity.warning(now));
+    if let Some(warning) = warning.filter(|_| !warned.is_some_and(is_known)) {
+        tracing::warn!(
+            "the certificate of --api-cert {warning}; replace its files, which needs no restart"
+        );
+        *warned = Some((loaded.version, now));
+    }
 }
 
 fn load(
@@ -168,7 +181,11 @@ fn load(
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
     let acceptor = Arc::new(config).into();
-    Ok(Some(Loaded { version, acceptor }))
+    Ok(Some(Loaded {
+        version,
+        acceptor,
+        validity: None,
+    }))
 }
 
 /// Returns the names of a listener on this machine: the host name, loopback, and `listen` or, for a wildcard, the

@@ -11,6 +11,7 @@ use riftmesh_base::histogram::DurationHistogram;
 
 use super::exposition::{Exposition, LATENCIES};
 use crate::http::route::RouteSpec;
+use crate::http::tls::ServerTls;
 
 /// The status recorded if the client leaves before the response, as in nginx.
 const CLIENT_CLOSED: u16 = 499;
@@ -24,6 +25,7 @@ pub struct HttpMetrics(Arc<Mutex<Counts>>);
 
 #[derive(Debug, Clone, Default)]
 struct Counts {
+    certificate: Option<ServerTls>,
     in_flight: u32,
     requests: BTreeMap<(RouteKey, u16), u64>,
     durations: BTreeMap<RouteKey, DurationHistogram>,
@@ -44,9 +46,21 @@ impl HttpMetrics {
         }))
     }
 
+    /// Exports the expiry of the server's `--api-cert` from now on.
+    pub fn watch_certificate(&self, certificate: &ServerTls) {
+        self.counts().certificate = Some(certificate.clone());
+    }
+
     /// Adds the metrics to a scrape.
     pub fn write(&self, out: &mut Exposition) {
         let counts = self.counts().clone();
+        if let Some(validity) = counts.certificate.as_ref().and_then(ServerTls::validity) {
+            out.gauge(
+                "riftmesh_api_certificate_expiry_timestamp_seconds",
+                "When the certificate of --api-cert expires, in seconds since the Unix epoch.",
+            )
+            .value((validity.expires.0 / 1_000) as f64);
+        }
         out.gauge(
             "riftmesh_http_requests_in_flight",
             "Requests whose response has not begun.",

@@ -15,12 +15,15 @@ use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
+use super::ChainValidity;
 use super::join::Identity;
 use super::ring::AuthorityRing;
 use crate::client::NodeClient;
+use crate::http::tls::ServerTls;
 use crate::protocol::{Request, Response};
 use crate::service::{AnswerError, CertificateService};
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
+use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;
 
 /// Warn when the certificate authority expires within this time.
@@ -86,6 +89,8 @@ pub struct CertificateKeeper {
     pub(super) beginning: Mutex<()>,
     /// Counts rejected join and renewal requests.
     refusals: Arc<RejectedPeers>,
+    /// The certificate from `--api-cert`, which only the operator can renew.
+    api: OnceLock<ServerTls>,
     wall: WallClock,
 }
 
@@ -133,6 +138,7 @@ impl CertificateKeeper {
             expires: watch::Sender::new(Expiries::of(&identity.credential)),
             credential: Mutex::new(identity.credential),
             refusals: Arc::default(),
+            api: OnceLock::new(),
             wall,
         }
     }
@@ -140,6 +146,16 @@ impl CertificateKeeper {
     /// Sets the client for rotation commands. Later calls have no effect.
     pub fn set_rotation_client(&self, client: NodeClient) {
         self.orders.get_or_init(|| client);
+    }
+
+    /// Reports on the certificate from `--api-cert` too. Later calls have no effect.
+    pub fn watch_api_certificate(&self, certificate: &ServerTls) {
+        self.api.get_or_init(|| certificate.clone());
+    }
+
+    /// Returns the validity of the certificate from `--api-cert`, if the node has one.
+    pub fn api_certificate(&self) -> Option<ChainValidity> {
+        self.api.get()?.validity()
     }
 
     /// Returns the shared counters of rejected requests.
@@ -251,7 +267,12 @@ impl CertificateKeeper {
             holds_authority: matches!(self.renewal, Renewal::Own(_)),
             refused: self.refused(),
         };
-        wrap(facts.name.node, &self.name, answer)
+        let api_expires = self.api_certificate().map(|validity| validity.expires);
+        wrap(
+            facts.name.node,
+            &self.name,
+            NodeCertificates::new(answer, api_expires),
+        )
     }
 }
 

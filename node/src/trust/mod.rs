@@ -1,5 +1,6 @@
 //! Node certificates: joining, issuing, renewal, revocation, authority rotation and authorization by role or key.
 
+mod certificate_files;
 mod issuer;
 mod join;
 mod keeper;
@@ -15,6 +16,7 @@ mod server_certificate;
 pub(crate) mod test_keys;
 mod watch;
 
+pub(crate) use certificate_files::{ChainValidity, ServerChain, read_pem};
 pub(crate) use issuer::Issuer;
 pub(crate) use join::{obtain, present};
 pub(crate) use keeper::{CertificateKeeper, Expiries};

@@ -47,6 +47,7 @@ pub fn permit(
         | Request::Introduce
         | Request::Level
         | Request::Vitals
+        | Request::ApiCertificate
         | Request::Renew { .. }
         | Request::Revoked
         | Request::Keys

@@ -410,8 +410,8 @@ impl LocalService for VoterService {
                 Request::Inspect(_) => Response::Invalid {
                     reason: "an inspection must be sent directly to its node".to_owned(),
                 },
-                // `VitalsService` answers this before it gets here.
-                Request::Vitals => self.not_leader(),
+                // `VitalsService` answers these before they get here.
+                Request::Vitals | Request::ApiCertificate => self.not_leader(),
                 Request::Introduce => Response::Introduction((self.introduction)()),
                 Request::Level => Response::Level {
                     node: self.raft.node(),

@@ -1,6 +1,7 @@
 //! `cert renew`: renews a node's certificate ahead of schedule.
 
-use riftmesh_api::answers::{CertificateAnswer, Envelope};
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::certificate::NodeCertificates;
 
 use super::show::print_own;
 use crate::cli::Exit;
@@ -10,8 +11,7 @@ use crate::output::{json, print_freshness};
 
 /// Runs `cert renew`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let renewed: Envelope<CertificateAnswer> = match ask.asker().post("/v1/certificate/renew", &())
-    {
+    let renewed: Envelope<NodeCertificates> = match ask.asker().post("/v1/certificate/renew", &()) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

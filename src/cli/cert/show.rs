@@ -1,6 +1,6 @@
 //! `cert show`: shows a node's own certificate.
 
-use riftmesh_api::answers::CertificateAnswer;
+use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_base::time::wall_clock;
 
 use crate::cli::Exit;
@@ -13,13 +13,13 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         ask,
         "/v1/certificate",
-        |certificate: &CertificateAnswer| print_own(certificate),
+        |certificates: &NodeCertificates| print_own(certificates),
         |_| Exit::Ok,
     )
 }
 
-pub fn print_own(certificate: &CertificateAnswer) {
-    let now = wall_clock();
+pub fn print_own(certificates: &NodeCertificates) {
+    let (certificate, now) = (&certificates.node, wall_clock());
     print_line(&format!(
         "{} of cluster {}, certified by authority {}",
         certificate.role,
@@ -52,6 +52,13 @@ pub fn print_own(certificate: &CertificateAnswer) {
         ));
     }
     print_line(&format!("key {}", certificate.key.short()));
+    if let Some(end) = certificates.api_expires {
+        let verb = if end <= now { "expired" } else { "expires" };
+        print_line(&format!(
+            "the certificate of --api-cert {verb} {}; riftmesh does not renew it",
+            relative_time(end, now)
+        ));
+    }
     for (reason, count) in &certificate.refused {
         print_line(&format!("rejected since startup: {count} x {reason}"));
     }

@@ -51,7 +51,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
                 rules.disk_full(),
                 rules.disk_slow(),
                 rules.clock_skew(clock),
-                rules.certificate(),
+                rules.certificate().or_else(|| rules.api_certificate()),
             ];
             found.extend(machine.into_iter().flatten());
             // Each of these explains those after it.
@@ -220,6 +220,16 @@ impl NodeRules<'_> {
             ),
         };
         Some(self.finding(Code::CertificateExpiring, &what, advice))
+    }
+
+    fn api_certificate(&self) -> Option<RuleFinding> {
+        let validity = self.memory.vitals.get(&self.node.id)?.api_certificate?;
+        let warning = validity.warning(self.facts.around.date)?;
+        Some(self.finding(
+            Code::CertificateExpiring,
+            &format!("serves HTTPS with a certificate that {warning}"),
+            "on its machine, replace the files of `--api-cert` and `--api-cert-key`; it needs no restart",
+        ))
     }
 
     fn drained(&self) -> Option<RuleFinding> {

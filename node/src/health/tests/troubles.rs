@@ -10,6 +10,7 @@ use riftmesh_statemachine::query::JobFilter;
 use super::world::{HealthWorld, board};
 use crate::gossip::MeshState;
 use crate::job::replay_check::ReplayCheck;
+use crate::trust::ChainValidity;
 
 /// Applies `trouble` every minute, and expects `code` of `subject` within `minutes`.
 fn plant(
@@ -84,6 +85,10 @@ fn troubles_of_machines() {
     });
     plant(2, (Code::CertificateExpiring, "n12"), 1, |world| {
         world.node(12).reading.vitals.certificate = Millis(9_000_000)
+    });
+    plant(2, (Code::CertificateExpiring, "n2"), 1, |world| {
+        let (begins, expires) = (Millis(0), Millis(1));
+        world.node(2).reading.api_certificate = Some(ChainValidity { begins, expires })
     });
     plant(2, (Code::NodeCooldown, "n11"), 1, |world| {
         world.node(11).gossip.cooldown = Some("no device".to_owned())
