@@ -7,11 +7,12 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificateAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer,
-    LockAnswer, MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine,
-    ModelAnswer, ModelEnteredAnswer, PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer,
-    RaftAnswer, SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer,
+    MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, ModelAnswer,
+    ModelEnteredAnswer, PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer, RaftAnswer,
+    SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
 };
+use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
@@ -298,7 +299,7 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
             own_certificate,
             node.clone(),
         )
-        .answers::<Envelope<CertificateAnswer>>(),
+        .answers::<Envelope<NodeCertificates>>(),
         Route::post(
             "/v1/certificate/renew",
             Admin,
@@ -307,7 +308,7 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
             node.clone(),
         )
         .body::<()>()
-        .answers::<Envelope<CertificateAnswer>>(),
+        .answers::<Envelope<NodeCertificates>>(),
         query_route::<AuthorityAnswer>(
             node,
             "/v1/authority",
@@ -323,7 +324,7 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
             node.clone(),
         )
         .body::<()>()
-        .answers::<Envelope<CertificateAnswer>>(),
+        .answers::<Envelope<NodeCertificates>>(),
     ]
 }
 
