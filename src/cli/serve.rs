@@ -200,6 +200,7 @@ async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Lis
             ServerTls::from_files(certificate, key)?,
             bind(address, "--api").await?,
         );
+        metrics.watch_certificate(&tls);
         api_url = Some(format!("https://{}", listener.local_addr()?));
         tokio::spawn(connections::serve_tls(
             listener,
