@@ -149,7 +149,7 @@ pub struct RatingRow {
 pub struct CurveAnswer {
     /// The board and number of players.
     pub configuration: ConfigurationName,
-    /// At most 512 points that span the whole run, oldest first.
+    /// At most 512 recorded points that span the whole run, oldest first, and then one for the present.
     pub points: Vec<CurvePointAnswer>,
 }
 

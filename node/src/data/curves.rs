@@ -10,20 +10,62 @@ use riftmesh_statemachine::curves::{CURVE_LOSSES, CurvePoint};
 /// Games arrive a job at a time, so rates over shorter spans jump.
 const RATE_SPAN: Millis = Millis::from_secs(60);
 
-/// Returns the curves of one configuration.
+/// A run has stopped if no game has arrived for this many of its usual intervals.
+const STOPPED_AFTER_INTERVALS: u64 = 3;
+/// The usual interval is the median of this many.
+const INTERVALS_COMPARED: usize = 9;
+
+/// Returns the curves of one configuration. They end with a point for the present, because none is recorded while
+/// nothing changes.
 pub fn answer(raft: &RaftNode, configuration: ConfigurationName) -> CurveAnswer {
-    let (points, dates): (Vec<_>, Vec<_>) = raft.read(|_, state| {
-        let points = state.curve(&configuration).iter();
-        points
-            .map(|point| (point.clone(), state.date_of(point.at)))
-            .unzip()
+    let idle = Millis::from(raft.time_since_entry());
+    let (dates, points): (Vec<_>, Vec<_>) = raft.read(|_, state| {
+        let (recorded, totals) = (state.curve(&configuration), state.ledger(&configuration));
+        let present = recorded.last().map(|last| CurvePoint {
+            at: state.now() + idle,
+            games: totals.games,
+            rows: totals.rows,
+            sample: last.sample.clone(),
+        });
+        let points = recorded.iter().cloned().chain(present);
+        points.map(|point| (state.date_of(point.at), point)).unzip()
     });
     let players = Configuration::try_from(&configuration).map_or(0, |known| known.players());
     let dates = dates.into_iter().enumerate();
-    let points = dates.map(|(at, date)| describe(&points[at], &points[..at], date, players));
+    let mut described: Vec<_> = dates
+        .map(|(at, date)| describe(&points[at], &points[..at], date, players))
+        .collect();
+    if let Some(present) = described.last_mut() {
+        present.games_per_second = present_rate(&points, |point| point.games);
+        present.rows_per_second = present_rate(&points, |point| point.rows);
+    }
     CurveAnswer {
         configuration,
-        points: points.collect(),
+        points: described,
+    }
+}
+
+/// Returns the rate at the last point. Between two deliveries of a slow run that is the rate at the latest one, and
+/// zero once the next is overdue.
+fn present_rate(points: &[CurvePoint], total: fn(&CurvePoint) -> u64) -> Option<f64> {
+    let games_before = |at: usize| at.checked_sub(1).map_or(0, |before| points[before].games);
+    let deliveries = (0..points.len())
+        .rev()
+        .filter(|at| points[*at].games > games_before(*at));
+    let deliveries: Vec<_> = deliveries.take(INTERVALS_COMPARED + 1).collect();
+    let intervals = deliveries.windows(2);
+    let mut intervals: Vec<_> = intervals
+        .map(|two| points[two[0]].at.since(points[two[1]].at))
+        .collect();
+    intervals.sort_unstable();
+    let usual = intervals
+        .get(intervals.len().saturating_sub(1) / 2)
+        .map_or(0, |median| median.0);
+    let latest = *deliveries.first()?;
+    let silence = points.last()?.at.since(points[latest].at);
+    match silence > RATE_SPAN.max(Millis(usual.saturating_mul(STOPPED_AFTER_INTERVALS))) {
+        true => Some(0.0),
+        false => rate(&points[latest], &points[..latest], total),
     }
 }
 
@@ -81,14 +123,30 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn rates_span_a_minute_where_they_can() {
-        let points = [(0, 0), (10, 50), (65, 50), (70, 170)].map(|(seconds, games)| CurvePoint {
+    fn point((seconds, games): (u64, u64)) -> CurvePoint {
+        CurvePoint {
             at: Millis::from_secs(seconds),
             games,
             rows: 0,
             sample: CurveSample::default(),
-        });
+        }
+    }
+
+    #[test]
+    fn the_present_rate_is_zero_once_games_are_overdue() {
+        let after = |every: u64, silence: u64| {
+            let delivered = (1..=5).map(|n| (n * every, n * every * 2));
+            let present = (5 * every + silence, 10 * every);
+            let points: Vec<_> = delivered.chain([present]).map(point).collect();
+            present_rate(&points, |point| point.games)
+        };
+        assert_eq!([after(30, 80), after(30, 100)], [Some(2.0), Some(0.0)]);
+        assert_eq!([after(600, 700), after(600, 1_900)], [Some(2.0), Some(0.0)]);
+    }
+
+    #[test]
+    fn rates_span_a_minute_where_they_can() {
+        let points = [(0, 0), (10, 50), (65, 50), (70, 170)].map(point);
         let at = |at: usize| rate(&points[at], &points[..at], |point| point.games);
         assert_eq!([at(0), at(1), at(3)], [None, Some(5.0), Some(2.0)]);
     }
