@@ -3,7 +3,7 @@
 import { html, svg } from "../dom.js";
 import { count, duration, rounded } from "./format.js";
 
-/** @typedef {{ms: number, value: number, error: number}} Point */
+/** @typedef {{ms: number, date: string | null, value: number, error: number}} Point */
 /** @typedef {{name: string, points: Point[]}} Series */
 /** @typedef {(value: number) => number} Scale */
 
@@ -44,9 +44,30 @@ function drawSeries(points, index, x, y) {
   );
 }
 
+/**
+ * Draws each value over the time before its point, as befits a mean. A slope would show a pause as a decline.
+ * @type {(series: Series) => Series}
+ */
+export const inSteps = ({ name, points }) => ({
+  name,
+  points: points.flatMap((point, index) => {
+    const { ms, date } = points[index - 1] ?? point;
+    return [{ ...point, ms, date }, point];
+  }),
+});
+
+/** @param {Point} point */
+function clockTime({ date, ms }) {
+  if (!date) return duration(ms);
+  const time = new Date(date);
+  const isToday = time.toDateString() === new Date().toDateString();
+  const day = isToday ? "" : `${time.toLocaleDateString("en", { month: "short", day: "numeric" })}, `;
+  return day + time.toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+}
+
 /** @type {(title: string, series: Series[]) => SVGElement} */
 function plot(title, series) {
-  const all = series.flatMap(({ points }) => points);
+  const all = series.flatMap(({ points }) => points).sort((a, b) => a.ms - b.ms);
   const times = all.map(({ ms }) => ms);
   const values = all.flatMap(({ value, error }) => [value - error, value + error]);
   const levels = ticks(Math.min(0, ...values), Math.max(...values));
@@ -59,8 +80,8 @@ function plot(title, series) {
       svg("line", { x1: PLOT.left, x2: PLOT.right, y1: y(level), y2: y(level) }),
       svg("text", { x: PLOT.left - 6, y: y(level) + 4, "text-anchor": "end" }, rounded(level)),
     ]),
-    span > 0 && svg("text", { x: PLOT.left, y: HEIGHT - 4 }, `${duration(span)} earlier`),
-    svg("text", { x: PLOT.right, y: HEIGHT - 4, "text-anchor": "end" }, "latest"),
+    span > 0 && svg("text", { x: PLOT.left, y: HEIGHT - 4 }, clockTime(all[0])),
+    svg("text", { x: PLOT.right, y: HEIGHT - 4, "text-anchor": "end" }, clockTime(all[all.length - 1])),
     ...series.map(({ points }, index) => drawSeries(points, index, x, y)),
   );
 }

@@ -29,9 +29,21 @@ export function healthSection(status, isCurrent) {
   const summary = isCurrent ? leadership(status) : "This is the last state that the node reported.";
   const verdict = html("div", {}, html("h1", { class: tone }, title), html("p", { class: "muted" }, summary));
   const problems = status.problem_details?.length
-    ? status.problem_details.map(problemRow)
+    ? foldGoneWorkers(status.problem_details).map(problemRow)
     : status.problems.map((summary) => problemRow({ severity: "warning", summary }));
   return [html("div", { class: "overview" }, verdict, html("dl", {}, ...figures)), rows(problems, "")];
+}
+
+/**
+ * Replaces the notes about several workers that are gone with one.
+ * @type {(problems: Problem[]) => Problem[]}
+ */
+function foldGoneWorkers(problems) {
+  const gone = problems.filter(({ code, severity }) => code === "worker-gone" && severity === "note");
+  if (gone.length < 2) return problems;
+  const summary = `${count(gone.length)} workers are gone`;
+  const advice = "they are listed last among the nodes, and are forgotten by themselves";
+  return [...problems.filter((problem) => !gone.includes(problem)), { severity: "note", summary, advice }];
 }
 
 /** @param {Status} status */

@@ -4,7 +4,7 @@
 /** @import { Cluster, CurvePoint, Model, Progress } from "./types" */
 import { html } from "../dom.js";
 import { promoteButton } from "./actions.js";
-import { chart } from "./chart.js";
+import { chart, inSteps } from "./chart.js";
 import { badge, count, details, heading, row, rows } from "./format.js";
 
 const VERDICTS_SHOWN = 3;
@@ -51,14 +51,15 @@ function charts(curve) {
     name,
     points: curve.flatMap((point) => {
       const [value, error] = read(point);
-      return typeof value === "number" ? { ms: point.at_ms, value, error: error ?? 0 } : [];
+      return typeof value === "number" ? { ms: point.at_ms, date: point.date, value, error: error ?? 0 } : [];
     }),
   });
   const losses = Object.entries(LOSSES).map(([key, name]) => series(name, (point) => [point.losses[key]]));
+  const speed = inSteps(series("self-play", (point) => [point.games_per_second]));
   return [
     chart("Rating in Elo", [series("champion", (point) => [point.elo, point.elo_error])], "No rated champion yet"),
     chart("Losses", losses, "No training yet"),
-    chart("Games per second", [series("self-play", (point) => [point.games_per_second])], "Not measured yet"),
+    chart("Games per second", [speed], "Not measured yet"),
   ];
 }
 
@@ -74,7 +75,7 @@ function modelRows({ champion, verdicts }, candidates, caller) {
     ...undecided.map((model) => {
       const { wins, losses } = model.entry.evidence;
       const score = wins + losses ? `${wins} won and ${losses} lost so far` : "No match yet";
-      const promote = promoteButton(caller, model, champion?.model ?? null);
+      const promote = wins + losses ? promoteButton(caller, model, champion?.model ?? null) : null;
       return modelRow(model.entry.number, badge("note", "candidate"), score, promote);
     }),
     ...recent.map(({ number, promoted, reason }) => {

@@ -1,4 +1,4 @@
-// The nodes with their roles, load, GPUs and work. Those that need attention come first.
+// The nodes with their roles, load, GPUs and work. Those that need attention come first, and those that are gone last.
 
 /** @import { Caller } from "../sign-in.js" */
 /** @import { Cluster, Job, Member, Memory } from "./types" */
@@ -23,9 +23,12 @@ export function nodesSection({ members = [], running = [], status }, caller) {
   return [heading("Nodes"), rows(items, "No node is known.")];
 }
 
+/** @param {string} state */
+const isGone = (state) => state !== "up" && state !== "suspect";
+
 /** @param {Member} member */
 function rank({ state, role, draining, work }) {
-  if (state === "left") return 3;
+  if (isGone(state)) return role === "voter" ? 3 : 4;
   if (state !== "up" || draining || work?.trouble) return 0;
   return role === "voter" ? 1 : 2;
 }
@@ -68,13 +71,13 @@ function load({ report, state }) {
  * @param {Member} member
  * @param {Job[]} running
  */
-function work({ slots, jobs, resting, work }, running) {
+function work({ state, slots, jobs, resting, work }, running) {
   const kinds = [...new Set(running.map((job) => `${kindOf(job)} ${job.spec.configuration}`))];
   const doing = jobs > slots ? `${count(jobs)} jobs take turns` : kinds.join(", ");
   const counts = Object.entries({ done: work?.done, failed: work?.failed, lost: work?.lost, slow: work?.slow });
   const trouble = work?.drained_for ?? resting ?? work?.trouble;
   return [
-    slots > 0 && (doing || (jobs ? "Busy" : "Idle")),
+    slots > 0 && !isGone(state) && (doing || (jobs ? "Busy" : "Idle")),
     details(
       slots && `${slots} ${slots === 1 ? "slot" : "slots"}`,
       ...counts.map(([name, value]) => value && `${count(value)} ${name}`),

@@ -2,6 +2,7 @@
 // Optional fields are missing from the answers of older nodes.
 
 export interface Problem {
+  code?: string;
   severity: "note" | "warning" | "critical";
   summary: string;
   advice?: string;
@@ -77,6 +78,7 @@ export interface Model {
 
 export interface CurvePoint {
   at_ms: number;
+  date: string | null;
   games_per_second: number | null;
   losses: Record<string, number>;
   elo: number | null;

@@ -92,6 +92,17 @@ fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {
     ])
 }
 
+/// Draws each rate over the time before its point, of which it is the mean. A slope would show a pause as a decline.
+fn in_steps(mut series: Series) -> Series {
+    for line in &mut series.lines {
+        let steps = line
+            .windows(2)
+            .flat_map(|two| [(two[0].0, two[1].1), two[1]]);
+        *line = line.first().copied().into_iter().chain(steps).collect();
+    }
+    series
+}
+
 struct CurveCharts<'a>(&'a CurveAnswer);
 
 impl CurveCharts<'_> {
@@ -101,12 +112,16 @@ impl CurveCharts<'_> {
             self.chart(
                 "games accepted",
                 "per second",
-                [self.series("games", |point| point.games_per_second)],
+                [self
+                    .series("games", |point| point.games_per_second)
+                    .map(in_steps)],
             ),
             self.chart(
                 "rows accepted",
                 "per second",
-                [self.series("rows", |point| point.rows_per_second)],
+                [self
+                    .series("rows", |point| point.rows_per_second)
+                    .map(in_steps)],
             ),
         ];
         let length = self.chart(
