@@ -1,6 +1,7 @@
 //! Obtains a node's certificate at startup: issues it from the cluster credential, loads it from disk, or requests it
 //! with a join token.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -301,7 +302,7 @@ async fn ask(
             )
             .await;
             untrusted += usize::from(matches!(answer, Err(CallError::Untrusted { .. })));
-            match join_outcome(answer) {
+            match join_outcome(*seed, answer) {
                 JoinOutcome::Certified(certificate, authority) => {
                     return Ok((certificate, authority));
                 }
@@ -329,9 +330,20 @@ async fn ask(
     }
 }
 
-fn join_outcome(answer: Result<Bytes, CallError>) -> JoinOutcome {
+fn join_outcome(seed: SocketAddr, answer: Result<Bytes, CallError>) -> JoinOutcome {
+    let check = format!(
+        "check that a voter runs there, and that no firewall blocks UDP port {}",
+        seed.port()
+    );
     let bytes = match answer {
         Ok(bytes) => bytes,
+        // Whether the request arrived does not matter, because repeating it is safe.
+        Err(CallError::Unknown(_)) => {
+            return JoinOutcome::Retry(format!("{seed} does not answer; {check}"));
+        }
+        Err(error @ CallError::Unreachable { .. }) => {
+            return JoinOutcome::Retry(format!("{error}; {check}"));
+        }
         Err(error) => return JoinOutcome::Retry(error.to_string()),
     };
     match riftmesh_base::decode(&bytes) {
@@ -342,5 +354,17 @@ fn join_outcome(answer: Result<Bytes, CallError>) -> JoinOutcome {
         Ok(JoinReply::Rejected { reason }) => JoinOutcome::Rejected(reason),
         Ok(JoinReply::RetryLater { reason }) => JoinOutcome::Retry(reason),
         Err(error) => JoinOutcome::Retry(format!("a malformed answer: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_seed_points_to_the_firewall() {
+        let silence = Err(CallError::Unknown("no answer".to_owned()));
+        let outcome = join_outcome(([127, 0, 0, 1], 7_701).into(), silence);
+        assert!(matches!(outcome, JoinOutcome::Retry(reason) if reason.ends_with("UDP port 7701")));
     }
 }

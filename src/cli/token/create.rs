@@ -1,10 +1,11 @@
 //! `token create`: creates a join token.
 
+use std::io::{IsTerminal, stderr, stdout};
 use std::time::Duration;
 
 use anyhow::ensure;
 use clap::ValueEnum;
-use riftmesh_api::answers::CertificateAnswer;
+use riftmesh_api::answers::{CertificateAnswer, QuorumAnswer};
 use riftmesh_api::orders::Order;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JoinTokenId, Millis, Role};
@@ -21,7 +22,7 @@ pub const CREATE_EXAMPLE: &str = "\
 Examples:
   riftmesh token create                                for one machine, within the hour
   riftmesh token create --uses 8 --expires 24h --json
-Then, on the machine that is to join:
+It prints the token, and on stderr the command for the machine that is to join:
   riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
 A token on a command line is visible to every user of that machine: --join @FILE reads it from a file.";
 
@@ -40,9 +41,11 @@ struct Created<'a> {
     role: Role,
     uses: u32,
     expires: Millis,
+    /// The voters' addresses, for `--seeds`.
+    seeds: &'a [String],
 }
 
-/// Creates a token. The secret is generated here and only written to stdout; the cluster receives its hash.
+/// Creates a token. The secret is generated here and only written to stdout or the terminal; the cluster receives its hash.
 pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
     let known = match ask.asker().get::<CertificateAnswer>("/v1/certificate") {
         Ok(envelope) => envelope.answer,
@@ -52,6 +55,15 @@ pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
         known.role == Role::Voter,
         "the node that answers is a worker; a voter makes tokens (--addr names another node)"
     );
+    let seeds: Vec<_> = match ask.asker().get::<QuorumAnswer>("/v1/quorum") {
+        Ok(envelope) => envelope
+            .answer
+            .voters
+            .into_iter()
+            .map(|voter| voter.address)
+            .collect(),
+        Err(error) => return Ok(report_failure(&error)),
+    };
     let at = wall_clock();
     let token = JoinToken {
         cluster: known.cluster,
@@ -81,6 +93,7 @@ pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
             role: token.role,
             uses,
             expires: token.expires,
+            seeds: &seeds,
         })?;
     } else {
         print_line(&text);
@@ -89,6 +102,13 @@ pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
             token.id,
             if uses == 1 { "worker" } else { "workers" },
             Millis::from(life)
+        ));
+        // Anything but a terminal may be a log.
+        let is_private = stdout().is_terminal() && stderr().is_terminal();
+        eprint_line(&format!(
+            "on a machine that reaches these addresses by UDP, run:\n  riftmesh node run --join {} --seeds {}",
+            if is_private { &text } else { "TOKEN" },
+            seeds.join(",")
         ));
     }
     Ok(Exit::Ok)
