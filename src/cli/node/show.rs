@@ -34,7 +34,14 @@ pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
 
 fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     let unknown = || "unknown".to_owned();
-    let since = member.since_ms.map(|ms| format!(" for {}", Millis(ms)));
+    // The time is that of the state in the mesh, not that of a drain.
+    let state = match member.since_ms {
+        Some(ms) => format_state(&MemberAnswer {
+            state: format!("{} for {}", member.state, Millis(ms)),
+            ..member.clone()
+        }),
+        None => format_state(member),
+    };
     let taken_back = member
         .drained_in_ms
         .map(|ms| format!(", its jobs are taken back in {}", Millis(ms)));
@@ -58,14 +65,7 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
             "role",
             member.role.map_or_else(unknown, |role| role.to_string()),
         ),
-        (
-            "state",
-            [format_state(member)]
-                .into_iter()
-                .chain(since)
-                .chain(taken_back)
-                .collect::<String>(),
-        ),
+        ("state", state + &taken_back.unwrap_or_default()),
         (
             "address",
             [format_address(member)]
