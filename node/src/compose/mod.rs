@@ -1,6 +1,7 @@
 //! Assembles a node: opens its data directory, starts each component on its runtime, and stops them in order.
 
 pub mod api;
+mod data_watch;
 mod monitoring;
 mod routes;
 mod voter;
@@ -268,6 +269,8 @@ pub async fn start(
     );
     let failed = parts.failed.clone();
     work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
+    let (failed, deleted) = (parts.failed.clone(), data_watch::deleted(&parts.data));
+    work.spawn(async move { failed.send_replace(Some(deleted.await)) });
     parts.serve_http(routes, listener, api);
     Ok(Node {
         link,

@@ -1,0 +1,32 @@
+//! Notices a data directory that is deleted under its node.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use riftmesh_storage::DataDir;
+use tokio::time::sleep;
+
+use super::GENERATION_FILE;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Completes with the reason to exit once a part of the directory is gone. Open files stay writable, so a voter would
+/// otherwise go on acknowledging entries that no restart can find.
+pub(super) fn deleted(data: &DataDir) -> impl Future<Output = String> + use<> {
+    let parts = [data.path().join(GENERATION_FILE), data.raft(), data.blobs()];
+    let parts: Vec<PathBuf> = parts.into_iter().filter(|part| part.exists()).collect();
+    async move {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            for part in &parts {
+                if matches!(tokio::fs::try_exists(part).await, Ok(false)) {
+                    return format!(
+                        "{} was deleted or moved while the node ran; put the data directory back, or start a new node \
+                         on an empty one and retire this one",
+                        part.display()
+                    );
+                }
+            }
+        }
+    }
+}
