@@ -20,14 +20,71 @@ const OTHER_TENANTS: &str = "(other)";
 /// The range of buckets, in seconds.
 const JOB_TIMES: RangeInclusive<f64> = 0.1..=50_000.0;
 
+const LOSSES: [Loss; 13] = [
+    Loss::Silent,
+    Loss::Down,
+    Loss::Died,
+    Loss::Replaced,
+    Loss::Left,
+    Loss::Process,
+    Loss::TakenBack,
+    Loss::Drained,
+    Loss::CannotStart,
+    Loss::NoSpace,
+    Loss::NoDevice,
+    Loss::MissingInput,
+    Loss::Stalled,
+];
+const DONE: AttemptLabels = ("done", "");
+const FAILED: AttemptLabels = ("failed", "error");
+const TIMED_OUT: AttemptLabels = ("failed", "time-limit");
+const PREEMPTED: AttemptLabels = ("preempted", "");
+const CANCELLED: AttemptLabels = ("cancelled", "");
+
+/// An attempt's outcome and reason.
+type AttemptLabels = (&'static str, &'static str);
+
 /// Job statistics for the time in which this node led.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct JobMetrics {
     jobs: BTreeMap<(JobKind, JobPhase), u64>,
     /// Keyed by kind, outcome and reason.
     attempts: BTreeMap<(JobKind, &'static str, &'static str), u64>,
     waits: BTreeMap<(JobKind, String), DurationHistogram>,
     runs: BTreeMap<JobKind, DurationHistogram>,
+}
+
+/// Every series that is known in advance starts at zero, because `rate` does not count a series' first value.
+impl Default for JobMetrics {
+    fn default() -> Self {
+        let ends = JobPhase::ALL.into_iter().filter(|phase| phase.is_final());
+        let losses = LOSSES.map(|loss| {
+            (
+                if loss.is_return() { "returned" } else { "lost" },
+                loss_label(loss),
+            )
+        });
+        // Only a job's first hang is a return.
+        let hung_again = ("lost", loss_label(Loss::Stalled));
+        let outcomes = [DONE, FAILED, TIMED_OUT, PREEMPTED, CANCELLED, hung_again]
+            .into_iter()
+            .chain(losses);
+        let kinds = || JobKind::ALL.into_iter();
+        Self {
+            jobs: ends
+                .flat_map(|phase| kinds().map(move |kind| ((kind, phase), 0)))
+                .collect(),
+            attempts: outcomes
+                .flat_map(|(outcome, reason)| kinds().map(move |kind| ((kind, outcome, reason), 0)))
+                .collect(),
+            waits: kinds()
+                .map(|kind| ((kind, String::new()), DurationHistogram::default()))
+                .collect(),
+            runs: kinds()
+                .map(|kind| (kind, DurationHistogram::default()))
+                .collect(),
+        }
+    }
 }
 
 impl JobMetrics {
@@ -63,13 +120,9 @@ impl JobMetrics {
     /// Adds the metrics to a scrape.
     pub fn write(&self, out: &mut Exposition) {
         let mut family = out.counter("riftmesh_jobs_ended_total", "Jobs that have ended.");
-        for kind in JobKind::ALL {
-            // Zeros let `increase` see the first dead job.
-            for phase in JobPhase::ALL.into_iter().filter(|phase| phase.is_final()) {
-                let count = self.jobs.get(&(kind, phase)).copied().unwrap_or(0);
-                let kind = kind.to_string();
-                family.sample(&[("kind", &kind), ("state", phase.as_str())], count as f64);
-            }
+        for (&(kind, phase), &count) in &self.jobs {
+            let kind = kind.to_string();
+            family.sample(&[("kind", &kind), ("state", phase.as_str())], count as f64);
         }
         let mut family = out.counter("riftmesh_attempts_ended_total", "Attempts that have ended.");
         for (&(kind, outcome, reason), &count) in &self.attempts {
@@ -106,18 +159,15 @@ fn final_phase(effect: &Effect) -> Option<JobPhase> {
 }
 
 /// Returns the outcome and reason if the effect ends an attempt. A job's error text is never a label.
-fn attempt_labels(
-    effect: &Effect,
-    end: Option<&AttemptEnd>,
-) -> Option<(&'static str, &'static str)> {
+fn attempt_labels(effect: &Effect, end: Option<&AttemptEnd>) -> Option<AttemptLabels> {
     Some(match (effect, end) {
-        (Effect::JobDone { .. }, _) => ("done", ""),
-        (Effect::JobFailed { .. }, Some(AttemptEnd::TimedOut)) => ("failed", "time-limit"),
-        (Effect::JobFailed { .. }, _) => ("failed", "error"),
+        (Effect::JobDone { .. }, _) => DONE,
+        (Effect::JobFailed { .. }, Some(AttemptEnd::TimedOut)) => TIMED_OUT,
+        (Effect::JobFailed { .. }, _) => FAILED,
         (Effect::JobLost { reason, .. }, _) => ("lost", loss_label(*reason)),
         (Effect::JobReturned { reason, .. }, _) => ("returned", loss_label(*reason)),
-        (Effect::JobGaveWay { .. }, _) => ("preempted", ""),
-        (Effect::JobCancelled { .. }, Some(AttemptEnd::Cancelled)) => ("cancelled", ""),
+        (Effect::JobGaveWay { .. }, _) => PREEMPTED,
+        (Effect::JobCancelled { .. }, Some(AttemptEnd::Cancelled)) => CANCELLED,
         _ => return None,
     })
 }
@@ -152,6 +202,22 @@ mod tests {
         }
         let count = |tenant: &str| metrics.waits[&(JobKind::Train, tenant.to_owned())].count;
         assert_eq!(metrics.waits.len(), NAMED_WAITS_MAX + 1);
-        assert_eq!((count("0"), count(OTHER_TENANTS)), (2, 936));
+        assert_eq!((count("0"), count(OTHER_TENANTS)), (2, 939));
+    }
+
+    #[test]
+    fn series_exist_before_their_first_event() {
+        let mut out = Exposition::default();
+        JobMetrics::default().write(&mut out);
+        let text = out.text().unwrap();
+        for series in [
+            r#"attempts_ended_total{kind="train",outcome="failed",reason="error"} 0"#,
+            r#"attempts_ended_total{kind="selfplay",outcome="lost",reason="down"} 0"#,
+            r#"attempts_ended_total{kind="evaluate",outcome="returned",reason="no-space"} 0"#,
+            r#"jobs_ended_total{kind="train",state="dead"} 0"#,
+            r#"job_run_duration_seconds_count{kind="train"} 0"#,
+        ] {
+            assert!(text.contains(series), "{series}");
+        }
     }
 }
