@@ -1,4 +1,4 @@
-//! Measures and publishes the machine's CPU and memory load, and its GPUs if NVML is available.
+//! Measures and publishes the machine's CPU and memory load, and the node's own GPUs if NVML is available.
 
 use std::ffi::OsStr;
 use std::time::{Duration, Instant};
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device, Nvml};
+use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_membership::Membership;
 use sysinfo::System;
 use tokio::sync::watch;
@@ -28,14 +29,17 @@ struct Gauges {
     system: System,
     share: CpuShare,
     nvml: Result<Nvml, Instant>,
+    /// The PCI addresses of the node's GPUs. Other GPUs of the machine may belong to other nodes.
+    gpus: Vec<String>,
 }
 
 impl Gauges {
-    fn new() -> Result<Self, sysinfo::Error> {
+    fn new(gpus: Vec<String>) -> Result<Self, sysinfo::Error> {
         Ok(Self {
             system: System::new()?,
             share: CpuShare::default(),
             nvml: open_nvml(false),
+            gpus,
         })
     }
 
@@ -57,7 +61,11 @@ impl Gauges {
             |share| share * 100.0,
         );
         NodeReport {
-            devices: self.nvml.as_ref().map(devices).unwrap_or_default(),
+            devices: self
+                .nvml
+                .as_ref()
+                .map(|nvml| devices(nvml, &self.gpus))
+                .unwrap_or_default(),
             load: LoadReport {
                 cores,
                 cpu_percent: percent(busy),
@@ -87,14 +95,31 @@ pub fn device_at(pci_address: &str) -> Option<DeviceReport> {
     found.and_then(|found| device(&found, &driver)).ok()
 }
 
-fn devices(nvml: &Nvml) -> Vec<DeviceReport> {
+/// Returns the PCI addresses of the real devices among `names`. CUDA and NVML number the same GPUs differently.
+fn pci_addresses(names: &[String], locate: impl Fn(Backend) -> Option<String>) -> Vec<String> {
+    let found = names.iter().filter_map(|name| {
+        let Ok(DeviceChoice::Cuda(device)) = name.parse() else {
+            return None;
+        };
+        let address = locate(Backend::Cuda(device));
+        if address.is_none() {
+            tracing::warn!(
+                device = name,
+                "the driver gives no PCI address: this GPU's load is not reported"
+            );
+        }
+        address
+    });
+    found.collect()
+}
+
+fn devices(nvml: &Nvml, addresses: &[String]) -> Vec<DeviceReport> {
     let driver = nvml.sys_driver_version().unwrap_or_default();
-    let count = nvml.device_count().unwrap_or(0);
-    let read = (0..count).filter_map(|index| {
-        let found = nvml.device_by_index(index);
+    let read = addresses.iter().filter_map(|address| {
+        let found = nvml.device_by_pci_bus_id(address.as_str());
         found
             .and_then(|found| device(&found, &driver))
-            .inspect_err(|error| tracing::debug!(index, %error, "a GPU does not answer"))
+            .inspect_err(|error| tracing::debug!(address, %error, "a GPU does not answer"))
             .ok()
     });
     read.take(DEVICES_MAX).collect()
@@ -129,19 +154,22 @@ fn percent(value: f64) -> u8 {
     value.round().clamp(0.0, 100.0) as u8
 }
 
-/// Publishes this node's metadata, and republishes it on changes of load or cooldown until the node stops.
+/// Publishes this node's metadata, and republishes it on changes of load or cooldown until the node stops. `cuda`
+/// names the node's devices.
 ///
 /// # Errors
 /// Fails if the metadata exceeds a limit or the machine cannot be measured. Peers then get no more updates.
 pub async fn publish_metadata(
     membership: Membership,
     body: MetadataBody,
+    cuda: Vec<String>,
     cooldown_reason: impl Fn() -> Option<String>,
     mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     body.check().context("invalid node metadata")?;
     membership.publish(body.to_bytes().into()).await?;
-    let mut gauges = Gauges::new()?;
+    let gpus = tokio::task::spawn_blocking(move || pci_addresses(&cuda, Backend::pci_address));
+    let mut gauges = Gauges::new(gpus.await?)?;
     tokio::select! {
         published = publish_changes(membership, body, cooldown_reason, move || gauges.read()) => published,
         // The sender is dropped with the node.
@@ -297,17 +325,28 @@ mod tests {
     /// The report is plausible and within its limits, with or without a GPU.
     #[test]
     fn any_machine_can_be_described() {
-        let mut gauges = Gauges::new().unwrap();
+        let mut gauges = Gauges::new(Vec::new()).unwrap();
         let report = gauges.read();
         report.check().unwrap();
         assert!(report.load.cores > 0 && report.load.memory_mib > 0);
         assert!(report.load.memory_used_mib <= report.load.memory_mib);
-        for device in &report.devices {
-            assert!(!device.model.is_empty() && device.memory_used_mib <= device.memory_mib);
-        }
+        assert_eq!(report.devices, [], "the node was given no GPU");
         assert_eq!(
             gauges.nvml.is_ok(),
             std::path::Path::new("/dev/nvidiactl").exists()
+        );
+    }
+
+    #[test]
+    fn only_the_nodes_own_gpus_are_measured() {
+        let names = ["cuda:2:bf16", "simulated:1", "cuda:5"].map(str::to_owned);
+        let locate = |backend| match backend {
+            Backend::Cuda(device) => Some(format!("0000:0{}:00.0", device.number)),
+            Backend::Cpu => None,
+        };
+        assert_eq!(
+            pci_addresses(&names, locate),
+            ["0000:02:00.0", "0000:05:00.0"]
         );
     }
 

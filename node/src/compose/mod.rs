@@ -224,6 +224,7 @@ pub async fn start(
     let publishing = hardware::publish_metadata(
         membership.clone(),
         parts.body(),
+        parts.config.cuda.clone(),
         cooldown_reason,
         parts.stopping.clone(),
     );
