@@ -29,6 +29,15 @@ def test_it_shows_and_steers_a_running_up(page: Page, launcher: Launcher) -> Non
     page.on("request", lambda request: requested.append(request.url))
     # Without the polling timer, only server-sent events can update the page.
     page.add_init_script("window.setInterval = () => 0")
+
+    def with_a_match(route: Route) -> None:
+        """Promote is offered only for a candidate that has played."""
+        models = up.ask("/v1/models?state=candidate")
+        for model in models:
+            model["entry"]["evidence"]["wins"] += 1
+        route.fulfill(json={"answer": models})
+
+    page.route(re.compile("/v1/models"), with_a_match)
     page.goto(up.url)
     expect(page.locator("#connection")).to_have_text("Live")
     expect(page.locator("#health")).to_contain_text("v1 leads")
@@ -54,6 +63,7 @@ def test_it_shows_and_steers_a_running_up(page: Page, launcher: Launcher) -> Non
     page.set_viewport_size({"width": 360, "height": 740})
     assert page.evaluate("document.documentElement.scrollWidth") == 360
     assert all(url.startswith(up.url) for url in requested)
+    page.unroute_all(behavior="wait")
 
 
 def test_it_survives_the_leader_the_quorum_and_its_own_node(page: Page, launcher: Launcher) -> None:

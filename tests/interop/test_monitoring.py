@@ -62,11 +62,12 @@ def rule_case(code: str, severity: str) -> dict[str, object]:
     """A problem that stands for three minutes fires its own alert and no other. A note fires none."""
     name = "Riftmesh" + code.title().replace("-", "")
     alerts = [] if severity == "note" else [{"labels": f'{{alertname="{name}",severity="{severity}"}}', "value": 1}]
+    series = f'riftmesh_problems{{job="riftmesh",code="{code}",severity="{severity}"}}'
     expected = {"105s": [], "2m": alerts, "195s": []}
     return {
         "name": code,
         "interval": "15s",
-        "input_series": [{"series": f'riftmesh_problems{{job="riftmesh",code="{code}"}}', "values": "1x12 0x4"}],
+        "input_series": [{"series": series, "values": "1x12 0x4"}],
         "promql_expr_test": [{"expr": FIRING, "eval_time": at, "exp_samples": of} for at, of in expected.items()],
     }
 
