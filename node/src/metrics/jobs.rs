@@ -212,7 +212,7 @@ mod tests {
         let text = out.text().unwrap();
         for series in [
             r#"attempts_ended_total{kind="train",outcome="failed",reason="error"} 0"#,
-            r#"attempts_ended_total{kind="selfplay",outcome="lost",reason="down"} 0"#,
+            r#"attempts_ended_total{kind="train",outcome="lost",reason="down"} 0"#,
             r#"attempts_ended_total{kind="evaluate",outcome="returned",reason="no-space"} 0"#,
             r#"jobs_ended_total{kind="train",state="dead"} 0"#,
             r#"job_run_duration_seconds_count{kind="train"} 0"#,
