@@ -78,6 +78,12 @@ impl NodeFacts {
         self.gossip.state.is_some_and(|state| !state.is_gone())
     }
 
+    /// True if the node is gone, or is suspected and has no session. Gossip declares nobody down while it hears no one.
+    pub fn is_lost(&self) -> bool {
+        let is_silent = self.gossip.state == Some(MeshState::Suspect) && self.session.is_none();
+        is_silent || !self.is_present()
+    }
+
     /// Returns the problem that the node has while it is not up.
     pub fn absence(&self) -> ProblemKey {
         let code = match self.role {

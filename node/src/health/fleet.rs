@@ -33,7 +33,7 @@ impl SlotHistory {
             let was = before.get(&node.id).copied().unwrap_or_default();
             let session = node.session.as_ref();
             let last = session.map_or(was.last, |session| session.record.slots);
-            let offers = node.is_present() && !node.draining;
+            let offers = !node.is_lost() && !node.draining;
             let offered = if offers { last } else { 0 };
             let missing = if has_vanished(node) {
                 was.missing.max(was.offered)
@@ -82,7 +82,7 @@ impl SlotHistory {
         slots.map_or(0, |slots| slots.missing.into())
     }
 
-    /// Returns the slots of the nodes that are present and not drained.
+    /// Returns the slots of the nodes that are neither lost nor drained.
     pub fn offered(&self) -> u64 {
         let all = self.nodes.values();
         all.map(|slots| u64::from(slots.offered)).sum()
@@ -92,5 +92,5 @@ impl SlotHistory {
 /// True for a worker that is gone although it neither left nor was drained.
 fn has_vanished(node: &NodeFacts) -> bool {
     let is_intended = node.draining || node.gossip.state == Some(MeshState::Left);
-    node.role == Role::Worker && !node.is_present() && !is_intended
+    node.role == Role::Worker && node.is_lost() && !is_intended
 }

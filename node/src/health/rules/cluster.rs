@@ -23,7 +23,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
         found.push(RuleFinding::new(code, CLUSTER, summary, advice))
     };
     if let Some(progress) = &around.bootstrap {
-        let summary = format!("this voter belongs to no cluster yet, and is {progress}");
+        let summary = format!("this voter belongs to no cluster yet ({progress})");
         add(Code::NoQuorum, summary, BOOTSTRAP_ADVICE);
     } else if !around.has_quorum {
         let summary = format!(

@@ -37,17 +37,17 @@ fn no_workers(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding>
 }
 
 fn reason_to_be_idle(node: &NodeFacts) -> ProblemKey {
-    match (node.is_present(), node.draining) {
-        (false, _) => node.absence(),
-        (true, true) => (Code::NodeDrained, node.name.clone()),
-        (true, false) => (Code::NodeCooldown, node.name.clone()),
+    match (node.is_lost(), node.draining) {
+        (true, _) => node.absence(),
+        (false, true) => (Code::NodeDrained, node.name.clone()),
+        (false, false) => (Code::NodeCooldown, node.name.clone()),
     }
 }
 
 fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFinding> {
     let slots = &memory.slots;
     let is_missed = |node: &&NodeFacts| {
-        slots.missing(node.id) > 0 && !node.is_present() && !memory.is_forgotten(facts, node)
+        slots.missing(node.id) > 0 && node.is_lost() && !memory.is_forgotten(facts, node)
     };
     let gone: Vec<_> = facts.nodes.iter().filter(is_missed).collect();
     let missing: u64 = gone.iter().map(|node| slots.missing(node.id)).sum();
@@ -63,7 +63,7 @@ fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFin
         "{missing} of {} slots are gone: {who} vanished without a drain or a leave",
         missing + left
     );
-    let advice = "`riftmesh members --state down` lists the machines to restart or replace; if they are gone on \
+    let advice = "`riftmesh members --state suspect,down` lists the machines to restart or replace; if they are gone on \
         purpose, `riftmesh silence add worker-gone --for 72h --reason intended`";
     let finding = RuleFinding::new(Code::WorkerGone, CLUSTER, summary, advice);
     Some(

@@ -56,7 +56,7 @@ fn workers_that_left_or_were_drained_or_are_only_half_are_notes() {
     (19..21).for_each(|n| world.give_back(n, MeshState::Down));
     world.run(5);
     assert_eq!(urgent(&world), []);
-    world.give_back(21, MeshState::Down);
+    world.give_back(21, MeshState::Suspect);
     world.run(1);
     assert_eq!(urgent(&world), [Code::WorkerGone]);
 }
