@@ -26,6 +26,7 @@ mod terminal;
 mod transfers;
 mod user_files;
 mod voters;
+mod warnings;
 mod worker;
 
 use std::collections::BTreeSet;

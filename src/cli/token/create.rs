@@ -107,7 +107,7 @@ pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
         let is_private = stdout().is_terminal() && stderr().is_terminal();
         eprint_line(&format!(
             "on a machine that reaches these addresses by UDP, run:\n  riftmesh node run --join {} --seeds {}",
-            if is_private { &text } else { "TOKEN" },
+            if is_private { text.as_str() } else { "TOKEN" },
             seeds.join(",")
         ));
     }

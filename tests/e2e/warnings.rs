@@ -1,0 +1,121 @@
+//! What an operator is told about an unfinished setup, an old certificate, lost workers and a deleted directory.
+
+use std::fs;
+
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{ClusterId, Millis};
+use riftmesh_transport::ClusterAuthority;
+
+use crate::cluster::free_ports;
+use crate::join::make_credential;
+use crate::machine::{Machine, wait};
+
+fn run(machine: &Machine, line: &str) -> String {
+    let output = machine.riftmesh(&line.split(' ').collect::<Vec<_>>());
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn wait_for(machine: &Machine, line: &str, words: &str) -> String {
+    wait(words, &[machine], || {
+        Some(run(machine, line)).filter(|text| text.contains(words))
+    })
+}
+
+fn wait_for_metric(machine: &Machine, series: &str) {
+    wait(series, &[machine], || {
+        machine.text("/metrics")?.find(series)
+    });
+}
+
+#[test]
+fn a_voter_that_waits_for_the_others_says_so() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let credential = folder.path().join("credential");
+    make_credential(&credential);
+    let mut voter = Machine::new(folder.path(), "v", port);
+    let credential = credential.to_str().unwrap();
+    let seeds = [0, 1, 2].map(|n| format!("127.0.0.1:{}", port + n));
+    voter.start(
+        &seeds.join(","),
+        &["--credential", credential, "--bootstrap-expect", "3"],
+    );
+    let status = wait_for(&voter, "status", "no-quorum");
+    for words in ["1 of 3 nodes have answered", "UDP", "knows no voters yet"] {
+        assert!(status.contains(words), "{status}");
+    }
+}
+
+#[test]
+fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(5));
+    let [credential, expired] = ["credential", "expired.pem"].map(|name| folder.path().join(name));
+    make_credential(&credential);
+    let long_ago = wall_clock().since(Millis::from_secs(20 * 365 * 24 * 3_600));
+    let authority = ClusterAuthority::create(ClusterId([1; 16]), long_ago).unwrap();
+    fs::write(&expired, authority.to_pem()).unwrap();
+    let [credential, expired] = [&credential, &expired].map(|path| path.to_str().unwrap());
+    let api = format!("127.0.0.1:{}", port + 4);
+    let mut voter = Machine::new(folder.path(), "v", port);
+    let seeds = voter.address();
+    let common = ["--credential", credential, "--pause-tolerance", "8s"];
+    let tls = [
+        "--api",
+        &api,
+        "--api-cert",
+        expired,
+        "--api-cert-key",
+        expired,
+    ];
+    voter.start(
+        &seeds,
+        &[&common[..], &tls, &["--bootstrap-expect", "1"]].concat(),
+    );
+
+    wait_for(
+        &voter,
+        "status",
+        "v serves HTTPS with a certificate that expired",
+    );
+    assert!(
+        voter
+            .log()
+            .contains("the certificate of --api-cert expired")
+    );
+    assert!(run(&voter, "cert show").contains("the certificate of --api-cert expired"));
+    wait_for_metric(&voter, "riftmesh_api_certificate_expiry_timestamp_seconds");
+
+    wait_for_metric(&voter, r#"code="no-workers",severity="warning"} 1"#);
+    let command = format!("riftmesh node run --join TOKEN --seeds {seeds}");
+    assert!(run(&voter, "token create").ends_with(&command));
+    let mut workers = [(1, "3"), (2, "1"), (3, "1")].map(|(n, slots)| {
+        let mut worker = Machine::new(folder.path(), &format!("w{n}"), port + n);
+        // Nothing is ready to train, so the workers stay idle.
+        let idle = ["--role", "worker", "--slots", slots, "--kinds", "train"];
+        worker.start(&seeds, &[&common[..], &idle].concat());
+        // After this, the periodic check has seen the slots of the first worker.
+        wait_for_metric(&voter, r#"code="no-workers",severity="warning"} 0"#);
+        worker
+    });
+    wait_for(&voter, "status", "4 of 4 up, 3 worker sessions");
+    workers[..2].iter_mut().for_each(Machine::kill);
+    wait_for(&voter, "status", "2 workers are gone");
+    let status = wait_for(&voter, "status", "warning worker-gone cluster");
+    assert!(status.contains(" of 4 up"), "{status}");
+    wait_for_metric(&voter, r#"code="worker-gone",severity="warning"} 1"#);
+
+    run(&voter, "node drain w1");
+    let shown = run(&voter, "node show w1");
+    assert!(
+        shown.contains(", drained") && !shown.contains("drained for"),
+        "{shown}"
+    );
+
+    fs::rename(voter.dir.join("data"), voter.dir.join("elsewhere")).unwrap();
+    assert_eq!(voter.wait_for_exit().code(), Some(1));
+    assert!(
+        voter
+            .log()
+            .contains("was deleted or moved while the node ran")
+    );
+}
