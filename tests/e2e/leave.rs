@@ -6,10 +6,10 @@ use crate::cluster::free_ports;
 use crate::machine::wait;
 use crate::start::voter_and_worker;
 
-/// The first address fails the check, so it must get no further request. Afterwards, the text of `status` no longer
-/// counts the worker, but the JSON does.
+/// The first address fails the check, so it must get no further request. Afterwards, the text of `status` and its
+/// JSON count the worker alike.
 #[test]
-fn only_the_checked_node_leaves_and_status_stops_counting_it() {
+fn only_the_checked_node_leaves_and_status_counts_it_as_not_up() {
     let folder = tempfile::tempdir().unwrap();
     let port = free_ports(2);
     let (voter, mut worker) = voter_and_worker(folder.path(), port, &format!("127.0.0.1:{port}"));
@@ -28,7 +28,7 @@ fn only_the_checked_node_leaves_and_status_stops_counting_it() {
 
     wait("status without the worker", &[&voter], || {
         let text = String::from_utf8(voter.riftmesh(&["status"]).stdout).ok()?;
-        text.contains("members 1 of 1 up").then_some(())
+        text.contains("members 1 of 2 up").then_some(())
     });
     assert_eq!(voter.ask("/v1/status").unwrap()["members"], 2);
 }
