@@ -122,7 +122,7 @@ problem_codes! {
     NothingLearned = "nothing-learned", Warning;
     /// Messages cannot be delivered.
     WebhookFailing = "webhook-failing", Warning;
-    /// A worker does not respond or has left. With the subject `cluster`, it is a warning that most slots have vanished.
+    /// A worker does not respond or has left. With the subject `cluster`, a warning that most slots have vanished.
     WorkerGone = "worker-gone", Note;
     /// Workers have an operator's rights.
     WorkersMayOrder = "workers-may-order", Note;

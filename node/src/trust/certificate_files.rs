@@ -16,7 +16,7 @@ use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 
 /// The size limit for a PEM file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The warning comes a quarter of the lifetime before the end, when automatic renewals are overdue, within these limits.
+/// The warning comes when a quarter of the lifetime is left and automatic renewals are overdue, within these limits.
 const WARNING_MIN: Millis = Millis::from_secs(42 * 3_600);
 const WARNING_MAX: Millis = Millis::from_secs(14 * 24 * 3_600);
 
@@ -96,8 +96,8 @@ impl ServerChain {
         let provider = rustls::crypto::ring::default_provider().key_provider;
         let Ok(signer) = provider.load_private_key(key.clone_key()) else {
             bail!(
-                "the key in {key_path} is damaged or of an unsupported kind; make a certificate for a key that is ECDSA \
-                 P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits"
+                "the key in {key_path} is damaged or of an unsupported kind; make a certificate for a key that is \
+                 ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits"
             );
         };
         let fits = |one: &CertificateDer<'static>| {
@@ -142,8 +142,8 @@ pub fn read_pem(path: &Path) -> anyhow::Result<String> {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => bail!("{name} is UTF-16; save it as UTF-8"),
         // An ASN.1 sequence with a long or indefinite length, whose first member is the version 3.
         [0x30, 0x80, 2, 1, 3, ..] | [0x30, 0x82, _, _, 2, 1, 3, ..] => bail!(
-            "{name} is PKCS#12, not PEM; `openssl pkcs12 -in {name} -nodes -out both.pem` makes one file that serves as \
-             certificate and as key"
+            "{name} is PKCS#12, not PEM; `openssl pkcs12 -in {name} -nodes -out both.pem` makes one file that serves \
+             as certificate and as key"
         ),
         der if parse_x509_certificate(der).is_ok() => bail!(
             "{name} is DER, not PEM; convert it with `openssl x509 -inform der -in {name} -out certificate.pem`"

@@ -45,7 +45,8 @@ struct Created<'a> {
     seeds: &'a [String],
 }
 
-/// Creates a token. The secret is generated here and only written to stdout or the terminal; the cluster receives its hash.
+/// Creates a token. The secret is generated here and only written to stdout or the terminal; the cluster receives its
+/// hash.
 pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
     let known = match ask.asker().get::<CertificateAnswer>("/v1/certificate") {
         Ok(envelope) => envelope.answer,

@@ -63,8 +63,8 @@ fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFin
         "{missing} of {} slots are gone: {who} vanished without a drain or a leave",
         missing + left
     );
-    let advice = "`riftmesh members --state suspect,down` lists the machines to restart or replace; if they are gone on \
-        purpose, `riftmesh silence add worker-gone --for 72h --reason intended`";
+    let advice = "`riftmesh members --state suspect,down` lists the machines to restart or replace; if they are gone \
+        on purpose, `riftmesh silence add worker-gone --for 72h --reason intended`";
     let finding = RuleFinding::new(Code::WorkerGone, CLUSTER, summary, advice);
     Some(
         finding
