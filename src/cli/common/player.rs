@@ -227,6 +227,8 @@ impl PlayerArg {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     /// If both readings are valid, the suffix is taken as the budget.

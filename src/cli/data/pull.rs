@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -55,7 +55,7 @@ pub struct PullArgs {
 struct Pulled<'a> {
     configuration: &'a ConfigurationName,
     #[serde(serialize_with = "ShownPaths::serialize")]
-    folder: &'a PathBuf,
+    folder: PathBuf,
     segments: usize,
     games: usize,
     rows: u64,
@@ -120,7 +120,7 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     let rows = download.segments.values().map(|(_, rows)| rows).sum();
     let pulled = Pulled {
         configuration: &args.configuration,
-        folder: &args.out,
+        folder: args.out.clone(),
         segments: download.segments.len(),
         games: download.segments.values().map(|(games, _)| games).sum(),
         rows,
