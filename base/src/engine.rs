@@ -144,7 +144,7 @@ impl fmt::Display for EngineMix {
     }
 }
 
-crate::text_schema!(EngineMix);
+crate::text_schema!(EngineMix, "examples": ["gumbel", "random=1,mcts=9"]);
 
 impl Serialize for EngineMix {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

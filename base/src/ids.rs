@@ -32,8 +32,8 @@ impl ParseIdError {
 
 /// Serialises as text in human-readable formats (JSON) and as the inner value in binary ones (postcard).
 macro_rules! serde_by_text {
-    ($name:ident, $inner:ty) => {
-        crate::text_schema!($name);
+    ($name:ident, $inner:ty, $pattern:expr, $example:expr) => {
+        crate::text_schema!($name, "pattern": $pattern, "examples": [$example]);
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 if serializer.is_human_readable() {
@@ -78,7 +78,7 @@ macro_rules! hex_id {
                 u64::from_str_radix(text, 16).map(Self).map_err(|_| error())
             }
         }
-        serde_by_text!($name, u64);
+        serde_by_text!($name, u64, "^[0-9a-fA-F]{16}$", "5f0c2a9e41d7b368");
     };
 }
 
@@ -105,7 +105,7 @@ macro_rules! decimal_id {
                 digits.parse().map(Self).map_err(|_| error())
             }
         }
-        serde_by_text!($name, u64);
+        serde_by_text!($name, u64, concat!("^", $prefix, "[0-9]+$"), concat!($prefix, "42"));
     };
 }
 
@@ -225,7 +225,7 @@ macro_rules! hex_bytes {
                 Ok(Self(bytes))
             }
         }
-        serde_by_text!($name, [u8; $len]);
+        serde_by_text!($name, [u8; $len], format!("^[0-9a-fA-F]{{{}}}$", 2 * $len), "5f0c".repeat($len / 2));
     };
 }
 
@@ -259,7 +259,7 @@ impl BlobHash {
 ///
 /// This crate checks only the syntax: 1 to [`CONFIGURATION_NAME_BYTES_MAX`] lower-case letters, digits or `_`. The
 /// rules crate defines which names exist.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 pub struct ConfigurationName(String);
 
 impl ConfigurationName {
@@ -294,8 +294,6 @@ impl FromStr for ConfigurationName {
         }
     }
 }
-
-crate::text_schema!(ConfigurationName);
 
 impl Serialize for ConfigurationName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

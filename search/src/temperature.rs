@@ -199,7 +199,7 @@ impl fmt::Display for TemperatureSchedule {
     }
 }
 
-riftmesh_base::text_schema!(TemperatureSchedule);
+riftmesh_base::text_schema!(TemperatureSchedule, "examples": ["cosine:1:30"]);
 
 impl Serialize for TemperatureSchedule {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
