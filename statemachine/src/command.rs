@@ -388,7 +388,7 @@ pub enum Loss {
     /// The node was drained and did not finish the job within the grace period.
     Drained,
     /// The node cannot start the job's process, because the executable is missing or resources are exhausted. This and
-    /// the following reasons need level 8 and count as returns ([`Loss::is_return`]).
+    /// the following reasons need level 8 and count as returns.
     CannotStart,
     /// The node has no space left on its disk.
     NoSpace,

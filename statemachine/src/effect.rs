@@ -70,7 +70,7 @@ pub enum Effect {
         /// The holder's fencing token.
         token: FencingToken,
     },
-    /// A job lost its worker. `JobReady` or `JobDead` follows.
+    /// A job lost its worker. `job-ready` or `job-dead` follows.
     JobLost {
         /// The job's id.
         job: JobId,

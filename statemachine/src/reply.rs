@@ -42,8 +42,8 @@ pub enum Reply {
         /// The champion now.
         champion: Option<BlobHash>,
     },
-    /// The job was cancelled. After `Progress`, the worker must stop and release the job. After `Complete`, `Fail` or
-    /// `Release`, the lease has ended and the outputs are discarded.
+    /// The job was cancelled. After a progress report, the worker must stop and release the job. After a completion,
+    /// a failure or a release, the lease has ended and the outputs are discarded.
     Cancelled {
         /// The job's id.
         job: JobId,
@@ -62,7 +62,7 @@ pub enum Reply {
         /// The revision of the write.
         revision: u64,
     },
-    /// Like `Granted`, with checkpoints from which jobs can resume.
+    /// Like `granted`, with checkpoints from which jobs can resume.
     GrantedFrom {
         /// The granted jobs.
         grants: Vec<Grant>,
@@ -70,14 +70,14 @@ pub enum Reply {
         checkpoints: Vec<(JobId, JobCheckpoint)>,
     },
     /// The progress or checkpoint was recorded, and the job is being preempted. The worker should write a checkpoint
-    /// and send `Release`, which counts as neither an attempt nor a loss.
+    /// and release them, which counts as neither an attempt nor a loss.
     Yield {
         /// The job's id.
         job: JobId,
         /// The cluster time at which the lease is revoked.
         until: Millis,
     },
-    /// Like `GrantedFrom`, with the options of the jobs.
+    /// Like `granted-from`, with the options of the jobs.
     GrantedWith {
         /// The granted jobs.
         grants: Vec<Grant>,

@@ -61,7 +61,7 @@ impl Submission {
 #[serde(rename_all = "kebab-case")]
 pub enum JobOption {
     /// The maximum duration of an attempt, from `TIME_LIMIT_MIN` to `TIME_LIMIT_MAX`. The worker enforces it and
-    /// reports `TimedOut`.
+    /// fails the attempt.
     TimeLimit(Millis),
     /// The trace of the request that submitted the job, for logs only. Grants omit it.
     Trace(TraceId),

@@ -25,6 +25,7 @@ use crate::terms::Terms;
 #[serde(rename_all = "kebab-case")]
 pub enum JobKind {
     /// Play games against oneself and record them as one replay segment.
+    #[serde(alias = "self-play")]
     Selfplay,
     /// Train a network on a window of segments; its output is a candidate model.
     Train,
@@ -78,7 +79,8 @@ pub enum DeviceNeed {
 /// its GPU memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Needs {
-    /// The number of slots (a slot is one core, or one device) the job occupies while it runs; at least 1.
+    /// The number of slots (a slot is one core, or one device) the job occupies while it runs. A submitted job needs at
+    /// least 1. A job of the learning loop has 0 if it takes turns with others on their slots.
     pub slots: u16,
     /// The device it needs.
     pub device: DeviceNeed,
@@ -105,7 +107,7 @@ pub struct JobSpec {
     /// Parameters of the job as JSON, understood by the kind's runner and opaque here.
     pub payload: String,
     /// 0 to 255; higher is granted first. A job overtakes a later one of the next higher priority by waiting
-    /// [`AGE_PER_PRIORITY`](crate::bounds::AGE_PER_PRIORITY), so nothing waits for ever.
+    /// `AGE_PER_PRIORITY`, so nothing waits for ever.
     pub priority: u8,
     /// A deduplication key. While this job is unfinished, a submission with the same key returns this job.
     pub unique_key: Option<String>,
@@ -250,7 +252,8 @@ pub enum JobPhase {
     Delayed,
     /// May be granted.
     Ready,
-    /// A worker holds the job.
+    /// A worker holds the job. Filters also take the name `running`.
+    #[serde(alias = "running")]
     Leased,
     /// Cancelled, and the holder has not stopped yet.
     Cancelling,
@@ -310,6 +313,7 @@ impl FromStr for JobPhase {
         Self::ALL
             .into_iter()
             .find(|phase| phase.as_str() == text)
+            .or((text == "running").then_some(Self::Leased))
             .ok_or_else(|| ParsePhaseError(text.chars().take(40).collect()))
     }
 }
@@ -317,11 +321,11 @@ impl FromStr for JobPhase {
 /// A text that is not the name of a job state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a job state: waiting, delayed, ready, leased, cancelling, done, cancelled or dead"
+    "`{0}` is not a job state: waiting, delayed, ready, running (or leased), cancelling, done, cancelled or dead"
 )]
 pub struct ParsePhaseError(String);
 
-/// A result of a job. It becomes visible only when the job's `Complete` is applied.
+/// A result of a job. It becomes visible only when the job's completion is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Output {
@@ -484,13 +488,13 @@ pub struct JobRecord<N = String> {
     /// The job's id.
     pub id: JobId,
     /// The token of its last grant, `None` when it was never granted. Kept after the end, so that a repeated
-    /// `Complete` is recognised.
+    /// completion is recognised.
     pub last_token: Option<FencingToken>,
     /// The specification as it was submitted.
     pub spec: JobSpec,
     /// The job's current state.
     pub state: JobState,
-    /// The number of attempts that ended in `Fail`.
+    /// The number of attempts that failed.
     pub failures: u32,
     /// The number of times that the job lost its worker.
     pub losses: u32,

@@ -55,7 +55,7 @@ pub enum ModelState<N = String> {
     },
 }
 
-/// A model in the registry. Its rating is not part of the state: see [`Rating`](crate::query::Rating).
+/// A model in the registry. Its rating is not part of the state, but computed from the matches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelEntry<N = String> {
     /// The model as it was registered.

@@ -161,6 +161,12 @@ impl From<KeyTable> for Vec<KeyRecord> {
 }
 
 impl KeyTable {
+    /// Returns the name of a key that has one.
+    pub fn name(&self, id: ApiKeyId) -> Option<&str> {
+        let name = self.0.get(&id)?.name.as_str();
+        Some(name).filter(|name| !name.is_empty())
+    }
+
     /// Returns the record of the key that has this id and hash.
     ///
     /// # Errors
