@@ -352,7 +352,7 @@ mod tests {
             (r#""shape": "tinyy""#, "`shape`: unknown variant"),
         ] {
             let text = format!("{{\"do\": \"selfplay\",\n  {field},\n  \"seed\": 7}}");
-            let error = parse::<riftmesh_api::payload::Payload>(&text).unwrap_err();
+            let error = parse::<crate::payload::Payload>(&text).unwrap_err();
             assert_eq!((error.line, error.column), (2, 3), "{error}");
             assert!(error.cause.starts_with(cause), "{error}");
         }
