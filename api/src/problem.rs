@@ -213,7 +213,8 @@ impl ProblemSilence {
     }
 }
 
-/// Body of `POST /v1/webhook/seal`. It has no `Debug`, so that it cannot be logged by accident.
+/// Body of `POST /v1/webhook/seal`.
+// It has no `Debug`, so that it cannot be logged by accident.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SealRequest {
     /// The webhook's `https://` or `http://` address.

@@ -11,7 +11,7 @@ use serde::Serialize;
 #[derive(Debug)]
 pub struct DetailError(pub ApiError);
 
-/// The body of a [`DetailError`].
+/// The body of an error, in the form that the game server reads.
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum DetailBody {
