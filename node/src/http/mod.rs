@@ -23,6 +23,7 @@ mod request_log;
 pub mod route;
 pub mod routes;
 mod slow_clients;
+mod submit;
 pub mod tls;
 
 use std::net::SocketAddr;
