@@ -12,6 +12,10 @@ pub mod event_history;
 pub mod events;
 pub mod filter;
 pub mod history;
+pub mod job_text;
+// Shared with the command line, and no part of the API.
+#[doc(hidden)]
+pub mod json_text;
 pub mod keys;
 pub mod model_bundle;
 pub mod orders;

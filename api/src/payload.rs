@@ -3,6 +3,7 @@
 use riftmesh_base::{BlobHash, Engine, EngineMix, JobId, NetShape, Seed};
 use riftmesh_search::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_statemachine::job::{JobKind, Player};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::data::SegmentList;
@@ -18,7 +19,7 @@ const BATCH_MAX: u64 = 65_536;
 ///
 /// Unknown fields are rejected, so that a worker never runs a newer leader's job with parameters ignored. Newer fields
 /// are omitted at their default value, so that older workers can still read the payload.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", tag = "do", deny_unknown_fields)]
 pub enum Payload {
     /// Self-play with the newest network that descends from a champion when the job starts.
@@ -29,11 +30,14 @@ pub enum Payload {
         /// The run's seed; the job's is derived from it and the job's id.
         seed: Seed,
         /// Games to play.
+        #[schemars(range(min = 1, max = GAMES_MAX))]
         games: u32,
         /// Simulations per fully searched decision.
+        #[schemars(range(max = SIMULATIONS_MAX))]
         simulations: u32,
         /// Share of decisions that are fully searched and become rows, in percent.
         #[serde(default = "default_full_percent")]
+        #[schemars(range(min = 1, max = 100))]
         full_percent: u32,
         /// Shape of the network while there is no champion.
         shape: NetShape,
@@ -46,6 +50,7 @@ pub enum Payload {
         temperature: Option<TemperatureSchedule>,
         /// The training progress from 0 to 100, for temperature schedules that depend on it.
         #[serde(default, skip_serializing_if = "is_default")]
+        #[schemars(range(max = 100))]
         progress_percent: u32,
         /// True if the second of two players may swap seats after the first turn.
         #[serde(default, skip_serializing_if = "is_default")]
@@ -64,6 +69,7 @@ pub enum Payload {
         /// The player it is judged against.
         opponent: Player,
         /// The total number of games. It is even, because each opening is played twice with the seats swapped.
+        #[schemars(range(min = 1, max = GAMES_MAX))]
         games: u32,
     },
 }
@@ -78,7 +84,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// The player of a run's first games, before there is a champion.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum InitialPlayer {
@@ -90,7 +96,7 @@ pub enum InitialPlayer {
 }
 
 /// The parameters of a training job.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrainParameters {
     /// The run's seed.
@@ -108,8 +114,10 @@ pub struct TrainParameters {
     #[serde(default, skip_serializing_if = "is_default")]
     pub rate: Option<f32>,
     /// The number of optimiser steps.
+    #[schemars(range(min = 1, max = STEPS_MAX))]
     pub steps: u64,
     /// The batch size, in rows.
+    #[schemars(range(min = 1, max = BATCH_MAX))]
     pub batch: u32,
     /// The total number of accepted rows when the job was planned.
     pub rows: u64,

@@ -150,7 +150,7 @@ impl Fixture {
 /// The scope that a route must ask for. It is stated here again, so that a slip in the route table fails the test.
 fn needed_scope(method: &str, path: &str) -> &'static str {
     match (method, path) {
-        ("POST", "/v1/orders" | "/v1/matches") => "submit",
+        ("POST", "/v1/orders" | "/v1/jobs" | "/v1/matches") => "submit",
         (_, "/v1/move" | "/v1/predict" | "/v1/players" | "/v1/board") => "play",
         ("POST", _) => "admin",
         (_, "/" | "/play") => "public",

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use futures::stream::{self, StreamExt};
 use riftmesh_api::answers::{Envelope, Query, ReadWish};
 use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
@@ -26,7 +26,7 @@ use super::error::accepts;
 use super::events::{DatedLine, Watchers};
 use super::lists::Since;
 use super::route::{EVENT_STREAM, Route};
-use super::routes::{LINES, as_lines, job_id};
+use super::routes::{LINES, as_lines, job_id, live_stream};
 use crate::service::{AnswerError, QueryService};
 
 /// The pause between polls.
@@ -178,13 +178,7 @@ async fn open(
         Some((poller.next_text().await?, poller))
     });
     let texts = stream::iter([first]).chain(rest).map(Ok::<_, Infallible>);
-    // The last header keeps nginx from buffering the stream.
-    let headers = [
-        ("content-type", EVENT_STREAM),
-        ("cache-control", "no-store"),
-        ("x-accel-buffering", "no"),
-    ];
-    Ok((headers, Body::from_stream(texts)).into_response())
+    Ok(live_stream(EVENT_STREAM, Body::from_stream(texts)))
 }
 
 struct Poller {

@@ -79,8 +79,7 @@ struct JobParameters {
     /// Selects only jobs of this kind.
     kind: Option<JobKind>,
     /// Selects only jobs in this state.
-    #[schemars(with = "Option<JobPhase>")]
-    state: Option<String>,
+    state: Option<JobPhase>,
     /// Selects only jobs of this configuration.
     configuration: Option<ConfigurationName>,
     /// Selects only jobs of this tenant; empty for the default tenant.
@@ -92,6 +91,7 @@ struct JobParameters {
     /// The cursor: the id of the last job of the previous page.
     before: Option<JobId>,
     /// The page size: 100 by default, at most 1,000. A shorter page is the last.
+    #[schemars(range(max = JOBS_LISTED_MAX))]
     limit: Option<u32>,
 }
 
@@ -114,6 +114,7 @@ async fn jobs(
         let reason = format!("limit={limit}: one answer lists at most {JOBS_LISTED_MAX} jobs");
         return Err(AnswerError::Invalid(reason));
     }
+    let state = state.map(|state| state.to_string());
     let plain = job_page::plain_query(kind, state.as_deref(), limit)?;
     let since = since.map(|since| since.0);
     let filter = ListFilter {

@@ -23,16 +23,19 @@ use riftmesh_statemachine::trust::JoinTokenView;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
+use super::error::accepts;
 use super::events::Lines;
 use super::route::{JSON, Route};
+use super::{HttpHandlers, submit};
 use crate::service::AnswerError;
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 /// The content type of streams with one JSON value per line.
 pub const LINES: &str = "application/x-ndjson";
+/// The content type of the same lines for clients that do not know [`LINES`], such as generated ones.
+const TEXT: &str = "text/plain";
 
 type Node = State<HttpHandlers>;
 
@@ -46,6 +49,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
         mesh_routes,
         trust_routes,
         super::lists::routes,
+        submit::routes,
         super::event_stream::routes,
     ];
     groups.iter().flat_map(|group| group(node)).collect()
@@ -255,7 +259,8 @@ fn mesh_routes(node: &HttpHandlers) -> Vec<Route> {
             node.clone(),
         )
         .query::<Following>()
-        .streams::<MeshLine>(LINES),
+        .streams::<MeshLine>(LINES)
+        .streams::<MeshLine>(TEXT),
         Route::get(
             "/v1/mesh/timing",
             Read,
@@ -382,6 +387,7 @@ async fn import_model(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ChangesOf {
+    /// Selects only the changes of this setting.
     key: Option<String>,
 }
 
@@ -432,6 +438,7 @@ async fn timing(State(node): Node) -> Result<Response, AnswerError> {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Following {
+    /// True to keep the stream open for further changes.
     #[serde(default)]
     follow: bool,
 }
@@ -439,8 +446,11 @@ struct Following {
 async fn mesh_events(
     State(node): Node,
     UrlQuery(how): UrlQuery<Following>,
+    headers: HeaderMap,
 ) -> Result<Response, AnswerError> {
-    Ok(as_lines(node.mesh.events(how.follow)?))
+    let content_type = if accepts(&headers, TEXT) { TEXT } else { LINES };
+    let lines = node.mesh.events(how.follow)?;
+    Ok(live_stream(content_type, Body::from_stream(lines)))
 }
 
 /// Requires a JSON body as CSRF protection.
@@ -471,8 +481,17 @@ async fn matches(
 
 /// Responds with a stream of JSON lines.
 pub(super) fn as_lines(lines: Lines) -> Response {
-    let body = Body::from_stream(lines);
-    ([(header::CONTENT_TYPE, LINES)], body).into_response()
+    live_stream(LINES, Body::from_stream(lines))
+}
+
+/// Responds with a stream whose items must reach the client at once, which nginx would otherwise hold in its buffer.
+pub(super) fn live_stream(content_type: &'static str, body: Body) -> Response {
+    let headers = [
+        ("content-type", content_type),
+        ("cache-control", "no-store"),
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, body).into_response()
 }
 
 /// The content type of binary uploads and downloads.

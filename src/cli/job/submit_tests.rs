@@ -1,4 +1,8 @@
 use clap::Parser;
+use riftmesh_api::orders::Order;
+use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_statemachine::job::JobSpec;
+use riftmesh_statemachine::terms::{JobRequest, Terms};
 
 use super::*;
 
@@ -66,22 +70,25 @@ fn options_and_fields_mean_the_same() {
         "backoff":"5s","backoff-max":"2m"}}"#
     );
     let now = Millis::from_secs(1_000);
-    let from_options = line(&options).unwrap().job.job(now).unwrap();
-    let from_fields = jobs(parse_jobs(&fields).unwrap(), now).unwrap();
-    assert_eq!(from_fields, std::slice::from_ref(&from_options));
-    insta::assert_snapshot!(serde_json::to_string_pretty(&from_options).unwrap());
+    let order_of = |texts| submission(texts, now, false).unwrap();
+    let from_options = order_of(vec![line(&options).unwrap().job]);
+    assert_eq!(order_of(parse_jobs(&fields).unwrap()), from_options);
+    let Order::SubmitJobsWith { jobs, .. } = &from_options else {
+        panic!("{from_options:?} has no time limit")
+    };
+    insta::assert_snapshot!(serde_json::to_string_pretty(&jobs[0]).unwrap());
     let older = |text: &str| {
         let memory = text.replace("gpu-memory-mib", "gpu-memory");
         memory.replace("label", "labels")
     };
     let options = options.map(older);
     let options: Vec<_> = options.iter().map(String::as_str).collect();
-    let by_older_names = line(&options).unwrap().job.job(now).unwrap();
+    let by_older_names = order_of(vec![line(&options).unwrap().job]);
     assert_eq!(by_older_names, from_options, "scripts know these names");
-    let by_older_names = jobs(parse_jobs(&older(&fields)).unwrap(), now).unwrap();
-    assert_eq!(by_older_names, std::slice::from_ref(&from_options));
+    let by_older_names = order_of(parse_jobs(&older(&fields)).unwrap());
+    assert_eq!(by_older_names, from_options);
     let plain = line(&["--configuration", "hex8_2p", "--payload", PAYLOAD]).unwrap();
-    let plain = submission(vec![plain.job.job(now).unwrap()], false);
+    let plain = order_of(vec![plain.job]);
     let payload = Payload::from_json(PAYLOAD).unwrap();
     let spec = JobSpec::plain(
         payload.kind(),
@@ -111,11 +118,7 @@ fn file_may_be_an_array_or_a_sequence() {
 #[test]
 fn errors_name_job_position_and_field() {
     let job = format!(r#"{{"configuration":"hex8_2p","payload":{PAYLOAD}}}"#);
-    let of = |file: &str| {
-        let jobs = jobs(parse_jobs(file)?, Millis(0))?;
-        check(&jobs)?;
-        anyhow::Ok(jobs)
-    };
+    let of = |file: &str| submission(parse_jobs(file)?, Millis(0), false);
     let with = |more: &str| job.replace("}}", &format!("}},{more}}}"));
     let cases: [(&str, &[&str]); 16] = [
         ("", &["0 jobs; one submission takes 1 to 256"]),
@@ -187,7 +190,7 @@ fn errors_name_job_position_and_field() {
         ),
     ];
     for (file, parts) in cases {
-        let said = format!("{:#}", of(file).unwrap_err());
+        let said = of(file).unwrap_err();
         for part in parts {
             assert!(said.contains(part), "{part}: {said}");
         }

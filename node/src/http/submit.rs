@@ -1,0 +1,115 @@
+//! `POST /v1/jobs`: submits jobs in the form that `riftmesh job submit --file` reads.
+
+use std::borrow::Cow;
+
+use axum::Json;
+use axum::extract::{Query as UrlQuery, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use riftmesh_api::answers::{Envelope, Query, ReadWish};
+use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
+use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
+use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_base::{JobId, LogIndex, Millis, Scope};
+use riftmesh_statemachine::query::QueueView;
+use riftmesh_statemachine::reply::Reply;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::Deserialize;
+
+use super::HttpHandlers;
+use super::error::ApiError;
+use super::route::{JSON, Route};
+use super::routes::LINES;
+use crate::service::AnswerError;
+
+/// Returns the routes of this module.
+pub fn routes(node: &HttpHandlers) -> Vec<Route> {
+    let summary = "Submits jobs atomically and returns their ids.";
+    let route = Route::post("/v1/jobs", Scope::Submit, summary, submit, node.clone())
+        .body::<JobTexts>()
+        .query::<SubmitParameters>()
+        .body_limit(JOB_FILE_BYTES_MAX)
+        .answers::<Envelope<Vec<JobId>>>();
+    vec![route]
+}
+
+/// The schema of the body.
+struct JobTexts;
+
+impl JsonSchema for JobTexts {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "JobTexts".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let job = generator.subschema_for::<JobText>();
+        json_schema!({"anyOf": [job, {"type": "array", "items": job, "minItems": 1, "maxItems": SUBMIT_JOBS_MAX}]})
+    }
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct SubmitParameters {
+    /// True if more urgent jobs may preempt these jobs.
+    #[serde(default)]
+    gives_way: bool,
+    /// A random number that makes the request safe to repeat: with the same number, any node gives the first answer.
+    client: Option<u64>,
+    /// The mark from `GET /v1/orders`, with which the cluster detects a repeat whose first answer it has forgotten.
+    after: Option<LogIndex>,
+}
+
+async fn submit(
+    State(node): State<HttpHandlers>,
+    UrlQuery(given): UrlQuery<SubmitParameters>,
+    headers: HeaderMap,
+    body: String,
+) -> Result<Json<Envelope<Vec<JobId>>>, ApiError> {
+    require_json(&headers)?;
+    let texts = parse_jobs(body.trim_start_matches('\u{feff}')).map_err(AnswerError::Invalid)?;
+    let now = match texts.iter().any(|text| text.delay.is_some()) {
+        true => cluster_time(&node).await?,
+        false => Millis(0),
+    };
+    let request = OrderRequest {
+        client: given.client.unwrap_or_else(rand::random),
+        order: submission(texts, now, given.gives_way).map_err(AnswerError::Invalid)?,
+    };
+    let mark = OrderMark { after: given.after };
+    let answer = node.commands.order(request, mark).await?;
+    let answer: Envelope<OrderAnswer> =
+        serde_json::from_str(&answer).map_err(|error| AnswerError::Unknown(error.to_string()))?;
+    let Reply::Submitted { jobs } = answer.answer.reply.clone() else {
+        let reason = "this `client` number belongs to another order; choose a random one";
+        return Err(AnswerError::Refused(reason.to_owned()).into());
+    };
+    Ok(Json(answer.with(jobs)))
+}
+
+/// Cross-origin pages cannot send these content types (CSRF protection).
+fn require_json(headers: &HeaderMap) -> Result<(), ApiError> {
+    let sent = headers.get(header::CONTENT_TYPE);
+    let sent = sent.and_then(|value| value.to_str().ok()?.split(';').next());
+    let is_sent = |kind: &str| sent.is_some_and(|sent| sent.trim().eq_ignore_ascii_case(kind));
+    if is_sent(JSON) || is_sent(LINES) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        "wrong-content-type",
+        format!("send the jobs with `Content-Type: {JSON}`"),
+    ))
+}
+
+async fn cluster_time(node: &HttpHandlers) -> Result<Millis, AnswerError> {
+    let queue = node
+        .queries
+        .answer(Query::Queue, ReadWish::default())
+        .await?;
+    let queue: Envelope<QueueView> = serde_json::from_str(&queue)
+        .map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+    Ok(queue.answer.now + queue.answer.idle)
+}
