@@ -131,6 +131,7 @@ pub struct StoredEventQuery {
     /// The `cursor` or `end` of an earlier page from the same voter. The default is the oldest event.
     pub cursor: Option<u64>,
     /// The maximum number of events, at most 1,000.
+    #[schemars(range(max = PAGE_EVENTS_MAX))]
     pub limit: Option<usize>,
 }
 

@@ -22,7 +22,7 @@ pub struct EventId {
     pub effects: Option<usize>,
 }
 
-riftmesh_base::text_schema!(EventId);
+riftmesh_base::text_schema!(EventId, "pattern": r"^[0-9]+(\.[0-9]+)?$", "examples": ["17.3"]);
 
 impl From<LogIndex> for EventId {
     fn from(index: LogIndex) -> Self {

@@ -27,6 +27,7 @@ use super::payload::Payload;
 /// Body of `POST /v1/orders`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(example = serde_json::json!({"client": 8_214_305, "order": {"cancel-job": "j42"}}))]
 pub struct OrderRequest {
     /// A random number that identifies this order. A retry on any node gets the original response.
     ///
@@ -222,7 +223,7 @@ pub enum Order {
         /// True if more urgent jobs may preempt these jobs.
         give_way: bool,
     },
-    /// Like [`Order::SubmitJobs`], with options such as a time limit.
+    /// Like `submit-jobs`, with options such as a time limit.
     SubmitJobsWith {
         /// The jobs with their scheduling terms and options.
         jobs: Vec<NewJob>,

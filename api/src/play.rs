@@ -4,7 +4,7 @@
 
 use std::num::NonZeroU8;
 
-use riftmesh_base::BlobHash;
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_rules::Configuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,10 @@ pub const POSITIONS_MAX: usize = 1_024;
 /// Asks for a move. At most one of `simulations`, `milliseconds` and `level` may be set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
+#[schemars(example = serde_json::json!({"configuration": "hex8_2p", "moves": ["P30x2"], "level": 5}))]
 pub struct MoveRequest {
     /// The board and players, such as `hex8_2p`. Needed without `position`.
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "Option<ConfigurationName>")]
     pub configuration: Option<Configuration>,
     /// The canonical text of the position before `moves`. The default is the start of a game.
     pub position: Option<String>,
@@ -101,7 +102,7 @@ pub struct PositionPrediction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServedModel {
     /// The board and players, such as `hex8_2p`.
-    #[schemars(with = "String")]
+    #[schemars(with = "ConfigurationName")]
     pub configuration: Configuration,
     /// A champion's number such as `champion #7`, the name of a model's folder, or `heuristic`.
     pub name: String,

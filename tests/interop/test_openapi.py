@@ -2,13 +2,17 @@
 
 import json
 import os
+import re
 import subprocess
+import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from api_client import Api, send, submit, until, wait_for_dates
-from harness import Launcher, Server, free_port, program, wait_for
+from generated_client import GeneratedClient
+from harness import ROOT, TIMEOUT_SECONDS, Launcher, Server, free_port, program, wait_for
 
 CONFIGURATION = "hex8_2p"
 # Starts the generator sooner.
@@ -19,6 +23,8 @@ PLAY_BODIES: dict[str, Any] = {
     "/v1/predict": {"positions": ["RR1;hex8;2;A;1;RP;-;-;0::0:0;0;18,0,0/18,0,0;;/;/"]},
     "/v1/board": {"configuration": CONFIGURATION, "moves": ["P30x2"]},
 }
+# Options, paths, constants and links as doc comments write them.
+RUST = re.compile(r"\bNone\b|\bSome\(|\w::\w|\b[A-Z]+(_[A-Z]+)+\b|\[`|`(Vec|Option)<")
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +64,89 @@ def test_validators_accept_the_description(
         subprocess.run([program(validator[0]), *validator[1:], file], check=True, env={**os.environ, **QUICK_JAVA})
 
 
+def objects_in(value: Any) -> Iterator[dict[str, Any]]:
+    if isinstance(value, dict):
+        yield value
+    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else []:
+        yield from objects_in(inner)
+
+
+def test_descriptions_are_plain(cluster: list[Server], serve: Server) -> None:
+    for api in map(Api, (cluster[0], serve)):
+        schemas = api.description["components"]["schemas"]
+        assert CONFIGURATION in schemas["ConfigurationName"]["enum"]
+        for part in objects_in(api.description):
+            assert "const" not in part, "generators want `enum`"
+            assert all("$ref" in variant for variant in part.get("oneOf", [])), "each variant needs a name"
+            if isinstance(text := part.get("description"), str):
+                assert not RUST.search(text), "reword the doc comment, or list its constant in openapi/prose.rs"
+                types = set(re.findall(r"`((?:[A-Z][a-z]+)+)`", text))
+                assert types <= {*schemas, *part.get("enum", [])}, "the doc comment names a type that is not in the API"
+            for example in part.get("examples", []):
+                api.check(example, part)
+        tags = {tag["name"] for tag in api.description["tags"]}
+        assert {one["tags"][0] for item in api.description["paths"].values() for one in item.values()} == tags
+
+    api = Api(cluster[0])
+    schemas = api.description["components"]["schemas"]
+    assert "at most 16," in schemas["Terms"]["properties"]["labels"]["description"]
+    assert schemas["JobText"]["examples"]
+    given = {one["name"]: one["schema"] for one in api.description["paths"]["/v1/jobs/{id}"]["get"]["parameters"]}
+    for name, right, wrong in (("id", "j42", "42"), ("read", "bounded:500", "newest")):
+        assert re.search(given[name]["pattern"], right)
+        assert not re.search(given[name]["pattern"], wrong)
+
+
+def names_in_paths(voter: Server) -> dict[str, str]:
+    """Returns a value for each parameter that the paths of a node have."""
+    return {
+        "id": voter.ask("/v1/jobs?state=done")[0]["id"],
+        "hash": voter.ask(f"/v1/data/{CONFIGURATION}")[0]["hash"],
+        "model": "1",
+        "node": "w",
+        "configuration": CONFIGURATION,
+        "path": "base.css",
+    }
+
+
+def test_a_generated_client_reads_a_degraded_cluster_and_runs_a_job(cluster: list[Server], tmp_path: Path) -> None:
+    voter = cluster[0]
+    unschedulable = submit(voter, "--label", "nobody")
+    generated = GeneratedClient(voter, tmp_path)
+    wait_for("a problem", lambda: generated.call("get", "/v1/status").answer.health == "degraded")
+    generated.call_reads(**names_in_paths(voter))
+    assert generated.call("get", "/v1/jobs/{id}", "j999999", status=404).error.code == "not-found"
+
+    models = generated.models
+    payload = models.PayloadEvaluate(
+        do=models.PayloadEvaluateDo.EVALUATE,
+        seed=1,
+        shape=models.NetShape.TINY,
+        candidate=models.PlayerName.HEURISTIC,
+        opponent=models.PlayerName.RANDOM,
+        games=2,
+    )
+    body = models.JobText(configuration=models.ConfigurationName(CONFIGURATION), payload=payload, priority=255)
+    (job,) = generated.call("post", "/v1/jobs", body=body).answer
+    # Another long job takes the slot afterwards, so the models still stay as they are.
+    running = [one["id"] for one in voter.ask("/v1/jobs?state=running")]
+    submit(voter, games=1_000_000)
+    voter.run("job", "cancel", unschedulable, *running)
+    wait_for("the job", lambda: generated.call("get", "/v1/jobs/{id}", job).answer.state == "done")
+
+
+def test_a_generated_client_reads_serve(serve: Server, tmp_path: Path) -> None:
+    GeneratedClient(serve, tmp_path).call_reads(path="api.js")
+
+
+def test_the_documented_program_submits_and_waits(launcher: Launcher) -> None:
+    (node,) = launcher.voters(1, "--slots", "1")
+    (code,) = re.findall(r"## Submitting jobs.*?```python\n(.*?)```", (ROOT / "docs/api.md").read_text(), re.DOTALL)
+    command = [sys.executable, "-c", code.replace("http://127.0.0.1:7700", node.url)]
+    environment = {**os.environ, "no_proxy": "127.0.0.1"}
+    assert "done" in subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT_SECONDS)
+
+
 def test_models_are_filtered_and_paged(cluster: list[Server]) -> None:
     def listed(query: str) -> list[str]:
         return [model["entry"]["record"]["hash"] for model in cluster[1].ask(f"/v1/models?{query}")]
@@ -78,13 +167,11 @@ def call_reads(api: Api, **names: str) -> None:
 def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> None:
     voter, worker = cluster
     api = Api(voter)
-    job = voter.ask("/v1/jobs?state=done")[0]["id"]
+    names = names_in_paths(voter)
     until(api.events("/v1/events", last="0"), lambda event: event["event"] == "progress")
-    until(api.events("/v1/jobs/{id}/events", id=job), lambda event: event["event"] == "end")
+    until(api.events("/v1/jobs/{id}/events", id=names["id"]), lambda event: event["event"] == "end")
     with send(f"{voter.url}/v1/events?after=0") as lines:
         api.check(json.loads(next(lines)), {"$ref": "#/components/schemas/DatedLine"})
-    names = {"id": job, "model": "1", "node": "w", "configuration": CONFIGURATION, "path": "base.css"}
-    names["hash"] = voter.ask(f"/v1/data/{CONFIGURATION}")[0]["hash"]
     call_reads(api, **names)
 
     ids = {member["name"]: member["node"] for member in voter.ask("/v1/members")}
@@ -92,6 +179,7 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
     bodies: dict[str, Any] = {
         "/v1/orders": {"client": 1, "order": {"undrain-node": ids["w"]}},
         "/v1/matches": match,
+        "/v1/jobs": api.description["components"]["schemas"]["JobText"]["examples"],
         "/v1/data": api.call("get", "/v1/data/{configuration}/{hash}", **names),
         **PLAY_BODIES,
         "/v1/models": api.call("get", "/v1/models/{model}/parcel", **names),

@@ -111,6 +111,9 @@ pub struct VerdictAnswer {
 /// Body of `POST /v1/matches`: a match to be played as jobs of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(example = serde_json::json!({
+    "configuration": "hex8_2p", "candidate": "heuristic", "opponent": "random", "games": 20, "key": "first-try",
+}))]
 pub struct MatchRequest {
     /// The configuration to play.
     pub configuration: ConfigurationName,

@@ -73,7 +73,8 @@ fn unescaped(pair: &str) -> Result<String, String> {
 #[derive(Deserialize, JsonSchema)]
 pub struct ReadParameter {
     /// The consistency: `linearizable`, `bounded:MILLISECONDS` or `stale`.
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "Option<String>", example = &"bounded:500")]
+    #[schemars(regex(pattern = "^(linearizable|bounded:[0-9]+|stale)$"))]
     read: String,
 }
 

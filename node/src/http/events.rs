@@ -22,7 +22,7 @@ const WATCHERS_MAX: usize = 64;
 /// A stream of newline-terminated JSON values.
 pub type Lines = BoxStream<'static, Result<Bytes, Infallible>>;
 
-/// A line of `/v1/events`. Rust clients read it as an `EventLine`, which has no times.
+/// A line of `/v1/events`: a change to the state of the responding voter.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum DatedLine {

@@ -31,6 +31,7 @@ type Answer = Result<([(HeaderName, &'static str); 1], String), AnswerError>;
 #[serde(deny_unknown_fields)]
 struct LogLength {
     /// The number of lines: 100 by default, at most 5,000.
+    #[schemars(range(max = LOG_LINES_MAX))]
     lines: Option<u16>,
 }
 

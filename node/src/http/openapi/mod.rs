@@ -1,15 +1,64 @@
 //! Builds the OpenAPI description from the route table.
 
+mod prose;
+mod variants;
+
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use axum::http::header;
 use bytes::Bytes;
-use schemars::SchemaGenerator;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId};
+use riftmesh_rules::Configuration;
 use schemars::generate::SchemaSettings;
+use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::error::ErrorBody;
 use super::route::{Access, BodySpec, EVENT_STREAM, JSON, Route, RouteSpec};
+
+/// The tags that group operations, each with the words that its paths start with. Any other word is its own tag.
+const TAGS: [(&str, &[&str]); 7] = [
+    ("jobs", &["history", "queue", "matches"]),
+    (
+        "cluster",
+        &[
+            "status", "leader", "quorum", "members", "locks", "settings", "orders", "raft", "mesh",
+        ],
+    ),
+    (
+        "learning",
+        &["progress", "models", "data", "ratings", "curves"],
+    ),
+    (
+        "access",
+        &[
+            "whoami",
+            "keys",
+            "tokens",
+            "certificate",
+            "certificates",
+            "authority",
+        ],
+    ),
+    (
+        "monitoring",
+        &[
+            "metrics",
+            "nodes",
+            "events",
+            "webhook",
+            "internal",
+            "health",
+            "healthz",
+            "readyz",
+            "openapi.json",
+        ],
+    ),
+    ("moves", &["move", "predict", "board", "players"]),
+    ("pages", &["", "play", "assets"]),
+];
 
 /// Adds `/v1/openapi.json`, which describes `routes` and itself.
 pub fn described(title: &'static str, mut routes: Vec<Route>) -> Vec<Route> {
@@ -39,7 +88,13 @@ fn description_route(title: &'static str, specs: Vec<RouteSpec>) -> Route {
 fn document(title: &str, specs: &[RouteSpec]) -> Value {
     let mut settings = SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
-    let mut generator = settings.into_generator();
+    // Client generators reject the schema `true`, so it is written as `{}`.
+    let mut objects = ReplaceBoolSchemas::default();
+    objects.skip_additional_properties = true;
+    let mut generator = settings
+        .with_transform(objects)
+        .with_transform(RecursiveTransform(drop_unusable_default))
+        .into_generator();
     let mut paths = json!({});
     for spec in specs {
         let method = spec.method.as_str().to_lowercase();
@@ -47,17 +102,47 @@ fn document(title: &str, specs: &[RouteSpec]) -> Value {
     }
     let error = error_response(&generator.subschema_for::<ErrorBody>().to_value());
     let key = "A key from `riftmesh key create` that allows the operation's `x-scope`. Loopback needs none.";
-    json!({
+    let tags: BTreeSet<_> = specs.iter().map(tag).collect();
+    let tags: Vec<_> = tags.iter().map(|name| json!({"name": name})).collect();
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": title, "version": env!("CARGO_PKG_VERSION")},
         "servers": [{"url": "/"}],
+        "tags": tags,
         "paths": paths,
         "components": {
-            "schemas": generator.take_definitions(true),
+            "schemas": schemas(&mut generator),
             "responses": {"Error": error},
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer", "description": key}},
         },
-    })
+    });
+    prose::rewrite_descriptions(&mut document);
+    document
+}
+
+/// Client generators reject an object as a default, and `null` says no more than that the field is optional.
+fn drop_unusable_default(schema: &mut Schema) {
+    if matches!(schema.get("default"), Some(Value::Null | Value::Object(_))) {
+        schema.remove("default");
+    }
+}
+
+fn schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
+    let mut schemas = generator.take_definitions(true);
+    // The type's own crate does not know which configurations there are.
+    if let Some(schema) = schemas.get_mut("ConfigurationName") {
+        let names = Configuration::ALL.map(ConfigurationName::from);
+        *schema = json!({"description": "A board and a number of players.", "type": "string", "enum": names});
+    }
+    variants::name_variants(&mut schemas);
+    schemas
+}
+
+fn tag(spec: &RouteSpec) -> &'static str {
+    let path = spec.path.strip_prefix("/v1").unwrap_or(spec.path);
+    let word = path.split('/').nth(1).unwrap_or_default();
+    let listed = TAGS.iter().find(|(_, words)| words.contains(&word));
+    listed.map_or(word, |(tag, _)| tag)
 }
 
 fn error_response(schema: &Value) -> Value {
@@ -76,6 +161,7 @@ fn operation(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Value {
     let mut operation = json!({
         "operationId": operation_id(spec),
         "summary": spec.summary,
+        "tags": [tag(spec)],
         "x-scope": scope,
         "security": security,
         "parameters": parameters(spec, generator),
@@ -113,20 +199,35 @@ fn operation_id(spec: &RouteSpec) -> String {
     )
 }
 
+/// Returns the schema of a parameter in a path. A name means the same in every route.
+fn path_schema(name: &str, generator: &mut SchemaGenerator) -> Value {
+    let text = |about: &str, example: &str| json!({"type": "string", "description": about, "examples": [example]});
+    match name {
+        "id" => generator.subschema_for::<JobId>().to_value(),
+        "hash" => generator.subschema_for::<BlobHash>().to_value(),
+        "configuration" => generator.subschema_for::<ConfigurationName>().to_value(),
+        "model" => text(
+            "A number, the start of a hash, `champion` or `latest`, with `:CONFIGURATION` if several fit.",
+            "champion",
+        ),
+        "node" => text("A node's name or id.", "gpu-1"),
+        _ => json!({"type": "string"}),
+    }
+}
+
 fn parameters(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Vec<Value> {
     let text = json!({"type": "string"});
     let in_path = spec.path.split('/').filter(|part| part.starts_with('{'));
     let mut parameters: Vec<_> = in_path
         .map(|part| part.trim_matches(['{', '*', '}']))
-        .map(|name| json!({"name": name, "in": "path", "required": true, "schema": text}))
+        .map(|name| json!({"name": name, "in": "path", "required": true, "schema": path_schema(name, generator)}))
         .collect();
     for fields in spec.query.iter().map(|schema| schema(generator).to_value()) {
         for (name, schema) in fields["properties"].as_object().into_iter().flatten() {
             let required = fields["required"]
                 .as_array()
                 .is_some_and(|names| names.contains(&json!(name)));
-            let mut parameter =
-                json!({"name": name, "in": "query", "required": required, "schema": schema});
+            let mut parameter = json!({"name": name, "in": "query", "required": required, "schema": without_null(schema)});
             if let Some(description) = schema.get("description") {
                 parameter["description"] = description.clone();
             }
@@ -141,6 +242,18 @@ fn parameters(spec: &RouteSpec, generator: &mut SchemaGenerator) -> Vec<Value> {
         parameters.push(json!({"name": "Last-Event-ID", "in": "header", "schema": text}));
     }
     parameters
+}
+
+/// A query string cannot say `null`: an optional parameter is left out instead.
+fn without_null(schema: &Value) -> Value {
+    if schema["anyOf"][1]["type"] == "null" {
+        return schema["anyOf"][0].clone();
+    }
+    let mut plain = schema.clone();
+    if schema["type"][1] == "null" {
+        plain["type"] = schema["type"][0].clone();
+    }
+    plain
 }
 
 fn content(bodies: &[BodySpec], generator: &mut SchemaGenerator) -> Map<String, Value> {
