@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::{AskError, CallFailure};
+use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use serde::Serialize;
 
@@ -61,13 +61,23 @@ pub fn order(
         "--repeat {id} belongs to another order; type the command as it was, or leave --repeat out for a new order"
     );
     log_order(asker.trace());
-    match asker.order(id, &order) {
-        Ok(envelope) if args.ask.json => json(&envelope).map(|()| Exit::Ok),
+    report_outcome(&args.ask, id, asker.order(id, &order), words)
+}
+
+/// Prints the response to the order `id` as formatted by `words`, or its error, and returns the exit code.
+pub fn report_outcome(
+    ask: &AskArgs,
+    id: OrderId,
+    outcome: Result<Envelope<OrderAnswer>, AskError>,
+    words: impl FnOnce(&OrderAnswer) -> String,
+) -> anyhow::Result<Exit> {
+    match outcome {
+        Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
             print_line(&words(&envelope.answer));
             Ok(Exit::Ok)
         }
-        Err(CallFailure::Unknown(why)) => not_known(args.ask.json, id, &why),
+        Err(CallFailure::Unknown(why)) => not_known(ask.json, id, &why),
         Err(error) => Ok(report_failure(&error)),
     }
 }
@@ -94,9 +104,15 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 /// # Errors
 /// See [`CallFailure`].
 pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
+    let asker = order_client(ask);
+    asker.order(asker.new_id(&order), &order)
+}
+
+/// Returns a client for orders that are about to be sent, and logs their trace.
+pub fn order_client(ask: &AskArgs) -> Asker {
     let asker = ask.asker();
     log_order(asker.trace());
-    asker.order(asker.new_id(&order), &order)
+    asker
 }
 
 /// Returns the cluster's own description of the outcome.

@@ -1,65 +1,316 @@
-//! Sends one order per job, for `job cancel`, `job retry` and `job release`.
+//! `job cancel`, `job retry` and `job release`: one order for each job that is named or matches the filters.
 
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, stdin};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use anyhow::{Context, ensure};
 use clap::Args;
-use riftmesh_api::orders::Order;
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_base::JobId;
-use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_statemachine::job::JobPhase;
 
+use super::select::{JobSelection, LISTED_MAX};
 use crate::cli::Exit;
-use crate::cli::common::order::{OrderArgs, order};
-use crate::output::eprint_line;
+use crate::cli::common::order::{OrderArgs, order, order_client, report_failure, report_outcome};
+use crate::cli::common::query::AskArgs;
+use crate::output::{count, eprint_line, print_line};
+
+/// The orders that are under way at a time. The leader commits them together, and a key may have 128 requests open.
+const PARALLEL: usize = 32;
 
 pub const CHANGE_EXAMPLES: &str = "\
 Examples:
   riftmesh job cancel j42 j43
-  riftmesh job release j42                       its worker is stuck: another one gets it
-  riftmesh job retry j42                         it is dead or cancelled, and the cause is fixed
-Each job is a separate request, so --repeat works with one job only.
-Exit codes: 0 done, 1 one is refused: there is no such job, or its state does not allow it,
-3 no node answered, 4 outcome unknown";
+  riftmesh job cancel --tenant lab --state ready    counts them and asks first
+  riftmesh job release j42             its worker is stuck: another one gets it
+  riftmesh job retry --state dead --since 2h --yes  the cause is fixed
+Filters select only the jobs whose state allows the change.
+Each job is a separate order, so --repeat works with one job only.
+Exit codes: 0 done, 1 not confirmed, or one is refused: there is no such job, or
+its state does not allow it, 3 no node answered, 4 outcome unknown";
 
 /// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]
 pub struct JobsArgs {
-    /// Job ids, such as `j42 j43`
-    #[arg(required = true, num_args = 1..=SUBMIT_JOBS_MAX)]
+    /// Job ids, such as `j42 j43`; without them, filters select the jobs
+    #[arg(required_unless_present_any = JobSelection::OPTIONS, conflicts_with_all = JobSelection::OPTIONS)]
     ids: Vec<JobId>,
+    #[command(flatten)]
+    selection: JobSelection,
+    /// Change the jobs that match the filters without asking
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     order: OrderArgs,
 }
 
-/// Sends one order per job. Continues after a refusal, but stops at the first order that gets no response.
-pub fn change(
-    args: &JobsArgs,
-    make: impl Fn(JobId) -> Order,
-    words: impl Fn(JobId) -> String,
-) -> anyhow::Result<Exit> {
-    let ids = &args.ids;
-    args.order.check_repeat(ids.len())?;
-    let mut exit = Exit::Ok;
-    for (given, id) in (1..).zip(ids) {
-        match order(&args.order, make(*id), |_| words(*id))? {
-            Exit::Ok => {}
-            Exit::Failed => exit = Exit::Failed,
-            lost => {
-                let rest: Vec<_> = ids[given..].iter().map(JobId::to_string).collect();
-                if ids.len() > 1 {
-                    eprint_line(&format!("this error concerns only {id}"));
-                }
-                if !rest.is_empty() {
-                    eprint_line(&format!("not tried: {}", rest.join(" ")));
-                }
-                return Ok(lost);
+/// The change that a command makes to each job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobChange {
+    Cancel,
+    Retry,
+    Release,
+}
+
+impl JobChange {
+    fn order(self, job: JobId) -> Order {
+        match self {
+            Self::Cancel => Order::CancelJob(job),
+            Self::Retry => Order::RetryJob(job),
+            Self::Release => Order::TakeJobBack(job),
+        }
+    }
+
+    /// Returns the states of the jobs that filters may select.
+    fn phases(self) -> &'static [JobPhase] {
+        use JobPhase::{Cancelled, Cancelling, Dead, Delayed, Leased, Ready, Waiting};
+        match self {
+            Self::Cancel => &[Waiting, Delayed, Ready, Leased],
+            Self::Retry => &[Cancelled, Dead],
+            Self::Release => &[Leased, Cancelling],
+        }
+    }
+
+    /// Returns the verb and its past participle.
+    fn verb(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Cancel => ("cancel", "cancelled"),
+            Self::Retry => ("retry", "requeued"),
+            Self::Release => ("release", "released"),
+        }
+    }
+
+    fn done(self, job: JobId) -> String {
+        match self {
+            Self::Cancel => {
+                format!("{job} is cancelled, or will be as soon as its worker has stopped")
+            }
+            Self::Retry => format!("{job} will be tried again"),
+            Self::Release => format!("{job} was taken from its holder"),
+        }
+    }
+}
+
+/// An order that was sent, and its outcome.
+struct Sent {
+    id: OrderId,
+    outcome: Result<Envelope<OrderAnswer>, AskError>,
+}
+
+impl Sent {
+    fn new(asker: &Asker, order: &Order) -> Self {
+        let id = asker.new_id(order);
+        let outcome = asker.order(id, order);
+        Self { id, outcome }
+    }
+
+    fn is_refused(&self) -> bool {
+        matches!(self.outcome, Err(CallFailure::Refused(_)))
+    }
+
+    fn is_unanswered(&self) -> bool {
+        self.outcome.is_err() && !self.is_refused()
+    }
+}
+
+/// Runs one of the three commands.
+pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
+    let ask = &args.order.ask;
+    if let [job] = args.ids[..] {
+        return order(&args.order, change.order(job), |_| change.done(job));
+    }
+    args.order.check_repeat(args.ids.len())?;
+    if !args.ids.is_empty() {
+        return report(change, args, &args.ids, send(change, ask, &args.ids));
+    }
+    let (verb, phases) = (change.verb().0, change.phases());
+    if let Some(state) = args.selection.state.filter(|state| !phases.contains(state)) {
+        let names: Vec<_> = phases.iter().map(|phase| phase.as_str()).collect();
+        eprint_line(&format!(
+            "error: `job {verb}` does not apply to jobs that are {state};\n--state takes: {}",
+            names.join(", ")
+        ));
+        return Ok(Exit::Usage);
+    }
+    let found = match matching(change, &args.selection, ask) {
+        Ok(found) => found,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    if found.is_empty() {
+        eprint_line(&format!("there is no matching job to {verb}"));
+        return Ok(Exit::Ok);
+    }
+    eprint_line(&summary(&found));
+    if !args.yes && !confirm(verb, found.len())? {
+        eprint_line("nothing was changed");
+        return Ok(Exit::Failed);
+    }
+    // A job is cancelled before the jobs that it waits for, so that it does not start, and requeued after them.
+    let mut jobs: Vec<_> = found.into_keys().collect();
+    if change == JobChange::Cancel {
+        jobs.reverse();
+    }
+    report(change, args, &jobs, send(change, ask, &jobs))
+}
+
+/// Returns the jobs that match the filters and whose state allows the change.
+fn matching(
+    change: JobChange,
+    selection: &JobSelection,
+    ask: &AskArgs,
+) -> Result<BTreeMap<JobId, JobPhase>, AskError> {
+    // A node alone selects the jobs that it runs, except for a retry, which needs jobs that have ended.
+    let is_placed = selection.phase() != selection.state && change != JobChange::Retry;
+    // One pass over all states cannot miss a job that changes its state meanwhile.
+    let (mut found, mut before) = (BTreeMap::new(), None);
+    loop {
+        let (page, unread) = selection.fetch(ask, selection.state, before, LISTED_MAX)?;
+        let jobs = page.answer.into_iter().map(|job| job.record);
+        let jobs = jobs.filter(|job| !is_placed || job.state.lease().is_some());
+        let jobs = jobs.map(|job| (job.id, job.state.phase()));
+        found.extend(jobs.filter(|(_, phase)| change.phases().contains(phase)));
+        before = unread;
+        if before.is_none() {
+            return Ok(found);
+        }
+    }
+}
+
+/// Formats a line such as `found 12 jobs, from j7 to j40: 10 ready, 2 leased`.
+fn summary(found: &BTreeMap<JobId, JobPhase>) -> String {
+    let counts = JobPhase::ALL.into_iter().filter_map(|phase| {
+        let jobs = found.values().filter(|own| **own == phase).count();
+        (jobs > 0).then(|| format!("{jobs} {phase}"))
+    });
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    let ids: Vec<_> = found.keys().copied().collect();
+    let which = match ids[..] {
+        [first, .., last] => format!("from {first} to {last}"),
+        _ => named(&ids),
+    };
+    format!("found {}, {which}: {counts}", count(ids.len(), "job"))
+}
+
+fn confirm(verb: &str, jobs: usize) -> anyhow::Result<bool> {
+    ensure!(
+        stdin().is_terminal(),
+        "there is no terminal to confirm on; add --yes to {verb} {}",
+        count(jobs, "job")
+    );
+    eprint_line(&format!("{verb} {}? [y/N]", count(jobs, "job")));
+    let mut answer = String::new();
+    stdin()
+        .read_line(&mut answer)
+        .context("cannot read the answer")?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// Sends the orders, several at a time, until one gets no answer. Returns the outcomes by the jobs' positions.
+fn send(change: JobChange, ask: &AskArgs, jobs: &[JobId]) -> BTreeMap<usize, Sent> {
+    let asker = order_client(ask);
+    let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let work = || {
+        let mut sent = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            let place = next.fetch_add(1, Ordering::Relaxed);
+            let Some(job) = jobs.get(place) else { break };
+            let one = Sent::new(&asker, &change.order(*job));
+            stop.fetch_or(one.is_unanswered(), Ordering::Relaxed);
+            sent.push((place, one));
+        }
+        sent
+    };
+    let mut sent: BTreeMap<_, _> = std::thread::scope(|scope| {
+        let threads: Vec<_> = jobs
+            .iter()
+            .take(PARALLEL)
+            .map(|_| scope.spawn(work))
+            .collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results
+            .flat_map(|sent| sent.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    });
+    // A retry is refused if it overtakes that of a job on which it depends, so those are repeated in order.
+    if change == JobChange::Retry
+        && !stop.into_inner()
+        && sent.values().any(|one| one.outcome.is_ok())
+    {
+        for (place, one) in sent.iter_mut().filter(|(_, one)| one.is_refused()) {
+            *one = Sent::new(&asker, &change.order(jobs[*place]));
+            if one.is_unanswered() {
+                break;
             }
         }
     }
-    Ok(exit)
+    sent
+}
+
+/// Prints the outcomes in the order of `jobs`. Jobs that filters selected are counted instead of listed.
+fn report(
+    change: JobChange,
+    args: &JobsArgs,
+    jobs: &[JobId],
+    sent: BTreeMap<usize, Sent>,
+) -> anyhow::Result<Exit> {
+    let ask = &args.order.ask;
+    let is_counted = args.ids.is_empty() && !ask.json;
+    let mut undone = jobs[sent.len()..].to_vec();
+    let done = sent.values().filter(|one| one.outcome.is_ok()).count();
+    let (mut exit, mut unavailable) = (Exit::Ok, None);
+    for (place, Sent { id, outcome }) in sent {
+        let job = jobs[place];
+        match outcome {
+            Ok(_) if is_counted => {}
+            // The orders that were under way fail alike, so one message stands for all.
+            Err(error @ CallFailure::Unavailable(_)) => {
+                undone.push(job);
+                unavailable = Some(error);
+            }
+            outcome => match report_outcome(ask, id, outcome, |_| change.done(job))? {
+                Exit::NotKnown => {
+                    eprint_line(&format!(
+                        "this error concerns only {job}: repeat it with that id alone"
+                    ));
+                    exit = Exit::NotKnown;
+                }
+                own if exit == Exit::Ok => exit = own,
+                _ => {}
+            },
+        }
+    }
+    if is_counted {
+        print_line(&format!(
+            "{} {done} of {}",
+            change.verb().1,
+            count(jobs.len(), "job")
+        ));
+    }
+    let unreachable = unavailable.map(|error| report_failure(&error));
+    if !undone.is_empty() {
+        undone.sort_unstable();
+        let which = match args.ids.is_empty() {
+            true => format!("{}; the same command continues", count(undone.len(), "job")),
+            false => named(&undone),
+        };
+        eprint_line(&format!("not tried: {which}"));
+    }
+    Ok(unreachable
+        .filter(|_| exit != Exit::NotKnown)
+        .unwrap_or(exit))
+}
+
+fn named(jobs: &[JobId]) -> String {
+    let names: Vec<_> = jobs.iter().map(JobId::to_string).collect();
+    names.join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use riftmesh_api::orders::OrderId;
 
     use super::*;
     use crate::cli::common::fake_node::fake_node as node;
@@ -73,7 +324,7 @@ mod tests {
     fn cancel(typed: &[&str]) -> anyhow::Result<Exit> {
         let words = ["cancel"].iter().chain(typed);
         let line = Line::try_parse_from(words)?;
-        change(&line.jobs, Order::CancelJob, |id| id.to_string())
+        run(JobChange::Cancel, &line.jobs)
     }
 
     /// An id identifies one order, so `--repeat` is refused with several jobs.

@@ -1,23 +1,20 @@
 //! `job`: submits, inspects and controls jobs. The hidden `job exec` is the entry point of a worker's child processes.
 
-mod cancel;
 mod change;
 mod exec;
 mod filter;
 mod history;
 mod list;
-mod release;
-mod retry;
+mod select;
 mod show;
 mod submit;
 mod watch;
 
 use clap::{Subcommand, ValueEnum};
 use riftmesh_base::JobId;
-use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_statemachine::job::JobKind;
 
-use self::change::{CHANGE_EXAMPLES, JobsArgs};
+use self::change::{CHANGE_EXAMPLES, JobChange, JobsArgs};
 use self::history::HistoryArgs;
 use self::list::JobListArgs;
 use self::submit::SubmitArgs;
@@ -65,7 +62,6 @@ Examples:
 Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no node answered")]
     Watch {
         /// Job ids, such as `j42 j43`
-        #[arg(num_args = 0..=SUBMIT_JOBS_MAX)]
         ids: Vec<JobId>,
         #[command(flatten)]
         ask: AskArgs,
@@ -78,6 +74,7 @@ Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no n
 /// A kind of job on the command line.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum KindArg {
+    #[value(alias = "self-play")]
     Selfplay,
     Train,
     Evaluate,
@@ -100,9 +97,9 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Show { id, ask } => show::run(id, &ask),
         JobCommand::History(args) => history::run(&args),
         JobCommand::Submit(args) => submit::run(*args),
-        JobCommand::Cancel(args) => cancel::run(&args),
-        JobCommand::Retry(args) => retry::run(&args),
-        JobCommand::Release(args) => release::run(&args),
+        JobCommand::Cancel(args) => change::run(JobChange::Cancel, &args),
+        JobCommand::Retry(args) => change::run(JobChange::Retry, &args),
+        JobCommand::Release(args) => change::run(JobChange::Release, &args),
         JobCommand::Watch { ids, ask } => watch::run(&ids, &ask),
         JobCommand::Exec => exec::run(),
     }

@@ -3,6 +3,7 @@
 use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
 use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
+use riftmesh_statemachine::terms::Terms;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
@@ -42,6 +43,9 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     let (record, spec) = (&job.record, &job.record.spec);
     let mut fields = Vec::new();
     let mut say = |name: &str, value: String| fields.push(vec![name.to_owned(), value]);
+    if !record.terms.tenant.is_empty() {
+        say("tenant", record.terms.tenant.clone());
+    }
     let submitted = format_date(job.submitted_date.as_deref(), record.submitted);
     say("submitted", submitted);
     let changed = format_date(job.changed_date.as_deref(), record.changed);
@@ -76,8 +80,12 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         0 => "turns on a slot".to_owned(),
         slots => count(slots.into(), "slot"),
     };
-    // `Terms` is displayed in parentheses, or as an empty string.
-    say("needs", format!("{slots}, {device}{}", record.terms));
+    // `Terms` is displayed in parentheses, or as an empty string. The tenant has its own line.
+    let terms = Terms {
+        tenant: String::new(),
+        ..record.terms.clone()
+    };
+    say("needs", format!("{slots}, {device}{terms}"));
     if !spec.after.is_empty() {
         let after: Vec<_> = spec.after.iter().map(ToString::to_string).collect();
         say("after", after.join(", "));
@@ -132,7 +140,6 @@ pub fn progress(job: &JobRecord) -> String {
 mod tests {
     use riftmesh_base::NodeId;
     use riftmesh_statemachine::job::{JobKind, JobSpec};
-    use riftmesh_statemachine::terms::Terms;
 
     use super::*;
 
@@ -175,6 +182,7 @@ mod tests {
         spec.needs.device = DeviceNeed::Cuda;
         spec.after = vec![JobId(3), JobId(4)];
         let terms = Terms {
+            tenant: "lab".to_owned(),
             labels: vec!["big".to_owned()],
             ..Terms::default()
         };
@@ -183,6 +191,7 @@ mod tests {
             said.contains("needs 1 slot, a CUDA device (on big)"),
             "{said}"
         );
+        assert!(said.contains("tenant lab"), "{said}");
         assert!(said.contains("after j3, j4"), "{said}");
     }
 

@@ -7,7 +7,7 @@ use riftmesh_api::client::{AskError, Asker, CallFailure};
 use riftmesh_base::JobId;
 use riftmesh_statemachine::job::{JobRecord, JobState};
 
-use super::list::LISTED_MAX;
+use super::select::LISTED_MAX;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
