@@ -90,7 +90,7 @@ impl Parts {
         };
         tasks.push(self.work.spawn(recorder.run(self.stopping.clone())));
         tasks.push(self.autopilot(&raft, report));
-        tasks.push(self.start_monitoring(&raft, Arc::clone(&answers)));
+        tasks.push(self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses()));
         let http_handlers = self.http_handlers(answers, &clients);
         Ok(Started {
             raft: Some(raft),

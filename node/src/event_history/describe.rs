@@ -6,8 +6,10 @@ use riftmesh_api::answers::MeshLine;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::{EventKind, StoredEvent};
 use riftmesh_api::problem::Problem;
-use riftmesh_base::{Millis, NodeId, Term};
-use riftmesh_statemachine::Effect;
+use riftmesh_base::{ApiKeyId, Millis, NodeId, Term};
+use riftmesh_statemachine::trust::TrustEvent;
+use riftmesh_statemachine::trust::keys::KeyRecord;
+use riftmesh_statemachine::{Effect, State};
 use serde_json::{Value, json};
 
 use crate::metrics::job_context::JobContext;
@@ -36,16 +38,52 @@ pub fn gap(from: Millis, until: Millis, reason: &str) -> StoredEvent {
     }
 }
 
-/// Describes the effect of a log entry.
-pub fn effect(time: Millis, effect: &Effect, job: Option<&JobContext>) -> StoredEvent {
+/// Returns the text of an effect, with the names of the API keys that it is about.
+pub fn effect_text(effect: &Effect, state: &State) -> String {
+    let keys = match *effect {
+        Effect::Trust(TrustEvent::KeyCreated { id } | TrustEvent::KeyRevoked { id }) => vec![id],
+        Effect::Trust(TrustEvent::KeyRotated { old, new }) => vec![old, new],
+        _ => Vec::new(),
+    };
+    keys.into_iter().fold(effect.to_string(), |text, id| {
+        let name = state.api_keys().name(id).unwrap_or_default();
+        text.replacen(&id.to_string(), &key_label(id, name), 1)
+    })
+}
+
+/// Names need not be unique, so the id stays.
+fn key_label(id: ApiKeyId, name: &str) -> String {
+    match name {
+        "" => id.to_string(),
+        _ => format!("{name} ({id})"),
+    }
+}
+
+/// Describes an order that was given with `key` at `node`, and carried out.
+pub fn key_use(time: Millis, key: &KeyRecord, node: NodeId, order: &str) -> StoredEvent {
+    let text = format!("key {} at {node}: {order}", key_label(key.id, &key.name));
+    StoredEvent {
+        node: Some(node),
+        detail: json!({ "key": key.id, "key_name": key.name, "order": order }),
+        ..event(time, EventKind::Trust, "key-used", text)
+    }
+}
+
+/// Describes the effect of a log entry, whose [`effect_text`] is `text`.
+pub fn effect(
+    time: Millis,
+    effect: &Effect,
+    text: String,
+    job: Option<&JobContext>,
+) -> StoredEvent {
     let (what, detail) = match effect {
         Effect::Trust(inner) => split_variant(json!(inner)),
         _ => split_variant(json!(effect)),
     };
     let attempt = job.and_then(|job| job.attempt.as_ref());
     let text = match (effect, attempt) {
-        (Effect::JobFailed { .. }, Some(attempt)) => format!("{effect}: {}", attempt.end),
-        _ => effect.to_string(),
+        (Effect::JobFailed { .. }, Some(attempt)) => format!("{text}: {}", attempt.end),
+        _ => text,
     };
     let named = detail["node"].as_str().and_then(|id| id.parse().ok());
     StoredEvent {
@@ -141,14 +179,13 @@ fn kind_of(effect: &Effect, name: &str) -> EventKind {
 #[cfg(test)]
 mod tests {
     use riftmesh_base::JobId;
-    use riftmesh_statemachine::trust::TrustEvent;
 
     use super::*;
 
     #[test]
     fn effects_get_a_kind_a_type_and_their_node() {
         let described = |what| {
-            let event = effect(Millis(0), &what, None);
+            let event = effect(Millis(0), &what, String::new(), None);
             format!("{} {} {:?}", event.kind.name(), event.what, event.node)
         };
         let (job, node) = (JobId(1), NodeId(7));

@@ -17,6 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::describe;
+use super::key_uses::KeyUses;
 use super::store::{EventStore, RecordedUpTo};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshReader;
@@ -36,6 +37,7 @@ pub struct EventRecorder {
     pub mesh_events: MeshReader,
     pub metrics: Arc<VoterMetrics>,
     pub health: Arc<HealthMonitor>,
+    pub key_uses: KeyUses,
     pub store: EventStore,
 }
 
@@ -70,8 +72,9 @@ impl EventRecorder {
                 }
             }
             recording.observe();
-            if !changes.is_empty() || !recording.events.is_empty() {
-                recording = spawn_blocking(move || recording.record(&changes)).await?;
+            let uses = recording.sources.key_uses.take();
+            if !changes.is_empty() || !recording.events.is_empty() || !uses.is_empty() {
+                recording = spawn_blocking(move || recording.record(&changes, uses)).await?;
             }
         }
         Ok(())
@@ -172,8 +175,8 @@ impl Recording {
         }
     }
 
-    /// Writes the current batch with the effects of `changes`. Blocks on the disk.
-    fn record(mut self, changes: &[Change]) -> Self {
+    /// Writes the current batch with the effects of `changes` and the `uses` of keys. Blocks on the disk.
+    fn record(mut self, changes: &[Change], uses: Vec<StoredEvent>) -> Self {
         let before = self.up_to;
         if let Some(from) = self.lost_from {
             let gap = describe::gap(from, wall_clock(), "they could not be written");
@@ -182,6 +185,7 @@ impl Recording {
         for change in changes {
             self.add_change(change);
         }
+        self.events.extend(uses);
         self.add_names();
         let written = self.sources.store.append(before, &self.events);
         if let (Err(error), None) = (&written, self.lost_from) {
@@ -209,17 +213,22 @@ impl Recording {
         };
         let EventRecorder { raft, metrics, .. } = &self.sources;
         let (time, leads) = (date.unwrap_or_else(wall_clock), raft.leads());
-        let jobs: Vec<_> = raft.read(|_, state| {
-            let context = |effect| JobContext::of(state, effect, *at);
+        let contexts: Vec<_> = raft.read(|_, state| {
+            let context = |effect| {
+                (
+                    describe::effect_text(effect, state),
+                    JobContext::of(state, effect, *at),
+                )
+            };
             effects.iter().map(context).collect()
         });
-        for (effect, job) in effects.iter().zip(jobs) {
+        for (effect, (text, job)) in effects.iter().zip(contexts) {
             if let Some(job) = job.as_ref().filter(|_| leads) {
                 metrics.jobs().record(effect, job);
             }
             self.events.push(StoredEvent {
                 index: Some(*index),
-                ..describe::effect(time, effect, job.as_ref())
+                ..describe::effect(time, effect, text, job.as_ref())
             });
         }
         (self.up_to.index, self.up_to.unix_ms) = (*index, time);

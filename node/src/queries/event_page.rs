@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::unavailable;
+use crate::event_history::describe::effect_text;
 use crate::service::AnswerError;
 
 /// The number of effects examined for one page, which bounds its size and the time to build it.
@@ -80,6 +81,7 @@ pub fn read(
         let (mut change, subjects) = describe(&logged).map_err(unavailable)?;
         let is_wanted = raft.read(|_, state| {
             let job = subjects.job.and_then(|job| state.job_record(job));
+            change.text = effect_text(&logged.effect, state);
             change.job = job.map(|job| status(state, job));
             admits(state, &filter, query.job, &logged, &subjects)
         });
@@ -131,7 +133,7 @@ fn describe(logged: &Logged) -> serde_json::Result<(ChangeEvent, Subjects)> {
         at: logged.at,
         date: logged.date.and_then(rfc3339),
         name,
-        text: logged.effect.to_string(),
+        text: String::new(),
         detail,
         job: None,
     };

@@ -1,24 +1,30 @@
 //! Authorizes a request by the API key that comes with it, or else by its sender's certificate.
 
+use riftmesh_api::event_history::StoredEvent;
 use riftmesh_api::keys::ApiKey;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role};
+use riftmesh_raft::MemberProgress;
 use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use super::{READ_TIMEOUT, VoterService};
 use crate::client::Caller;
+use crate::event_history::describe;
+use crate::event_history::key_uses::KeyUses;
 use crate::protocol::{KeyedRequest, Request, Response};
 use crate::trust::{is_order, permit, permit_key, permit_token_worker};
 
 impl VoterService {
-    /// Returns the request to handle, without its key, or the response that denies it.
+    /// Returns the request to handle, or the response that denies it. [`Self::handle_keyed`] checks those with a key.
     pub(super) async fn authorize(
         &self,
         caller: Caller,
         request: Request,
     ) -> Result<Request, Response> {
-        if let Request::Keyed { key, request } = request {
-            return self.authorize_key(&key, request).await;
+        if let Request::Keyed { .. } = request {
+            return Ok(request);
         }
         let owner = |session| self.raft.read(|_, state| state.session_node(session));
         let mut verdict = permit(&caller, &request, owner);
@@ -48,28 +54,70 @@ impl VoterService {
             .read(|_, state| permit_token_worker(worker, body, state))
     }
 
+    /// Returns the orders with a key that this voter has carried out as the leader, for its recorder.
+    pub(crate) fn key_uses(&self) -> KeyUses {
+        self.key_uses.clone()
+    }
+
+    /// Carries out a request if its key allows it, and records which key did it.
+    pub(super) async fn handle_keyed(
+        &self,
+        caller: Caller,
+        key: &ApiKey,
+        mut request: KeyedRequest,
+    ) -> Response {
+        let key = match self.authorize_key(key, &mut request).await {
+            Ok(key) => key,
+            Err(denial) => return denial,
+        };
+        let (asked, response) = match request {
+            KeyedRequest::Propose(command) => (
+                order_text(&command.body),
+                self.propose(caller, command).await,
+            ),
+            KeyedRequest::Members { order, expected } => {
+                (String::new(), self.change_members(order, expected).await)
+            }
+        };
+        let (index, order) = match &response {
+            Response::Applied {
+                reply: Reply::Refused(_),
+                ..
+            } => return response,
+            Response::Applied {
+                index,
+                reply: Reply::Submitted { jobs },
+            } => {
+                let jobs: Vec<_> = jobs.iter().map(ToString::to_string).collect();
+                (Some(*index), format!("{asked} {}", jobs.join(", ")))
+            }
+            Response::Applied { index, .. } => (Some(*index), asked),
+            Response::Members {
+                progress: MemberProgress::Done(said),
+                members_index,
+            } => (*members_index, said.clone()),
+            _ => return response,
+        };
+        let event = describe::key_use(wall_clock(), &key, self.node_of(caller), &order);
+        self.key_uses.add(StoredEvent { index, ..event });
+        response
+    }
+
     /// Verifies the key again, because the node that forwards it is not trusted to have done so.
     async fn authorize_key(
         &self,
         key: &ApiKey,
-        mut request: KeyedRequest,
-    ) -> Result<Request, Response> {
+        request: &mut KeyedRequest,
+    ) -> Result<KeyRecord, Response> {
         self.catch_up().await?;
         let verdict = self.raft.read(|_, state| {
             let record = state.api_keys().verify(key.id(), key.hash(), wall_clock());
-            permit_key(
-                record.map_err(|fault| fault.to_string())?,
-                &mut request,
-                state,
-            )
+            let record = record.map_err(|fault| fault.to_string())?;
+            permit_key(record, request, state).map(|()| record.clone())
         });
-        if let Err(reason) = verdict {
+        verdict.map_err(|reason| {
             self.note_denial(&reason);
-            return Err(Response::Forbidden { reason });
-        }
-        Ok(match request {
-            KeyedRequest::Propose(command) => Request::Propose(command),
-            KeyedRequest::Members { order, expected } => Request::Members { order, expected },
+            Response::Forbidden { reason }
         })
     }
 
@@ -87,5 +135,14 @@ impl VoterService {
             issuer.refusals.note("not-permitted");
         }
         tracing::warn!(reason, "refused");
+    }
+}
+
+/// Describes an order for its event, without payloads, which are large, and values of settings, which may be secret.
+fn order_text(body: &Body) -> String {
+    match body {
+        Body::Submit(_) => "submit".to_owned(),
+        Body::WriteSetting(write) if write.value.is_some() => format!("set {}", write.key),
+        _ => body.to_string(),
     }
 }

@@ -33,6 +33,7 @@ use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located, Request, Response, WORK_WAIT_MAX};
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, keys_response};
+use crate::event_history::key_uses::KeyUses;
 use crate::leader::promotion::lineage;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
@@ -49,6 +50,7 @@ pub struct VoterService {
     answers: Arc<QueryHandler>,
     keep_alives: Arc<KeepAlives>,
     waiting: Arc<WaitingRoom>,
+    key_uses: KeyUses,
     introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     /// Set after construction, because the issuer depends on this service.
     issuer: OnceLock<Arc<Issuer>>,
@@ -67,6 +69,7 @@ impl VoterService {
         Self {
             keep_alives: Arc::new(KeepAlives::new(raft.clone(), clock)),
             waiting: WaitingRoom::open(raft.clone()),
+            key_uses: KeyUses::default(),
             raft,
             mesh,
             answers,
@@ -419,9 +422,7 @@ impl LocalService for VoterService {
                     at: self.raft.read(|_, state| state.level()),
                 },
                 Request::Renew { request } => self.renew(caller, &request).await,
-                Request::Keyed { .. } => Response::Invalid {
-                    reason: "a request has at most one key".to_owned(),
-                },
+                Request::Keyed { key, request } => self.handle_keyed(caller, &key, request).await,
                 Request::Keys => keys_response(&self.raft, self.node_of(caller))
                     .await
                     .unwrap_or_else(|| self.not_leader()),
