@@ -9,6 +9,7 @@ mod fuzz;
 mod games;
 mod health;
 mod http;
+mod job_orders;
 mod join;
 mod keys;
 mod learn;

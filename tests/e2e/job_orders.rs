@@ -1,0 +1,291 @@
+//! Submitting jobs over HTTP, changing many jobs at once, and finding out which key did it.
+
+use std::process::Output;
+
+use serde_json::{Value, json};
+
+use crate::cluster::free_ports;
+use crate::join::make_credential;
+use crate::machine::{Machine, wait};
+
+/// A voter that runs no jobs, with a `submit` key called `ana` for the tenant `lab`.
+struct Fixture {
+    voter: Machine,
+    key: String,
+    agent: ureq::Agent,
+    folder: tempfile::TempDir,
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim().to_owned()
+}
+
+fn job(more: Value) -> Value {
+    let payload =
+        json!({"do": "selfplay", "seed": 7, "games": 1, "simulations": 2, "shape": "tiny"});
+    let mut job = more;
+    (job["configuration"], job["payload"]) = (json!("hex8_2p"), payload);
+    job
+}
+
+impl Fixture {
+    fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        make_credential(&folder.path().join("credential"));
+        let mut voter = Machine::new(folder.path(), "v", free_ports(1));
+        let options = ["--credential", "../credential", "--bootstrap-expect", "1"];
+        voter.start(&voter.address(), &options);
+        let create = [
+            "key", "create", "--scope", "submit", "--tenant", "lab", "--name", "ana",
+        ];
+        let key = wait("a key", &[&voter], || {
+            let output = voter.riftmesh(&create);
+            output.status.success().then(|| text(&output.stdout))
+        });
+        let config = ureq::Agent::config_builder()
+            .proxy(None)
+            .http_status_as_error(false);
+        Self {
+            voter,
+            key,
+            agent: config.build().into(),
+            folder,
+        }
+    }
+
+    fn run(&self, line: &str) -> Output {
+        self.voter.riftmesh(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn printed(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status.success(), "{output:?}");
+        text(&output.stdout)
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.voter.address())
+    }
+
+    fn post(&self, query: &str, key: &str, content_type: &str, body: &str) -> (u16, String) {
+        let request = self.agent.post(self.url(&format!("/v1/jobs{query}")));
+        let request = request.header("authorization", format!("Bearer {key}"));
+        let mut response = request.content_type(content_type).send(body).unwrap();
+        (
+            response.status().as_u16(),
+            response.body_mut().read_to_string().unwrap(),
+        )
+    }
+
+    fn submit(&self, query: &str, key: &str, jobs: &Value) -> Vec<String> {
+        let (status, answer) = self.post(query, key, "application/json", &jobs.to_string());
+        assert_eq!(status, 200, "{answer}");
+        let answer: Value = serde_json::from_str(&answer).unwrap();
+        serde_json::from_value(answer["answer"].clone()).unwrap()
+    }
+
+    fn record(&self, id: &str) -> Value {
+        self.voter.ask(&format!("/v1/jobs/{id}")).unwrap()
+    }
+
+    fn count(&self, query: &str) -> usize {
+        let first = self.voter.ask(&format!("/v1/jobs?limit=1000&{query}"));
+        first.unwrap().as_array().unwrap().len()
+    }
+}
+
+#[test]
+fn http_takes_what_a_job_file_holds() {
+    let node = Fixture::start();
+    let written = job(json!({"tenant": "lab", "label": ["b", "a"], "time-limit": "45m"}));
+    let file = node.folder.path().join("job.json");
+    std::fs::write(&file, written.to_string()).unwrap();
+    let by_file = node.record(&node.printed(&format!("job submit --file {}", file.display())));
+    let ids = node.submit("?client=7", "", &written);
+    let by_http = node.record(&ids[0]);
+    for field in ["spec", "terms", "time_limit_ms"] {
+        assert_eq!(by_http[field], by_file[field], "{field}");
+    }
+    assert_eq!(
+        node.submit("?client=7", "", &written),
+        ids,
+        "a repeat adds no job"
+    );
+
+    let delayed = node.record(&node.submit("", &node.key, &job(json!({"delay": "1h"})))[0]);
+    assert_eq!(delayed["terms"]["tenant"], "lab");
+    assert!(
+        delayed["state"]["delayed"]["until"].as_u64().unwrap() > 3_600_000,
+        "{delayed}"
+    );
+
+    let plain = job(json!({})).to_string();
+    let reader = node.printed("key create --scope read");
+    let (json, foreign) = (
+        "application/json",
+        job(json!({"tenant": "other"})).to_string(),
+    );
+    for (key, content_type, body, status, said) in [
+        (
+            "",
+            "application/x-ndjson",
+            format!("\u{feff}{plain}\r\n{plain}\r\n"),
+            200,
+            "answer",
+        ),
+        (
+            "",
+            json,
+            format!("[{plain},\n{{\"prio\": 1}}]"),
+            400,
+            "job 2: line 2, column 2: unknown field `prio`",
+        ),
+        (
+            "",
+            json,
+            "[]".to_owned(),
+            400,
+            "one submission takes 1 to 256",
+        ),
+        (
+            "",
+            "text/plain",
+            plain.clone(),
+            415,
+            "Content-Type: application/json",
+        ),
+        (
+            node.key.as_str(),
+            json,
+            foreign,
+            403,
+            "only for tenant `lab`",
+        ),
+        (
+            reader.as_str(),
+            json,
+            plain.clone(),
+            403,
+            "this needs submit",
+        ),
+    ] {
+        let answer = node.post("", key, content_type, &body);
+        assert!(
+            answer.0 == status && answer.1.contains(said),
+            "{body}: {answer:?}"
+        );
+    }
+}
+
+#[test]
+fn filters_and_long_lists_change_many_jobs() {
+    let node = Fixture::start();
+    let other = node.submit("", "", &job(json!({"tenant": "other"})));
+    let batch = Value::from(vec![job(json!({})); 150]);
+    let mut ids = [
+        node.submit("", &node.key, &batch),
+        node.submit("", &node.key, &batch),
+    ]
+    .concat();
+    for _ in 0..8 {
+        ids.extend(node.submit("", &node.key, &job(json!({"after": [ids.last()]}))));
+    }
+
+    let unconfirmed = node.run("job cancel --tenant lab");
+    let said = text(&unconfirmed.stderr);
+    assert_eq!(unconfirmed.status.code(), Some(1), "{said}");
+    assert!(
+        said.contains("8 waiting, 300 ready") && said.contains("--yes"),
+        "{said}"
+    );
+    assert_eq!(node.count("state=cancelled"), 0);
+    for wrong in [
+        "job cancel",
+        "job cancel j1 --tenant lab",
+        "job retry --state ready --yes",
+    ] {
+        assert_eq!(node.run(wrong).status.code(), Some(64), "{wrong}");
+    }
+
+    assert_eq!(
+        node.printed("job cancel --tenant lab --yes"),
+        "cancelled 308 of 308 jobs"
+    );
+    assert_eq!(node.count("state=cancelled"), 308);
+    assert_eq!(node.record(&other[0])["state"], "ready");
+    assert_eq!(node.printed("job release --tenant lab --yes"), "");
+
+    // Each job of the chain can only be retried after the one before it.
+    let retried = node.printed(&format!("job retry {}", ids.join(" ")));
+    let expected: Vec<_> = ids
+        .iter()
+        .map(|id| format!("{id} will be tried again"))
+        .collect();
+    assert_eq!(retried, expected.join("\n"));
+    assert_eq!(node.count("state=cancelled"), 0);
+}
+
+#[test]
+fn printed_names_of_states_and_kinds_are_read() {
+    let node = Fixture::start();
+    let id = &node.submit("", &node.key, &job(json!({})))[0];
+    assert!(
+        node.printed("job list --tenant lab --kind self-play")
+            .contains(id)
+    );
+    assert!(
+        !node
+            .printed("job list --tenant lab --state running")
+            .contains(id)
+    );
+    assert_eq!(node.count("tenant=lab&kind=self-play"), 1);
+    assert_eq!(node.count("tenant=lab&state=running"), 0);
+}
+
+#[test]
+fn events_name_the_key() {
+    let node = Fixture::start();
+    let id = &node.submit("", &node.key, &job(json!({})))[0];
+    node.printed(&format!("job cancel {id} --key {}", node.key));
+    let admin = node.printed("key create --scope admin --name root");
+    node.printed(&format!("config set motto hush --key {admin}"));
+    node.printed("key revoke ana");
+    let expected = [
+        ("key ana (", ") is created".to_owned()),
+        ("key ana (", format!(") at v: submit {id}")),
+        ("key ana (", format!(") at v: cancel {id}")),
+        ("key root (", ") at v: set motto".to_owned()),
+        ("key ana (", ") is revoked".to_owned()),
+    ];
+    wait("the events", &[&node.voter], || {
+        let page = node.voter.ask("/v1/events/history?kind=trust")?;
+        let events = page["events"].as_array()?;
+        let is_told = |(start, end): &(&str, String)| {
+            let mut texts = events.iter().filter_map(|event| event["text"].as_str());
+            texts.any(|text| text.starts_with(start) && text.ends_with(end))
+        };
+        expected.iter().all(is_told).then_some(())
+    });
+}
+
+#[test]
+fn every_stream_asks_proxies_not_to_buffer_it() {
+    let node = Fixture::start();
+    for (path, accept) in [
+        ("/v1/events", "*/*"),
+        ("/v1/events", "text/event-stream"),
+        ("/v1/mesh/events?follow=true", "*/*"),
+    ] {
+        let response = node
+            .agent
+            .get(node.url(path))
+            .header("accept", accept)
+            .call()
+            .unwrap();
+        assert_eq!(
+            response.headers()["x-accel-buffering"],
+            "no",
+            "{path} as {accept}"
+        );
+    }
+}
