@@ -11,6 +11,7 @@ use riftmesh_statemachine::job::{DeviceNeed, JobSpec, Needs, RetryPolicy};
 use riftmesh_statemachine::submission::{JobOption, NewJob};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Terms};
 use riftmesh_statemachine::{check_job, check_label};
+use riftmesh_userio::size::parse_mebibytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
@@ -74,8 +75,8 @@ pub struct JobText {
     #[cfg_attr(feature = "clap", arg(long, value_parser = named::<DeviceNeed>))]
     pub device: Option<DeviceNeed>,
     /// MiB of GPU memory to reserve, for a CUDA job that shares a GPU
-    #[cfg_attr(feature = "clap", arg(long, alias = "gpu-memory"))]
-    #[serde(alias = "gpu-memory")]
+    #[cfg_attr(feature = "clap", arg(long, alias = "gpu-memory", value_parser = parse_mebibytes::<u32>))]
+    #[serde(alias = "gpu-memory", deserialize_with = "mebibytes")]
     pub gpu_memory_mib: Option<u32>,
     /// Labels that its worker must have, such as `big,quiet`
     #[cfg_attr(feature = "clap", arg(long, alias = "labels", value_delimiter = ','))]
@@ -113,6 +114,15 @@ fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::E
     let text = Option::<String>::deserialize(from)?;
     let read = text.as_deref().map(parse_duration).transpose();
     read.map_err(serde::de::Error::custom)
+}
+
+/// Deserializes a number of MiB, or a size written as on the command line.
+fn mebibytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+    let read = Option::deserialize(from)?.map(|size| match size {
+        Value::String(text) => parse_mebibytes(&text),
+        number => parse_mebibytes(&number.to_string()),
+    });
+    read.transpose().map_err(serde::de::Error::custom)
 }
 
 /// Validates labels during parsing, so that an error has a line number.

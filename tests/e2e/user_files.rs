@@ -115,7 +115,12 @@ fn a_key_is_revoked_through_a_link_and_the_file_keeps_its_owner() {
 fn a_missing_key_file_is_not_a_deduplication_key() {
     let payload = r#"{"do":"selfplay","seed":1,"games":1,"simulations":2,"shape":"tiny"}"#;
     let port = crate::cluster::free_ports(1);
-    Desk::new().refused(
+    let desk = Desk::new();
+    desk.refused(
+        &format!("job submit --addr 127.0.0.1:{port} --key @~/lab.key --file jobs.json"),
+        "home/lab.key: No such file",
+    );
+    desk.refused(
         &format!("job submit --addr 127.0.0.1:{port} --key @~/lab.key --configuration hex8_2p --payload {payload}"),
         "home/lab.key: No such file",
     );

@@ -1,10 +1,11 @@
 //! `job submit`: submits one job from options, or many from JSON.
 
-use std::io::Read;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{Args, Command, Id};
 use riftmesh_api::client::AskError;
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
 use riftmesh_api::orders::OrderAnswer;
@@ -12,7 +13,7 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_userio::text::decode_text;
+use riftmesh_userio::text::{named_file, read_text};
 
 use crate::cli::Exit;
 use crate::cli::common::access::only_as_api_key;
@@ -20,6 +21,7 @@ use crate::cli::common::json_text::parse;
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
+use crate::output::eprint_line;
 
 /// The examples in `job submit --help`.
 pub const EXAMPLES: &str = r#"Examples:
@@ -39,10 +41,10 @@ Exit codes: 0 submitted, 1 refused or a file that cannot be read, 3 no node answ
 #[derive(Debug, Args)]
 #[command(mut_arg("api_key", only_as_api_key))]
 #[command(mut_arg("configuration", |arg| arg.value_parser(parse_configuration).required_unless_present("file")))]
-#[command(mut_arg("payload", |arg| arg.value_parser(parse_payload).required_unless_present("file")))]
+#[command(mut_arg("payload", |arg| arg.value_parser(OsStringValueParser::new().try_map(parse_payload)).required_unless_present("file")))]
 pub struct SubmitArgs {
     /// JSON file of jobs; `-` reads from stdin
-    #[arg(long, value_name = "FILE", conflicts_with = "one")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = options_of_one_job())]
     file: Option<PathBuf>,
     #[command(flatten)]
     job: JobText,
@@ -53,16 +55,23 @@ pub struct SubmitArgs {
     order: OrderArgs,
 }
 
-/// Parses `--payload`. The error's causes are flattened into the message, because clap does not print them.
-fn parse_payload(text: &str) -> Result<Payload, String> {
-    read_payload(text).map_err(|error| format!("{error:#}"))
+/// Returns the options that a file replaces. `--key` is not among them, because it may hold an API key.
+fn options_of_one_job() -> Vec<Id> {
+    let job = JobText::augment_args(Command::new("job"));
+    let ids = job.get_arguments().map(|option| option.get_id().clone());
+    ids.filter(|id| id != "key").collect()
 }
 
-fn read_payload(text: &str) -> anyhow::Result<Payload> {
-    if let Some(path) = text.strip_prefix('@') {
-        let payload = parse(&read_file(Path::new(path))?);
-        return payload.with_context(|| path.to_owned());
+/// Parses `--payload`. The error's causes are flattened into the message, because clap does not print them.
+fn parse_payload(text: impl AsRef<OsStr>) -> Result<Payload, String> {
+    read_payload(text.as_ref()).map_err(|error| format!("{error:#}"))
+}
+
+fn read_payload(text: &OsStr) -> anyhow::Result<Payload> {
+    if let Some(path) = named_file(text).map_err(anyhow::Error::msg)? {
+        return parse(&read_file(&path)?).with_context(|| path.display().to_string());
     }
+    let text = text.to_str().context("the payload is not UTF-8 text")?;
     let name = text.trim();
     let is_name = Path::new(name).is_file() || name.ends_with(".json");
     ensure!(
@@ -75,6 +84,12 @@ fn read_payload(text: &str) -> anyhow::Result<Payload> {
 /// Runs `job submit`.
 pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
     args.order.ask.access.take_key(&mut args.job.key)?;
+    if args.file.is_some() && args.job.key.is_some() {
+        eprint_line(
+            "error: with --file, --key takes only an API key; give each job its \"key\" in the file",
+        );
+        return Ok(Exit::Usage);
+    }
     let texts = match &args.file {
         Some(path) => parse_jobs(&read_file(path)?)
             .map_err(anyhow::Error::msg)
@@ -109,26 +124,8 @@ fn cluster_time(ask: &AskArgs) -> Result<Millis, AskError> {
     Ok(queue.answer.now + queue.answer.idle)
 }
 
-fn read_file(path: &Path) -> anyhow::Result<String> {
-    let read = || {
-        let file: Box<dyn Read> = match path == Path::new("-") {
-            true => Box::new(std::io::stdin()),
-            false => Box::new(std::fs::File::open(path)?),
-        };
-        let mut bytes = Vec::new();
-        let text = decode_text(file)?;
-        text.take(JOB_FILE_BYTES_MAX as u64 + 1)
-            .read_to_end(&mut bytes)?;
-        Ok::<_, std::io::Error>(bytes)
-    };
-    let bytes = read().with_context(|| format!("cannot read {}", path.display()))?;
-    ensure!(
-        bytes.len() <= JOB_FILE_BYTES_MAX,
-        "{} is longer than {} MB, the limit for one submission; split it",
-        path.display(),
-        JOB_FILE_BYTES_MAX >> 20
-    );
-    String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8 text", path.display()))
+fn read_file(path: &Path) -> std::io::Result<String> {
+    read_text(path, JOB_FILE_BYTES_MAX as u64)
 }
 
 #[cfg(test)]
