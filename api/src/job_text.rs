@@ -112,17 +112,23 @@ pub struct JobText {
 /// Deserializes a duration written as on the command line.
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     let text = Option::<String>::deserialize(from)?;
-    let read = text.as_deref().map(parse_duration).transpose();
-    read.map_err(serde::de::Error::custom)
+    text.map(|text| parse_duration(&text).map_err(|reason| invalid(&text, reason)))
+        .transpose()
 }
 
 /// Deserializes a number of MiB, or a size written as on the command line.
 fn mebibytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
-    let read = Option::deserialize(from)?.map(|size| match size {
-        Value::String(text) => parse_mebibytes(&text),
-        number => parse_mebibytes(&number.to_string()),
+    let text = Option::deserialize(from)?.map(|size| match size {
+        Value::String(text) => text,
+        number => number.to_string(),
     });
-    read.transpose().map_err(serde::de::Error::custom)
+    text.map(|text| parse_mebibytes(&text).map_err(|reason| invalid(&text, reason)))
+        .transpose()
+}
+
+/// Quotes the value, by which the error's field is found.
+fn invalid<E: serde::de::Error>(value: &str, reason: impl std::fmt::Display) -> E {
+    E::custom(format!("`{value}` is invalid: {reason}"))
 }
 
 /// Validates labels during parsing, so that an error has a line number.
@@ -144,7 +150,7 @@ fn tenant<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error
 }
 
 fn check_name<E: serde::de::Error>(kind: NameKind, name: &str) -> Result<(), E> {
-    check_label(kind, name).map_err(|cause| E::custom(format!("`{name}` is invalid: {cause}")))
+    check_label(kind, name).map_err(|cause| invalid(name, cause))
 }
 
 /// Parses an enum variant by its serde name.

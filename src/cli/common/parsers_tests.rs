@@ -98,7 +98,8 @@ fn every_argument_uses_the_parser_of_its_kind() {
     root.build();
     let (mut seen, mut bypassing) = (Vec::new(), Vec::new());
     for (name, arg) in arguments(&root, "") {
-        if let Some(kind) = kind_of(&arg) {
+        // A setting's value is any text. It names a file only for one key, so it is parsed once the key is known.
+        if let Some(kind) = kind_of(&arg).filter(|_| !name.ends_with("config set value")) {
             seen.push(kind);
             if !uses_its_parser(&arg, kind) {
                 bypassing.push(format!("{kind:?}:{name}"));

@@ -137,7 +137,10 @@ fn errors_name_job_position_and_field() {
         ),
         (
             &with(r#""delay":"soon""#),
-            &["job 1: line 1, column ", "`delay`: `soon` is not a unit"],
+            &[
+                "job 1: line 1, column ",
+                "`delay`: `soon` is invalid: expected a duration",
+            ],
         ),
         (
             &with(r#""scope":"world""#),

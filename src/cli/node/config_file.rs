@@ -332,7 +332,7 @@ zone = "rack-7"
         let cases = [
             (
                 "slots = 1\nslot = 2",
-                ", line 2: there is no key `slot`; there are dir, name,",
+                ", line 2: there is no key `slot`; the nearest is `slots`",
             ),
             ("\n\nlifeline = true", ", line 3: there is no key"),
             ("config = 'other.toml'", ", line 1: there is no key"),
