@@ -77,7 +77,13 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 
 fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
     let summary = format!("voters: {}", facts.around.autopilot.as_ref()?);
-    let advice = "start another voter; `riftmesh raft status` shows what autopilot does";
+    let mut invalid = facts.settings.invalid.iter();
+    let advice = match invalid.any(|(key, _)| key.starts_with("autopilot.")) {
+        true => {
+            "first correct or unset its invalid setting; `riftmesh raft status` shows what autopilot does"
+        }
+        false => "start another voter; `riftmesh raft status` shows what autopilot does",
+    };
     let nodes = facts.nodes.iter();
     let lost = nodes.filter(|node| facts.around.voters.contains(&node.id) && !node.is_present());
     let finding = RuleFinding::new(Code::AutopilotBlocked, CLUSTER, summary, advice);

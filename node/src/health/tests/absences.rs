@@ -94,4 +94,7 @@ fn the_advice_for_an_absent_voter_can_be_followed() {
     assert!(advice(&world, Code::NoQuorum).contains("riftmesh recover"));
     (world.around.has_quorum, world.around.voters) = (true, vec![NodeId(1)]);
     assert!(advice(&world, Code::VoterDown).starts_with("it has no vote"));
+    world.around.autopilot = Some("paused".to_owned());
+    world.set("autopilot.enabled", "False");
+    assert!(advice(&world, Code::AutopilotBlocked).contains("invalid setting"));
 }
