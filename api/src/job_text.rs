@@ -11,12 +11,12 @@ use riftmesh_statemachine::job::{DeviceNeed, JobSpec, Needs, RetryPolicy};
 use riftmesh_statemachine::submission::{JobOption, NewJob};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Terms};
 use riftmesh_statemachine::{check_job, check_label};
+use riftmesh_userio::json::{parse_part, parts};
 use riftmesh_userio::size::parse_mebibytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use crate::json_text::{parse_part, parts};
 use crate::orders::{Order, check_jobs};
 use crate::payload::Payload;
 

@@ -14,8 +14,6 @@ pub mod filter;
 pub mod history;
 pub mod job_text;
 // Shared with the command line, and no part of the API.
-#[doc(hidden)]
-pub mod json_text;
 pub mod keys;
 pub mod model_bundle;
 pub mod orders;

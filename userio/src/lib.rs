@@ -4,6 +4,7 @@
 //! [`time`] and `@FILE` in [`text`]. Durations and addresses are parsed in `riftmesh-base`, beside their types.
 //! [`output`] is the one way to write a file that a user has named.
 
+pub mod json;
 pub mod output;
 pub mod path;
 pub mod size;

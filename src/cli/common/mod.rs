@@ -5,7 +5,6 @@ pub mod address;
 pub mod dates;
 pub mod files;
 pub mod journal;
-pub use riftmesh_api::json_text;
 pub mod members;
 pub mod model_files;
 pub mod model_set;

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_learning::checkpoint::{Checkpoint, CheckpointError, Manifest, read_manifest_bytes};
-
-use super::json_text;
+use riftmesh_userio::json;
 
 /// The files of a model.
 #[derive(Debug)]
@@ -76,7 +75,7 @@ pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
     };
     let read = || {
         let text = String::from_utf8(bytes)?;
-        Ok::<_, anyhow::Error>(json_text::parse(text.trim_start_matches('\u{feff}'))?)
+        Ok::<_, anyhow::Error>(json::parse(text.trim_start_matches('\u{feff}'))?)
     };
     read().with_context(|| format!("{} is not a manifest", path.display()))
 }

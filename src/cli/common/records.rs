@@ -8,12 +8,12 @@ use std::string::FromUtf8Error;
 
 use anyhow::Context;
 use riftmesh_rules::record::RecordedGame;
+use riftmesh_userio::json::{JsonTextError, parse, parts};
 use riftmesh_userio::text::decode_text;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::files::files;
-use super::json_text::{JsonTextError, parse, parts};
 
 /// The maximum line length. A game on the largest board takes a few megabytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;

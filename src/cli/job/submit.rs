@@ -13,11 +13,11 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::reply::Reply;
+use riftmesh_userio::json::parse;
 use riftmesh_userio::text::{named_file, read_text};
 
 use crate::cli::Exit;
 use crate::cli::common::access::only_as_api_key;
-use crate::cli::common::json_text::parse;
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;

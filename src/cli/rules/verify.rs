@@ -11,11 +11,11 @@ use rayon::iter::{IntoParallelIterator, ParallelIterator};
 use riftmesh_rules::contract::ContractCases;
 use riftmesh_rules::diagram::{Diagram, differing_cells};
 use riftmesh_rules::record::{Mismatch, MismatchStates, VerifiedGame, verify_game};
+use riftmesh_userio::json::{JsonTextError, parse};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::json_text::{self, JsonTextError};
 use crate::cli::common::records::{GameText, GameTexts, RecordFile, record_files};
 use crate::output::{Colour, eprint_line, ink, json, paint, print_line, table};
 
@@ -146,7 +146,7 @@ fn verify_file(path: &Path, found: &mut Verification, bar: &LateBar) -> anyhow::
     match RecordFile::read(bar.bar.wrap_read(file))? {
         RecordFile::Games(games) => verify_games(path, games, found, bar),
         RecordFile::Cases(text) => {
-            let cases: ContractCases = json_text::parse(&text)?;
+            let cases: ContractCases = parse(&text)?;
             for case in cases.check() {
                 match case {
                     Ok(()) => found.cases += 1,
