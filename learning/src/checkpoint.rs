@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::text::to_utf8;
 use riftmesh_base::{BlobHash, ConfigurationName, Seed};
+use riftmesh_userio::json::{self, JsonTextError};
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 use serde::{Deserialize, Serialize};
 
@@ -98,7 +99,7 @@ pub enum CheckpointError {
     },
     /// The manifest is not valid JSON of the expected form.
     #[error("the manifest cannot be read: {0}")]
-    Manifest(#[from] serde_json::Error),
+    Manifest(#[from] JsonTextError),
     /// The manifest's version is not known.
     #[error("manifest version {found} cannot be read: this build reads {MANIFEST_VERSION}")]
     Version {
@@ -251,8 +252,8 @@ pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
 fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
     bounded("the manifest", bytes.len() as u64, MANIFEST_BYTES_MAX)?;
     // Editors on Windows put a byte order mark in front.
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let manifest: Manifest = serde_json::from_slice(bytes)?;
+    let text = String::from_utf8_lossy(bytes);
+    let manifest: Manifest = json::parse(text.trim_start_matches('\u{feff}'))?;
     if manifest.version != MANIFEST_VERSION {
         return Err(CheckpointError::Version {
             found: manifest.version,

@@ -39,7 +39,14 @@ fn send_lines(mut input: impl BufRead, send: impl Fn(InputLine) -> bool) -> io::
         let goes_on = match text.trim_start_matches('\u{feff}').trim() {
             _ if is_cut => send(Err(format!("a line is longer than {LINE_BYTES_MAX} bytes"))),
             "" => length > 0,
-            line => send(Ok(line.to_owned())),
+            // Old Mac files end their lines with a carriage return alone.
+            text => {
+                let mut lines = text
+                    .split('\r')
+                    .map(str::trim)
+                    .filter(|line| !line.is_empty());
+                lines.all(|line| send(Ok(line.to_owned())))
+            }
         };
         if !goes_on {
             return Ok(());

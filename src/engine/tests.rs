@@ -188,6 +188,14 @@ fn commands_wait_for_the_search_before_them() {
 }
 
 #[test]
+fn a_carriage_return_ends_a_line() {
+    assert_eq!(
+        talk("newgame hex8_2p\rlegal\r"),
+        talk("newgame hex8_2p\nlegal\n")
+    );
+}
+
+#[test]
 fn long_searches_end_on_request() {
     for (limit, end) in [
         ("infinite", "stop"),

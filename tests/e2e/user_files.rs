@@ -154,6 +154,28 @@ fn names_need_not_be_utf8() {
 }
 
 #[test]
+fn a_file_that_was_saved_again_is_read_or_its_fault_is_named() {
+    let desk = Desk::new();
+    desk.done(&format!("selfplay hex8_2p {PLAY} --out g"));
+    desk.done("train g --out net --steps 1");
+    desk.done("key create --scope play --file keys.json");
+    for (file, line) in [
+        ("keys.json", "key list --file keys.json"),
+        (
+            "net/manifest",
+            "model inspect net/manifest --weights net/weights",
+        ),
+    ] {
+        let clean = fs::read_to_string(desk.at(file)).unwrap();
+        let wide: Vec<_> = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(desk.at(file), wide).unwrap();
+        desk.done(line);
+        fs::write(desk.at(file), format!("\n// mine\n{clean}")).unwrap();
+        desk.refused(line, "line 2, column 1: JSON has no comments");
+    }
+}
+
+#[test]
 fn a_time_that_summer_time_skips_is_explained() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
     command.args(["job", "list", "--since", "2026-03-29 02:30"]);

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyTable, KeyVerb};
+use riftmesh_userio::json;
 use riftmesh_userio::output::{OutputFile, Replace, link_target};
 use riftmesh_userio::path::folder_of;
 use riftmesh_userio::text::read_text;
@@ -23,7 +24,7 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
     let file = if path == Path::new("-") { &file } else { path };
     match read_text(file, FILE_BYTES_MAX)?.trim_end() {
         "" => Ok(Vec::new()),
-        json => serde_json::from_str(json).with_context(|| {
+        text => json::parse(text).with_context(|| {
             format!(
                 "{} was not written by `riftmesh key create --file`",
                 path.display()

@@ -55,10 +55,14 @@ pub struct GameTexts {
 }
 
 /// Distinguishes single-move cases from games.
-#[derive(Deserialize)]
-struct CaseFile {
-    #[serde(rename = "vectors")]
-    _vectors: IgnoredAny,
+fn is_case_file(text: &str) -> bool {
+    #[derive(Deserialize)]
+    struct CaseFile {
+        #[serde(rename = "vectors")]
+        _vectors: IgnoredAny,
+    }
+    // serde would also fill the struct from an array of one game.
+    text.trim_start().starts_with('{') && serde_json::from_str::<CaseFile>(text).is_ok()
 }
 
 impl RecordFile {
@@ -91,7 +95,7 @@ impl RecordFile {
             // Pretty-printers break lines after these characters. A line that ends elsewhere was truncated.
             Err(error) => !(error.is_eof() && start.trim_end().ends_with(['{', '[', ','])),
         };
-        if is_line && serde_json::from_str::<CaseFile>(start).is_err() {
+        if is_line && !is_case_file(start) {
             return Ok(Self::Games(GameTexts {
                 ready: [first].into(),
                 lines: Some(lines),
@@ -102,7 +106,7 @@ impl RecordFile {
         if has_cr_line_ends {
             text = text.replace("\r\n", "\n").replace('\r', "\n");
         }
-        if serde_json::from_str::<CaseFile>(&text).is_ok() {
+        if is_case_file(&text) {
             return Ok(Self::Cases(text));
         }
         Ok(Self::Games(GameTexts::of_whole(&text)?))

@@ -179,6 +179,13 @@ fn carriage_returns_end_lines() {
 }
 
 #[test]
+fn an_array_of_one_game_is_not_taken_for_cases() {
+    let game = game("one", "hex8_2p".parse().unwrap()).to_line();
+    let found = TempFiles::new().verify("games.json", format!("[{game}]"));
+    assert_eq!((found.games, found.unreadable), (1, 0));
+}
+
+#[test]
 fn missing_legal_list_is_not_a_mismatch() {
     let mut broken = game("three", "hex8_2p".parse().unwrap());
     broken.plies[0].l = None;
