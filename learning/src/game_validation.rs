@@ -62,7 +62,7 @@ pub struct GameValidator {
     seen: HashSet<(BlobHash, u64)>,
     /// The number of accepted games.
     pub accepted: u64,
-    /// The number of rejected games and segments, by reason.
+    /// The number of rejected games, by reason. A damaged segment counts as one.
     pub rejected: BTreeMap<GameDefect, u64>,
     /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
@@ -77,7 +77,7 @@ pub struct GameValidator {
 pub struct GameValidationReport {
     /// The number of accepted games.
     pub accepted: u64,
-    /// The number of rejected games and segments, by reason.
+    /// The number of rejected games, by reason. A damaged segment counts as one.
     pub rejected: BTreeMap<GameDefect, u64>,
     /// The job and number of the first game rejected for each reason.
     pub samples: BTreeMap<GameDefect, (JobId, u64)>,
@@ -133,10 +133,11 @@ impl GameValidator {
     /// Checks that a segment was written by a compatible program for this configuration.
     ///
     /// # Errors
-    /// The reason for refusing it, which is also counted.
+    /// The reason for refusing it, which is counted once for each of its `games`.
     pub fn admit_segment(
         &mut self,
         header: &SegmentHeader,
+        games: usize,
         configuration: Configuration,
     ) -> Result<(), GameDefect> {
         let reject = if header.rules != RULES_VERSION {
@@ -149,7 +150,7 @@ impl GameValidator {
             None
         };
         reject.map_or(Ok(()), |reject| {
-            self.count(reject);
+            *self.rejected.entry(reject).or_default() += games.max(1) as u64;
             Err(reject)
         })
     }

@@ -91,6 +91,12 @@ fn an_export_says_how_many_games_it_leaves_out() {
     let other: Value = serde_json::from_slice(&other.stdout).unwrap();
     assert_eq!(other["games"], 3);
     assert_eq!(other["other_configurations"]["square8_2p"], 1);
+    let trained = desk.done("train a b --out net --steps 1").stdout;
+    assert!(
+        String::from_utf8(trained)
+            .unwrap()
+            .contains("3 refused: wrong-configuration")
+    );
 }
 
 #[test]

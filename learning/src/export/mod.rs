@@ -60,7 +60,7 @@ pub struct ExportSummary {
     pub rows: usize,
     /// The size of the archive in bytes.
     pub bytes: u64,
-    /// The number of rejected games and segments, by reason.
+    /// The number of rejected games, by reason. A damaged segment counts as one.
     pub rejected: BTreeMap<GameDefect, u64>,
     /// The number of games of each other configuration, which were left out.
     pub other_configurations: BTreeMap<String, usize>,
@@ -78,11 +78,11 @@ pub enum ExportError {
     #[error("{0}")]
     Configuration(#[from] UnknownConfiguration),
     /// No game passed validation.
-    #[error("none of {segments} segments has a valid game; refused: {rejected:?}")]
+    #[error("none of {segments} segments has a valid game{}", refusals(rejected))]
     NoGames {
         /// The number of input segments.
         segments: usize,
-        /// The number of rejected games and segments, by reason.
+        /// The number of rejected games, by reason. A damaged segment counts as one.
         rejected: BTreeMap<GameDefect, u64>,
     },
     /// The games have more than [`EXPORT_ROWS_MAX`] rows.
@@ -96,6 +96,13 @@ pub enum ExportError {
     /// The stop flag was set.
     #[error("stopped before the archive was complete; nothing was kept")]
     Stopped,
+}
+
+fn refusals(rejected: &BTreeMap<GameDefect, u64>) -> String {
+    let each = rejected
+        .iter()
+        .map(|(reason, games)| format!("; {games} refused: {reason}"));
+    each.collect()
 }
 
 /// The description in the archive's manifest.
@@ -227,7 +234,7 @@ fn select(
             Some(configuration) => configuration,
             None => *configuration.insert(segment.header.configuration.as_str().parse()?),
         };
-        if let Err(defect) = gate.admit_segment(&segment.header, ours) {
+        if let Err(defect) = gate.admit_segment(&segment.header, segment.games(), ours) {
             if defect == GameDefect::WrongConfiguration {
                 let other = segment.header.configuration.to_string();
                 *other_configurations.entry(other).or_default() += segment.games();

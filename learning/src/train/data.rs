@@ -60,7 +60,7 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
     for (segment, check) in segments.into_iter().zip(checks) {
         if gate.unless_damaged(check)?.is_some()
             && gate
-                .admit_segment(&segment.header, job.configuration)
+                .admit_segment(&segment.header, segment.games(), job.configuration)
                 .is_ok()
         {
             intact.push(segment);

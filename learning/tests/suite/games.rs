@@ -237,7 +237,7 @@ fn duplicates_and_incompatible_segments_are_rejected() {
     let game = games(&job).remove(0);
     let mut gate = GameValidator::new();
     let mut header = job.header();
-    assert!(gate.admit_segment(&header, hex8()).is_ok());
+    assert!(gate.admit_segment(&header, 5, hex8()).is_ok());
     assert!(gate.admit_game(&header, hex8(), &game).is_ok());
     assert_eq!(
         gate.admit_game(&header, hex8(), &game).err(),
@@ -245,15 +245,16 @@ fn duplicates_and_incompatible_segments_are_rejected() {
     );
     let square = configuration(Board::Square8, 2);
     assert_eq!(
-        gate.admit_segment(&header, square),
+        gate.admit_segment(&header, 5, square),
         Err(GameDefect::WrongConfiguration)
     );
     header.codec += 1;
     assert_eq!(
-        gate.admit_segment(&header, hex8()),
+        gate.admit_segment(&header, 5, hex8()),
         Err(GameDefect::CodecVersion)
     );
     assert_eq!(gate.rejected[&GameDefect::Duplicate], 1);
+    assert_eq!(gate.rejected[&GameDefect::WrongConfiguration], 5);
     let report = gate.report(2);
     assert_eq!(report.samples[&GameDefect::Duplicate], (job.job, 0));
 }

@@ -274,7 +274,9 @@ fn check(bytes: &[u8], holder: NodeId) -> anyhow::Result<(ConfigurationName, Seg
     let segment = Segment::from_bytes(bytes)?;
     let configuration = Configuration::try_from(&segment.header.configuration)?;
     let mut validator = GameValidator::new();
-    if let Err(defect) = validator.admit_segment(&segment.header, configuration) {
+    if let Err(defect) =
+        validator.admit_segment(&segment.header, segment.games.len(), configuration)
+    {
         anyhow::bail!("the segment does not fit this build: {defect}");
     }
     for game in &segment.games {

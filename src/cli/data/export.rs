@@ -93,7 +93,7 @@ fn print_export(summary: &ExportSummary, out: &Path) {
         out.display()
     ));
     let mut rejected = summary.rejected.clone();
-    // That entry counts segments. The games in them get a line of their own.
+    // Those games get a line of their own, with advice.
     rejected.remove(&GameDefect::WrongConfiguration);
     print_rejected(&rejected);
 }

@@ -39,7 +39,10 @@ struct Inspection {
 impl Inspection {
     fn check(&mut self, segment: &Segment, configuration: Configuration) {
         let mut gate = GameValidator::new();
-        if gate.admit_segment(&segment.header, configuration).is_ok() {
+        if gate
+            .admit_segment(&segment.header, segment.games.len(), configuration)
+            .is_ok()
+        {
             for game in &segment.games {
                 // The gate counts the result.
                 drop(gate.admit_game(&segment.header, configuration, game));
