@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::extract::ConnectInfo;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
@@ -153,7 +154,10 @@ impl Connections {
         usage.touch();
         let task = match tls {
             Some(tls) => tokio::spawn(serve_encrypted(stream, tls, router, Arc::clone(&usage))),
-            None => tokio::spawn(serve_connection(stream, router, Arc::clone(&usage))),
+            None => {
+                let peer = stream.peer_addr().ok();
+                tokio::spawn(serve_connection(stream, peer, router, Arc::clone(&usage)))
+            }
         };
         let task = task.abort_handle();
         self.all.push(Connection { from, usage, task });
@@ -175,7 +179,7 @@ async fn serve_encrypted(stream: TcpStream, tls: ServerTls, router: Router, usag
                 "this port speaks TLS: start the address with https://",
             )
         };
-        return serve_connection(stream, Router::new().fallback(advice), usage).await;
+        return serve_connection(stream, None, Router::new().fallback(advice), usage).await;
     }
     let handshake = async {
         tls.acceptor()
@@ -185,22 +189,26 @@ async fn serve_encrypted(stream: TcpStream, tls: ServerTls, router: Router, usag
             .await
     };
     match timeout(HANDSHAKE_WITHIN, handshake).await {
-        Ok(Ok(stream)) => serve_connection(stream, router, usage).await,
+        Ok(Ok(stream)) => serve_connection(stream, None, router, usage).await,
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake timed out"),
     }
 }
 
-/// Serves the requests of one connection.
+/// Serves the requests of one connection, and tells them its `peer`.
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: Option<SocketAddr>,
     router: Router,
     usage: Arc<Usage>,
 ) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |request: Request<Incoming>| {
         let answering = Answering::begin(&usage);
-        let (request, unread) = unread_body::lend(request);
+        let (mut request, unread) = unread_body::lend(request);
+        if let Some(peer) = peer {
+            request.extensions_mut().insert(ConnectInfo(peer));
+        }
         let answer = router.call(request);
         async move {
             let response = answer.await?;

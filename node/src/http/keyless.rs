@@ -1,16 +1,20 @@
 //! Decides which requests on the listener without keys come from the machine's own users.
 //!
 //! A reverse proxy also connects from loopback, and so does a browser on behalf of any web page. Both usually leave
-//! traces in the request. A proxy that copies bytes unchanged leaves none, and looks like `ssh -L`.
+//! traces in the request, and a proxy usually runs under a web server's account. One that does neither looks like
+//! `ssh -L`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{StatusCode, Uri, Version, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use riftmesh_api::client::policy::is_loopback_host;
+
+use super::peer_account::WebAccounts;
 
 /// The headers that proxies add, besides those that begin with `x-forwarded-`.
 const PROXY_HEADERS: [&str; 5] = [
@@ -22,11 +26,12 @@ const PROXY_HEADERS: [&str; 5] = [
 ];
 
 /// The settings of a listener without keys.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct KeylessListener {
     /// True if it is on loopback, and its operator has not declared it guarded by a proxy or firewall.
     pub is_private: bool,
-    pub port: u16,
+    pub address: SocketAddr,
+    pub web_accounts: Arc<WebAccounts>,
     /// The option that opens it.
     pub open_option: &'static str,
 }
@@ -69,7 +74,7 @@ impl KeylessListener {
             let reason = "a page of another site made this request, so it needs a key; to see the answer, type the address into the browser";
             return Some(Outsider(reason.to_owned()));
         }
-        let trace = self.trace_of_proxy(request).filter(|_| self.is_private)?;
+        let trace = self.is_private.then(|| self.trace_of_proxy(request))??;
         Some(Outsider(format!(
             "this request seems to come through a proxy ({trace}), so it needs a key. {}",
             self.advice()
@@ -83,7 +88,13 @@ impl KeylessListener {
         {
             return Some(format!("it has the header {name}"));
         }
-        // nginx adds no header unless it is told to, but hardly any other client still speaks this version.
+        let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+        if let Some(account) =
+            peer.and_then(|peer| self.web_accounts.of_connection(peer.0, self.address))
+        {
+            return Some(format!("it comes from the account {account}"));
+        }
+        // nginx before 1.29.7 speaks this version, and hardly any other client still does.
         if request.version() < Version::HTTP_11 {
             return Some("it uses HTTP/1.0".to_owned());
         }
@@ -108,7 +119,7 @@ impl KeylessListener {
             _ if is_loopback_host(host.host()) => true,
             Some(address) => address.is_unspecified(),
             // The machine's own name comes with a port, and the name of an nginx `upstream` without.
-            None => host.port().is_some() || self.port == 80,
+            None => host.port().is_some() || self.address.port() == 80,
         }
     }
 }
@@ -148,7 +159,8 @@ mod tests {
         });
         let listener = KeylessListener {
             is_private,
-            port: 7_700,
+            address: ([127, 0, 0, 1], 7_700).into(),
+            web_accounts: Arc::default(),
             open_option: "--open",
         };
         listener

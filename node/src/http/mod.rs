@@ -17,6 +17,7 @@ pub(crate) mod models;
 pub mod monitoring;
 pub mod openapi;
 pub mod pages;
+mod peer_account;
 pub mod play;
 pub mod probes;
 mod request_log;
@@ -41,6 +42,7 @@ use self::events::Lines;
 use self::keyless::KeylessListener;
 use self::mesh::MeshHandler;
 use self::models::ModelHandler;
+use self::peer_account::WebAccounts;
 use super::service::{AnswerError, CertificateService, QueryService, to_json};
 
 /// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.
@@ -99,7 +101,8 @@ pub async fn serve(
     let address = listener.local_addr()?;
     let settings = KeylessListener {
         is_private: !is_open && address.ip().to_canonical().is_loopback(),
-        port: address.port(),
+        address,
+        web_accounts: Arc::new(WebAccounts::of_this_machine()),
         open_option,
     };
     let router = router.layer(middleware::from_fn_with_state(settings, keyless::screen));
