@@ -115,6 +115,8 @@ fn a_key_is_revoked_through_a_link_and_the_file_keeps_its_owner() {
     let keys: Value = serde_json::from_slice(&fs::read(desk.at("real.json")).unwrap()).unwrap();
     assert_eq!(keys[0]["revoked"], true);
     assert_eq!(facts(), before);
+    fs::hard_link(desk.at("real.json"), desk.at("other.json")).unwrap();
+    desk.refused("key create --scope play --file keys.json", "hard links");
 }
 
 #[test]

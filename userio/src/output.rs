@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 use tempfile::NamedTempFile;
 
 use crate::path::folder_of;
@@ -16,6 +17,9 @@ use crate::path::folder_of;
 const LINKS_MAX: usize = 40;
 /// The bytes by which the kind of a file is recognised.
 const START_BYTES: u64 = 512;
+/// The extended attribute that holds an access control list, and the limit on its size.
+const ACCESS_LIST: &str = "system.posix_acl_access";
+const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
 
 /// The files that an output may replace.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +56,15 @@ pub fn write_file(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()>
     file.finish().map(drop)
 }
 
+/// Checks before long work that a file could be written. Unlike an open [`OutputFile`], this leaves nothing behind if the
+/// process is interrupted.
+///
+/// # Errors
+/// Fails like [`OutputFile::create`].
+pub fn check_output(path: &Path, replace: Replace) -> io::Result<()> {
+    OutputFile::create(path, replace).map(drop)
+}
+
 /// Returns the path that remains after following links. It need not exist.
 ///
 /// # Errors
@@ -69,7 +82,7 @@ pub fn link_target(path: &Path) -> io::Result<PathBuf> {
 }
 
 impl OutputFile {
-    /// Starts a file. Call this before long work, so that a wrong path is refused at once.
+    /// Starts a file.
     ///
     /// # Errors
     /// Fails if something is in the way or the folder cannot be written. All errors of this type name the path.
@@ -106,7 +119,7 @@ impl OutputFile {
             // The library's own message would name the temporary file.
             .map_err(|error| io::Error::from(error.kind()))?;
         if let Some(earlier) = earlier {
-            inherit(temporary.as_file(), &earlier)?;
+            inherit(temporary.as_file(), &target, &earlier)?;
         }
         Ok(Self {
             typed: path.to_owned(),
@@ -133,7 +146,10 @@ impl OutputFile {
     fn persist(self) -> io::Result<u64> {
         self.temporary.as_file().sync_all()?;
         replaceable(&self.target, self.replace)?;
-        let file = self.temporary.persist(&self.target)?;
+        let file = match self.replace {
+            Replace::Nothing => self.temporary.persist_noclobber(&self.target)?,
+            Replace::SameKind { .. } | Replace::AnyFile => self.temporary.persist(&self.target)?,
+        };
         // A folder may allow writing but not reading. It cannot be synced then, and the file is complete all the same.
         File::open(folder_of(&self.target)).map_or(Ok(()), |folder| folder.sync_all())?;
         Ok(file.metadata()?.len())
@@ -177,16 +193,27 @@ fn is_empty_or(recognises: fn(&[u8]) -> bool, path: &Path) -> io::Result<bool> {
     Ok(start.is_empty() || recognises(&start))
 }
 
-/// Gives `file` the owner and mode of the file that it replaces, so that a service can still read what root has changed.
-fn inherit(file: &File, earlier: &Metadata) -> io::Result<()> {
-    let (own, owner) = (file.metadata()?, (earlier.uid(), earlier.gid()));
-    if (own.uid(), own.gid()) != owner {
-        fchown(file, Some(owner.0), Some(owner.1)).map_err(|error| {
-            let reason = "its owner and group cannot be kept; run this as its owner or as root";
+/// Gives `file` the owner and rights of the file that it replaces, so that a service can still read what root changed.
+fn inherit(file: &File, path: &Path, earlier: &Metadata) -> io::Result<()> {
+    let (own, user, group) = (file.metadata()?, earlier.uid(), earlier.gid());
+    if (own.uid(), own.gid()) != (user, group) {
+        fchown(file, Some(user), Some(group)).map_err(|error| {
+            let reason = match own.uid() == user {
+                true => format!(
+                    "you are not in its group {group}, which it must keep; run this as root"
+                ),
+                false => format!("it must keep its owner {user}; run this as that user or as root"),
+            };
             io::Error::new(error.kind(), reason)
         })?;
     }
-    file.set_permissions(earlier.permissions())
+    file.set_permissions(earlier.permissions())?;
+    let mut list = vec![0; ACCESS_LIST_BYTES_MAX];
+    // Most files have no such list, and some file systems know none.
+    if let Ok(length) = getxattr(path, ACCESS_LIST, &mut list[..]) {
+        fsetxattr(file, ACCESS_LIST, &list[..length], XattrFlags::empty())?;
+    }
+    Ok(())
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> io::Error {
@@ -226,6 +253,35 @@ mod tests {
         assert_eq!(fs::read(at("real/chart")).unwrap(), b"<svg 2");
         assert_eq!(facts(), before);
         assert!(at("link").is_symlink() && at("again").is_symlink());
+    }
+
+    /// The list is `user::rw- user:12345:r-- group::--- mask::r-- other::---`.
+    #[test]
+    fn an_access_control_list_is_kept() {
+        let entries: [(u16, u16, u32); 5] = [
+            (1, 6, !0),
+            (2, 4, 12_345),
+            (4, 0, !0),
+            (16, 4, !0),
+            (32, 0, !0),
+        ];
+        let mut list = 2_u32.to_le_bytes().to_vec();
+        for (tag, rights, id) in entries {
+            list.extend(
+                [
+                    &tag.to_le_bytes()[..],
+                    &rights.to_le_bytes(),
+                    &id.to_le_bytes(),
+                ]
+                .concat(),
+            );
+        }
+        let file = NamedTempFile::new().unwrap();
+        fsetxattr(&file, ACCESS_LIST, &list, XattrFlags::empty()).unwrap();
+        write_file(file.path(), b"<svg", CHART).unwrap();
+        let mut kept = vec![0; list.len()];
+        getxattr(file.path(), ACCESS_LIST, &mut kept[..]).unwrap();
+        assert_eq!(kept, list);
     }
 
     #[test]

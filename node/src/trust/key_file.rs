@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Context;
@@ -45,7 +46,13 @@ pub fn change(path: &Path, verb: &KeyVerb) -> anyhow::Result<()> {
     lock.lock().with_context(unwritable)?;
     let mut next = OutputFile::create_private(path, Replace::AnyFile)?;
     let mut table = KeyTable::default();
-    if path.exists() {
+    if let Ok(file) = path.metadata() {
+        // The other names would keep the old contents, in which a revoked key is still in force.
+        anyhow::ensure!(
+            file.nlink() == 1,
+            "{} has other names (hard links), which would keep the old keys; make those symbolic links, or remove them",
+            path.display()
+        );
         table = read(path)?.into();
     }
     table.apply(verb)?;

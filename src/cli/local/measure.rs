@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +17,7 @@ use riftmesh_node::hardware;
 use riftmesh_node::job::run::{CONCURRENT, REVISION};
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
-use riftmesh_userio::output::{OutputFile, Replace};
+use riftmesh_userio::output::{Replace, check_output, write_file};
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -115,48 +114,34 @@ fn parse_seconds(text: &str) -> Result<f64, String> {
     }
 }
 
-/// The destination of `--out`.
-enum ResultsFile<'a> {
-    File(OutputFile),
-    /// A pipe or a terminal, such as /dev/stdout, which is written into and not replaced.
-    Stream(&'a Path),
-}
+const EARLIER_RESULTS: Replace = Replace::SameKind {
+    name: "the result of a measurement",
+    recognises: |start| start.starts_with(b"{\n  \"program\": \"riftmesh"),
+};
 
-impl<'a> ResultsFile<'a> {
-    fn create(path: &'a Path) -> io::Result<Self> {
-        const RESULTS: Replace = Replace::SameKind {
-            name: "the result of a measurement",
-            recognises: |start| start.starts_with(b"{\n  \"program\": \"riftmesh"),
-        };
-        let kind = fs::metadata(path).map(|file| file.file_type());
-        match kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device()) {
-            true => Ok(Self::Stream(path)),
-            false => OutputFile::create(path, RESULTS).map(Self::File),
-        }
-    }
-
-    fn write(self, bytes: &[u8]) -> anyhow::Result<()> {
-        match self {
-            Self::File(mut file) => {
-                file.write_all(bytes)?;
-                file.finish()?;
-            }
-            Self::Stream(path) => {
-                fs::write(path, bytes).with_context(|| path.display().to_string())?
-            }
-        }
-        Ok(())
-    }
+/// True for a pipe, a terminal or an open file of the caller, which is written into and not replaced.
+fn is_stream(path: &Path) -> bool {
+    let kind = fs::metadata(path).map(|file| file.file_type());
+    let is_open = ["/dev/stdout", "/dev/stderr", "/dev/fd"]
+        .iter()
+        .any(|name| path.starts_with(name));
+    is_open || kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device())
 }
 
 /// Runs `measure`.
 pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
     let backend = Backend::resolve(args.device)?;
     let bench = Bench::new(args, backend);
-    let out = args.out.as_deref().map(ResultsFile::create).transpose()?;
+    if let Some(file) = args.out.as_deref().filter(|path| !is_stream(path)) {
+        check_output(file, EARLIER_RESULTS)?;
+    }
     let measured = bench.measure()?;
-    if let Some(out) = out {
-        out.write(&serde_json::to_vec_pretty(&measured)?)?;
+    if let Some(path) = &args.out {
+        let results = serde_json::to_vec_pretty(&measured)?;
+        match is_stream(path) {
+            true => fs::write(path, results).with_context(|| path.display().to_string())?,
+            false => write_file(path, &results, EARLIER_RESULTS)?,
+        }
     }
     if args.json {
         json(&measured)?;

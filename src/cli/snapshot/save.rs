@@ -1,10 +1,9 @@
 //! `snapshot save`: downloads a voter's state to a file.
 
-use std::io::Write;
 use std::path::Path;
 
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
-use riftmesh_userio::output::{OutputFile, Replace};
+use riftmesh_userio::output::{Replace, check_output, write_file};
 
 use super::file::FileAnswer;
 use crate::cli::Exit;
@@ -13,7 +12,7 @@ use crate::cli::common::query::AskArgs;
 
 /// Runs `snapshot save`.
 pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut out = OutputFile::create(file, Replace::Nothing)?;
+    check_output(file, Replace::Nothing)?;
     let bytes = match ask
         .asker()
         .download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)
@@ -23,8 +22,7 @@ pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
     };
     // Validate the download as a restore would, before saving it as a backup.
     let answer = FileAnswer::of(file, &bytes)?;
-    out.write_all(&bytes)?;
-    out.finish()?;
+    write_file(file, &bytes, Replace::Nothing)?;
     answer.print(ask.json)?;
     Ok(Exit::Ok)
 }
