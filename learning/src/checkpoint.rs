@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
-use riftmesh_base::text::to_utf8;
 use riftmesh_base::{BlobHash, ConfigurationName, Seed};
 use riftmesh_userio::json::{self, JsonTextError};
+use riftmesh_userio::text::decode_text;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 use serde::{Deserialize, Serialize};
 
@@ -246,7 +246,21 @@ impl Checkpoint {
 /// # Errors
 /// [`CheckpointError`] if the file is unreadable or too large for a manifest.
 pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
-    read_bounded(path, "the manifest", MANIFEST_BYTES_MAX).map(to_utf8)
+    let stored = read_bounded(path, "the manifest", MANIFEST_BYTES_MAX)?;
+    let mut text = Vec::new();
+    decode_text(Cursor::new(stored))
+        .and_then(|decoded| {
+            decoded
+                .take(MANIFEST_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut text)
+        })
+        .map_err(|reason| CheckpointError::Io {
+            act: "read",
+            path: path.to_owned(),
+            reason,
+        })?;
+    bounded("the manifest", text.len() as u64, MANIFEST_BYTES_MAX)?;
+    Ok(text)
 }
 
 fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {

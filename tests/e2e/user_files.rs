@@ -178,6 +178,7 @@ fn a_file_that_was_saved_again_is_read_or_its_fault_is_named() {
         let wide: Vec<_> = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(desk.at(file), wide).unwrap();
         desk.done(line);
+        assert!(String::from_utf8_lossy(&desk.done("report net").stdout).contains("1 network"));
         fs::write(desk.at(file), format!("\n// mine\n{clean}")).unwrap();
         desk.refused(line, "line 2, column 1: JSON has no comments");
     }

@@ -1,11 +1,12 @@
 //! Files that only their owner may read.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use pem::{EncodeConfig, LineEnding, Pem};
+use riftmesh_base::text::to_utf8;
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use rustix::process::geteuid;
 
@@ -87,7 +88,14 @@ pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
             metadata.len()
         )));
     }
-    io::read_to_string(file).map_err(disk)
+    let mut bytes = Vec::new();
+    (&file).read_to_end(&mut bytes).map_err(disk)?;
+    String::from_utf8(to_utf8(bytes)).map_err(|_| {
+        CredentialError::Malformed(format!(
+            "{} is not text; unpack it, or copy it again",
+            path.display()
+        ))
+    })
 }
 
 /// Encodes `der` as a PEM section.

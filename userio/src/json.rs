@@ -343,7 +343,17 @@ mod tests {
     }
 
     #[test]
-    fn payload_errors_point_to_the_field() {
+    fn errors_in_a_tagged_enum_point_to_the_field() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        #[serde(rename_all = "lowercase")]
+        enum Shape {
+            Tiny,
+        }
+        #[derive(Debug, PartialEq, Deserialize)]
+        #[serde(tag = "do", rename_all = "lowercase", deny_unknown_fields)]
+        enum Work {
+            Selfplay { seed: u64, games: u32, shape: Shape },
+        }
         for (field, cause) in [
             (r#""games": "2""#, "`games`: invalid type: string"),
             (r#""games": null"#, "`games`: invalid type: null"),
@@ -352,7 +362,7 @@ mod tests {
             (r#""shape": "tinyy""#, "`shape`: unknown variant"),
         ] {
             let text = format!("{{\"do\": \"selfplay\",\n  {field},\n  \"seed\": 7}}");
-            let error = parse::<crate::payload::Payload>(&text).unwrap_err();
+            let error = parse::<Work>(&text).unwrap_err();
             assert_eq!((error.line, error.column), (2, 3), "{error}");
             assert!(error.cause.starts_with(cause), "{error}");
         }

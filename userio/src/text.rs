@@ -49,7 +49,11 @@ pub fn read_ascii(path: &Path, limit: u64) -> io::Result<String> {
     Ok(ascii.map(char::from).collect())
 }
 
-fn read_decoded(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+/// Reads a file like [`read_text`], without checking that the result is text.
+///
+/// # Errors
+/// Fails if the file is unreadable or too long.
+pub fn read_decoded(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let text = match path == Path::new(STDIN) {
         true => decode_text(io::stdin()),
         false => File::open(path).and_then(decode_text),

@@ -1,12 +1,11 @@
 //! Reads the files of `--api-cert` and `--api-cert-key`, and explains what is wrong with them.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::Millis;
+use riftmesh_userio::text::read_decoded;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -132,14 +131,10 @@ impl ServerChain {
 
 /// Reads a PEM file. The error for another format says how to convert it.
 pub fn read_pem(path: &Path) -> anyhow::Result<String> {
-    let (mut bytes, name) = (Vec::new(), path.display());
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .with_context(|| format!("cannot read {name}"))?;
+    let (bytes, name) = (read_decoded(path, FILE_BYTES_MAX)?, path.display());
     let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
     match bytes.as_slice() {
         _ if text.contains("-----BEGIN") => Ok(text),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => bail!("{name} is UTF-16; save it as UTF-8"),
         // An ASN.1 sequence with a long or indefinite length, whose first member is the version 3.
         [0x30, 0x80, 2, 1, 3, ..] | [0x30, 0x82, _, _, 2, 1, 3, ..] => bail!(
             "{name} is PKCS#12, not PEM; `openssl pkcs12 -in {name} -nodes -out both.pem` makes one file that serves \

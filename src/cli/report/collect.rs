@@ -10,6 +10,7 @@ use riftmesh_learning::record::{GameRecord, game_id};
 use riftmesh_learning::segment::{MERGED_MAGIC, SEGMENT_MAGIC, Segment, split};
 use riftmesh_learning::stats::MatchScore;
 use riftmesh_rules::Configuration;
+use riftmesh_userio::text::read_text;
 use serde::Serialize;
 
 use super::losses::{Training, Trainings};
@@ -212,11 +213,10 @@ fn name_of_folder(root: &Path, file: &Path) -> String {
 
 /// True if the file looks like a manifest: a small JSON object that mentions weights and an encoder.
 fn is_manifest(path: &Path) -> bool {
-    if !std::fs::metadata(path).is_ok_and(|data| data.len() <= MANIFEST_BYTES_MAX as u64) {
-        return false;
-    }
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    text.starts_with('{') && text.contains("\"weights\"") && text.contains("\"encoder\"")
+    let text = read_text(path, MANIFEST_BYTES_MAX as u64).unwrap_or_default();
+    text.trim_start().starts_with('{')
+        && text.contains("\"weights\"")
+        && text.contains("\"encoder\"")
 }
 
 impl Accumulator {
