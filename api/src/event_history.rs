@@ -147,7 +147,9 @@ fn typed_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Erro
     }
     let time = Option::deserialize(from)?.map(|typed| match typed {
         Typed::Millis(millis) => Ok(millis),
-        Typed::Text(text) => parse_query_time(&text).map(|time| time.0),
+        Typed::Text(text) => text
+            .parse()
+            .or_else(|_| parse_query_time(&text).map(|time| time.0)),
     });
     time.transpose().map_err(serde::de::Error::custom)
 }

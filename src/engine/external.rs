@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use riftmesh_base::Seed;
 use riftmesh_rules::{Action, Configuration, Position};
+use riftmesh_userio::path::parse_path;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::PROTOCOL;
@@ -42,7 +43,7 @@ impl ExternalEngine {
             .split_first()
             .context("expected a program after `engine:`")?;
         // In a group of its own, it survives the Ctrl-C that stops a match after the current move.
-        let mut process = Command::new(program)
+        let mut process = Command::new(parse_path(program).map_err(anyhow::Error::msg)?)
             .args(arguments)
             .process_group(0)
             .stdin(Stdio::piped())

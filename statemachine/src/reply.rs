@@ -70,7 +70,7 @@ pub enum Reply {
         checkpoints: Vec<(JobId, JobCheckpoint)>,
     },
     /// The progress or checkpoint was recorded, and the job is being preempted. The worker should write a checkpoint
-    /// and release them, which counts as neither an attempt nor a loss.
+    /// and release the job, which counts as neither an attempt nor a loss.
     Yield {
         /// The job's id.
         job: JobId,

@@ -124,6 +124,17 @@ fn a_missing_key_file_is_not_a_deduplication_key() {
     let payload = r#"{"do":"selfplay","seed":1,"games":1,"simulations":2,"shape":"tiny"}"#;
     let port = crate::cluster::free_ports(1);
     let desk = Desk::new();
+    fs::write(
+        desk.at("key"),
+        desk.done("key create --scope submit --file keys.json")
+            .stdout,
+    )
+    .unwrap();
+    desk.refused(&format!("job submit --addr 127.0.0.1:{port} --key ./key --configuration hex8_2p --payload {payload}"), "write @./key");
+    desk.refused(
+        &format!("config set --addr 127.0.0.1:{port} Notify.webhook https://example.org/secret"),
+        "the nearest is notify.webhook",
+    );
     desk.refused(
         &format!("job submit --addr 127.0.0.1:{port} --key @~/lab.key --file jobs.json"),
         "home/lab.key: No such file",
@@ -140,6 +151,7 @@ fn a_tilde_is_the_home_folder_wherever_a_shell_leaves_it() {
     desk.done(&format!("selfplay hex8_2p {PLAY} --out=~/g"));
     desk.done("data export ~/g --out=~/g.npz");
     assert!(desk.at("home/g.npz").is_file() && !desk.at("~").exists());
+    desk.refused("match hex8_2p engine:~ana/engine random", "home folder");
     fs::write(
         desk.at("node.toml"),
         "seeds = 'localhost:1'\ncredential = '~/none'\ndir = '~/data'",

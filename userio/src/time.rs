@@ -72,14 +72,11 @@ pub fn parse_moment(text: &str) -> Result<Millis, String> {
 }
 
 /// Parses a time in the query of a URL. The server's zone means nothing to its caller, so a time without an offset is
-/// in UTC. Any number is milliseconds since the Unix epoch.
+/// in UTC.
 ///
 /// # Errors
 /// Fails like [`TypedTime::parse`].
 pub fn parse_query_time(text: &str) -> Result<Millis, String> {
-    if let Ok(millis) = text.parse() {
-        return Ok(Millis(millis));
-    }
     let now = wall_clock();
     // An offset's `+` arrives as a space unless the client escapes it.
     let time = parse(text, now, &Utc).or_else(|error| match text.rsplit_once(' ') {
@@ -272,6 +269,6 @@ mod tests {
         ] {
             assert_eq!(parse_query_time(text), Ok(NOW), "{text}");
         }
-        assert_eq!(parse_query_time("0"), Ok(Millis(0)));
+        assert!(parse_query_time("20261224").is_err());
     }
 }

@@ -54,6 +54,15 @@ impl AccessArgs {
             let key = SecretOrFile::new(text.as_ref()).and_then(|key| key.parse());
             self.api_key = Some(key.map_err(|error| anyhow::anyhow!("--key: {error}"))?);
         }
+        if let Some(text) = own.as_deref() {
+            let file = parse_path(text).ok().filter(|path| path.is_file());
+            let holds_key =
+                file.is_some_and(|path| SecretOrFile::File(path).parse::<ApiKey>().is_ok());
+            anyhow::ensure!(
+                !holds_key,
+                "--key: {text} is a file with an API key; write @{text}"
+            );
+        }
         Ok(())
     }
 }

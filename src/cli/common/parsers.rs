@@ -31,6 +31,11 @@ fn with_value_parser(arg: Arg) -> Arg {
 }
 
 fn parse_listen_address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
+    if let Ok(port) = text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
+        return Err(format!(
+            "write 127.0.0.1:{port} for this machine alone, or 0.0.0.0:{port} for all"
+        ));
+    }
     match HostAddress::parse(text, default_port) {
         Ok(HostAddress::Ip(address)) => Ok(address),
         Ok(HostAddress::Name(name, port)) if name == "localhost" => {

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::WEBHOOK_SETTING;
@@ -80,6 +80,11 @@ pub fn run(
         None => None,
     };
     if let Some(meant) = probably_meant(&key).filter(|_| value.is_some()) {
+        // Under any other key, the secret address would be stored in clear.
+        ensure!(
+            meant != WEBHOOK_SETTING,
+            "there is no setting {key}; the nearest is {meant}"
+        );
         eprint_line(&format!(
             "note: riftmesh does not read {key}; did you mean {meant}?"
         ));
