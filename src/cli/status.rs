@@ -81,7 +81,11 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 
 /// Asks once, or with `--wait` until the answer is the awaited one or the time is up.
 fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
-    let (asker, began, mut shown) = (args.ask.asker(), Instant::now(), String::new());
+    let (mut asker, began, mut shown) = (args.ask.asker(), Instant::now(), String::new());
+    if args.wait.is_some() {
+        // This loop does the waiting at a rate limit, so that --timeout holds.
+        asker = asker.with_patience(None);
+    }
     loop {
         let outcome = asker.get::<StatusAnswer>("/v1/status");
         let obstacle = match &outcome {

@@ -66,6 +66,13 @@ fn commands_of_many_requests_wait_at_a_rate_limit() {
     let key = run(&voter, "key create --scope read --rate 1/s", 0);
     let key = [("RIFTMESH_KEY", key.lines().next().unwrap())];
     run_with(&voter, &key, "events tail --since 1h --count 1", 0);
+    let key = run(&voter, "key create --scope read --rate 1/d", 0);
+    let key = [("RIFTMESH_KEY", key.lines().next().unwrap())];
+    run_with(&voter, &key, "leader", 0);
+    assert_has(
+        &run_with(&voter, &key, "status --wait quorum --timeout 1s", 3),
+        "gave up after",
+    );
 }
 
 #[test]
