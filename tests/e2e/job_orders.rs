@@ -111,6 +111,10 @@ fn http_takes_what_a_job_file_holds() {
         ids,
         "a repeat adds no job"
     );
+    assert_ne!(
+        node.submit("?client=7", "", &job(json!({"priority": 1}))),
+        ids
+    );
 
     let delayed = node.record(&node.submit("", &node.key, &job(json!({"delay": "1h"})))[0]);
     assert_eq!(delayed["terms"]["tenant"], "lab");

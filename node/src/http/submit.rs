@@ -9,7 +9,7 @@ use riftmesh_api::answers::{Envelope, Query, ReadWish};
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
-use riftmesh_base::{JobId, LogIndex, Millis, Scope};
+use riftmesh_base::{JobId, LogIndex, Millis, Scope, Seed};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::reply::Reply;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -56,7 +56,7 @@ struct SubmitParameters {
     /// True if more urgent jobs may preempt these jobs.
     #[serde(default)]
     gives_way: bool,
-    /// A random number that makes the request safe to repeat: with the same number, any node gives the first answer.
+    /// A random number that makes the request safe to repeat: with the same number and body, any node gives the first answer.
     client: Option<u64>,
     /// The mark from `GET /v1/orders`, with which the cluster detects a repeat whose first answer it has forgotten.
     after: Option<LogIndex>,
@@ -75,7 +75,9 @@ async fn submit(
         false => Millis(0),
     };
     let request = OrderRequest {
-        client: given.client.unwrap_or_else(rand::random),
+        client: given.client.map_or_else(rand::random, |client| {
+            order_number(client, given.gives_way, &body)
+        }),
         order: submission(texts, now, given.gives_way).map_err(AnswerError::Invalid)?,
     };
     let mark = OrderMark { after: given.after };
@@ -83,10 +85,15 @@ async fn submit(
     let answer: Envelope<OrderAnswer> =
         serde_json::from_str(&answer).map_err(|error| AnswerError::Unknown(error.to_string()))?;
     let Reply::Submitted { jobs } = answer.answer.reply.clone() else {
-        let reason = "this `client` number belongs to another order; choose a random one";
+        let reason = "this `client` number belongs to another order; choose another one";
         return Err(AnswerError::Refused(reason.to_owned()).into());
     };
     Ok(Json(answer.with(jobs)))
+}
+
+/// Mixes the request into the caller's number, so that another job with the same number is not taken for a repeat.
+fn order_number(client: u64, gives_way: bool, body: &str) -> u64 {
+    Seed(client).derive(body, gives_way.into()).0
 }
 
 /// Cross-origin pages cannot send these content types (CSRF protection).
