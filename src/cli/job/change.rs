@@ -1,6 +1,6 @@
 //! `job cancel`, `job retry` and `job release`: one order for each job that is named or matches the filters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stdin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -261,10 +261,13 @@ fn report(
     let mut undone = jobs[sent.len()..].to_vec();
     let done = sent.values().filter(|one| one.outcome.is_ok()).count();
     let (mut exit, mut unavailable) = (Exit::Ok, None);
+    let mut refusals = BTreeSet::new();
     for (place, Sent { id, outcome }) in sent {
         let job = jobs[place];
         match outcome {
             Ok(_) if is_counted => {}
+            // A refusal of the key reads the same for every job, and is printed once.
+            Err(CallFailure::Refused(reason)) if !refusals.insert(reason.clone()) => {}
             // The orders that were under way fail alike, so one message stands for all.
             Err(error @ CallFailure::Unavailable(_)) => {
                 undone.push(job);
