@@ -62,7 +62,7 @@ impl BlobAccess {
     ) -> anyhow::Result<Obtained> {
         let (mut end, mut obtained) = (None, Obtained::default());
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
-        let mut places = BTreeMap::new();
+        let (mut places, mut has_tried) = (BTreeMap::new(), false);
         loop {
             let tried = match locate(client, configuration, &open, &mut places).await {
                 Ok(()) => self.try_each(&open, &places, &mut obtained).await,
@@ -73,6 +73,7 @@ impl BlobAccess {
             let is_last = Instant::now() + PAUSE >= end;
             let error = match tried {
                 Ok(mut refused) => {
+                    has_tried = true;
                     open.retain(|hash| refused.contains_key(hash));
                     let lacking = needed.iter().find_map(|hash| refused.remove(hash));
                     if lacking.is_none() && (open.is_empty() || is_last) {
@@ -84,6 +85,14 @@ impl BlobAccess {
                 // Retrying does not help if the disk is full.
                 Err(error) if MachineFault::of(&error) == Some(MachineFault::NoSpace) => {
                     return Err(error);
+                }
+                // The leader may be away just now. That must not fail a job that has all it needs.
+                Err(_)
+                    if is_last && has_tried && !needed.iter().any(|hash| open.contains(hash)) =>
+                {
+                    open.retain(|hash| !obtained.files.contains_key(hash));
+                    obtained.missing = open.into_iter().collect();
+                    return Ok(obtained);
                 }
                 Err(error) => Some(error),
             };
