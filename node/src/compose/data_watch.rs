@@ -13,7 +13,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Completes with the reason to exit once a part of the directory is gone. Open files stay writable, so a voter would
 /// otherwise go on acknowledging entries that no restart can find.
 pub(super) fn deleted(data: &DataDir) -> impl Future<Output = String> + use<> {
-    let parts = [data.path().join(GENERATION_FILE), data.raft(), data.blobs()];
+    let parts = [data.path().join(GENERATION_FILE), data.raft()];
     let parts: Vec<PathBuf> = parts.into_iter().filter(|part| part.exists()).collect();
     async move {
         loop {
