@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use crate::client::{Caller, LocalService};
 use crate::event_history::store::{EventSearch, EventStore};
 use crate::gossip::{MeshMember, SharedMesh};
+use crate::health::HealthMonitor;
 use crate::metrics::Exposition;
 use crate::metrics::cluster::VoterMetrics;
 use crate::metrics::node::NodeMetrics;
@@ -46,6 +47,7 @@ pub struct VoterSources {
     pub raft: RaftNode,
     pub metrics: Arc<VoterMetrics>,
     pub events: EventStore,
+    pub health: Arc<HealthMonitor>,
 }
 
 /// Inspects this node and others.

@@ -24,6 +24,7 @@ impl Parts {
             raft: raft.clone(),
             metrics: Arc::new(VoterMetrics::new(raft.clone(), queries.health())),
             events: EventStore::new(self.data.path()),
+            health: queries.health(),
         });
         let recorder = EventRecorder {
             raft: raft.clone(),

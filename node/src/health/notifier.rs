@@ -94,9 +94,12 @@ impl Notifier {
             if let Some(setting) = settings.webhook.as_ref().filter(|_| leads) {
                 self.reseal(setting, &webhook).await;
             }
-            if self
-                .backoff
-                .is_none_or(|(failed, pause)| failed.elapsed() >= pause)
+            // A successful test message clears the error, and so ends the pause.
+            let has_failed = self.monitor.memory().webhook_error.is_some();
+            if !has_failed
+                || self
+                    .backoff
+                    .is_none_or(|(failed, pause)| failed.elapsed() >= pause)
             {
                 let outcome = self.tell(&webhook, &settings).await;
                 self.note(outcome.err());
