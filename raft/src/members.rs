@@ -262,8 +262,8 @@ impl Actor {
 
 /// Confirms leadership with a quorum, and returns true once an entry of this leader's term is committed.
 ///
-/// A deposed leader could otherwise report an order as done based on a stale membership, and a new leader's change could
-/// be chosen beside an uncommitted one of its predecessor.
+/// A deposed leader could otherwise report an order as done based on a stale membership, and a new leader's change
+/// could be chosen beside an uncommitted one of its predecessor.
 async fn has_committed_in_term(node: &RaftNode) -> Result<bool, MemberError> {
     match node.0.reads.index().await {
         // A read index is never below the first entry of the term.

@@ -56,8 +56,8 @@ pub fn write_file(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()>
     file.finish().map(drop)
 }
 
-/// Checks before long work that a file could be written. Unlike an open [`OutputFile`], this leaves nothing behind if the
-/// process is interrupted.
+/// Checks before long work that a file could be written. Unlike an open [`OutputFile`], this leaves nothing behind if
+/// the process is interrupted.
 ///
 /// # Errors
 /// Fails like [`OutputFile::create`].

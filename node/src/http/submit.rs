@@ -56,7 +56,8 @@ struct SubmitParameters {
     /// True if more urgent jobs may preempt these jobs.
     #[serde(default)]
     gives_way: bool,
-    /// A random number that makes the request safe to repeat: with the same number and body, any node gives the first answer.
+    /// A random number that makes the request safe to repeat: with the same number and body, any node gives the first
+    /// answer.
     client: Option<u64>,
     /// The mark from `GET /v1/orders`, with which the cluster detects a repeat whose first answer it has forgotten.
     after: Option<LogIndex>,

@@ -114,7 +114,8 @@ pub struct RunArgs {
     /// `simulated` is scheduled like a GPU but computes on the CPU. Default: jobs run on the CPU
     #[arg(long, value_delimiter = ',', value_parser = parse_cuda)]
     cuda: Vec<String>,
-    /// Memory per CUDA device that jobs may reserve, in MiB or such as `20GiB`; 0 asks the driver for that of the smallest device
+    /// Memory per CUDA device that jobs may reserve, in MiB or such as `20GiB`; 0 asks the driver for that of the
+    /// smallest device
     #[arg(long, default_value_t = 0, value_parser = parse_mebibytes::<u32>)]
     gpu_memory_mib: u32,
     /// Labels that jobs can ask for, such as `big-memory`

@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 
 mod targets;
 
-static TARGET: LazyLock<targets::Target> = LazyLock::new(|| {
+static TARGET: LazyLock<targets::FuzzTarget> = LazyLock::new(|| {
     let wanted = std::env::var("RIFTMESH_FUZZ").unwrap_or_default();
     let found = targets::ALL.into_iter().find(|(name, _)| *name == wanted);
     found.expect("RIFTMESH_FUZZ names a folder of the corpus").1

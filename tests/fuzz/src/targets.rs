@@ -18,10 +18,10 @@ use riftmesh_userio::size::parse_mebibytes;
 use riftmesh_userio::text::{decode_text, named_file};
 use riftmesh_userio::time::{parse_moment, parse_query_time};
 
-pub type Target = fn(&[u8]);
+pub type FuzzTarget = fn(&[u8]);
 
 /// Each target, with the name of its folder in `corpus`.
-pub const ALL: [(&str, Target); 6] = [
+pub const ALL: [(&str, FuzzTarget); 6] = [
     ("values", values),
     ("segments", segments),
     ("merged", merged),
