@@ -134,9 +134,17 @@ impl Guard {
         outsider: Option<Outsider>,
     ) -> Result<WhoAmI, ApiError> {
         let mut caller = WhoAmI::default();
+        let is_harmless = matches!(
+            access,
+            Access::Public | Access::Key(Scope::Read | Scope::Play)
+        );
         match outsider {
+            Some(outsider) if outsider.may_read_and_play && is_harmless => {
+                caller.scope = self.anonymous.and(Some(Scope::Read));
+                return Ok(caller);
+            }
             Some(_) if access == Access::Public => return Ok(caller),
-            Some(Outsider(reason)) => {
+            Some(Outsider { reason, .. }) => {
                 return Err(ApiError::new(
                     StatusCode::UNAUTHORIZED,
                     "key-missing",

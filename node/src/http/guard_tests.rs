@@ -206,3 +206,19 @@ fn damaged_keys_and_rates_are_rejected_or_read_as_written() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_web_servers_account_may_only_read_and_play() {
+    let (ring, _source) = test_keys::ring(true, Vec::new());
+    let guard = Guard::new(ring).with_anonymous(Scope::Admin);
+    for (may_read_and_play, allowed) in [(true, &[Scope::Read, Scope::Play][..]), (false, &[])] {
+        for scope in Scope::ALL {
+            let outsider = Outsider {
+                reason: String::new(),
+                may_read_and_play,
+            };
+            let caller = guard.keyless_caller(scope.into(), Some(outsider)).await;
+            assert_eq!(caller.is_ok(), allowed.contains(&scope), "{scope}");
+        }
+    }
+}

@@ -36,9 +36,14 @@ pub(super) struct KeylessListener {
     pub open_option: &'static str,
 }
 
-/// Marks a request that gets no rights without a key. It holds the reason, with advice.
+/// Marks a request that needs a key for what the machine's own users may do without one.
 #[derive(Debug, Clone)]
-pub(super) struct Outsider(pub String);
+pub(super) struct Outsider {
+    /// The reason, with advice.
+    pub reason: String,
+    /// True if it may still read and play. Prometheus and game servers run under the same accounts as proxies.
+    pub may_read_and_play: bool,
+}
 
 /// Refuses foreign host names, which guards against DNS rebinding, and marks the requests of outsiders.
 pub(super) async fn screen(
@@ -72,13 +77,30 @@ impl KeylessListener {
         // Another port of the same host counts as the same site.
         if site == Some("cross-site") || (self.is_private && site == Some("same-site")) {
             let reason = "a page of another site made this request, so it needs a key; to see the answer, type the address into the browser";
-            return Some(Outsider(reason.to_owned()));
+            return Some(Outsider {
+                reason: reason.to_owned(),
+                may_read_and_play: false,
+            });
         }
-        let trace = self.is_private.then(|| self.trace_of_proxy(request))??;
-        Some(Outsider(format!(
-            "this request seems to come through a proxy ({trace}), so it needs a key. {}",
-            self.advice()
-        )))
+        if !self.is_private {
+            return None;
+        }
+        let outsider = |trace: String, may_read_and_play| Outsider {
+            reason: format!(
+                "this request seems to come through a proxy ({trace}), so it needs a key. {}",
+                self.advice()
+            ),
+            may_read_and_play,
+        };
+        if let Some(trace) = self.trace_of_proxy(request) {
+            return Some(outsider(trace, false));
+        }
+        let ConnectInfo(peer) = request.extensions().get()?;
+        let account = self.web_accounts.of_connection(*peer, self.address)?;
+        Some(outsider(
+            format!("it comes from the account {account}"),
+            true,
+        ))
     }
 
     fn trace_of_proxy(&self, request: &Request) -> Option<String> {
@@ -87,12 +109,6 @@ impl KeylessListener {
             names.find(|name| name.starts_with("x-forwarded-") || PROXY_HEADERS.contains(name))
         {
             return Some(format!("it has the header {name}"));
-        }
-        let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-        if let Some(account) =
-            peer.and_then(|peer| self.web_accounts.of_connection(peer.0, self.address))
-        {
-            return Some(format!("it comes from the account {account}"));
         }
         // nginx before 1.29.7 speaks this version, and hardly any other client still does.
         if request.version() < Version::HTTP_11 {
