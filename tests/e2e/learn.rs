@@ -31,7 +31,7 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
     cluster.wait(MINUTE, "the first list", || progress(&cluster, "hex8_2p"));
     for (words, error) in [
         ("set hex8_2p shape huge", "expected tiny"),
-        ("set all speed 1", "the keys are"),
+        ("set all speed 1", "the nearest is"),
         ("pause hex8_4p", "does not learn hex8_4p"),
         ("add hex8_3p=0", "1 to 1000"),
     ] {

@@ -67,8 +67,8 @@ fn an_address_works_or_is_refused_at_once() {
     let output = command("status --addr ::1:7900").output().unwrap();
     assert_eq!(code(&output), Some(64), "{output:?}");
     assert!(
-        said(&output)
-            .contains("--addr: \"::1:7900\" is not the address of a node; write [::1]:7900")
+        said(&output).contains("--addr: \"::1:7900\" is not the address of a node")
+            && said(&output).contains("write [::1]:7900")
     );
     let output = command("status").env("RIFTMESH_ADDR", "a:b").output();
     let output = output.unwrap();
