@@ -49,7 +49,7 @@ pub struct AnalysisTask {
     pub seed: u64,
     /// The legal moves to choose from; empty for all.
     pub candidates: Vec<Action>,
-    /// What the player to move may not do, now or later.
+    /// The restrictions on the player to move, now and later.
     pub restrictions: MoveRestrictions,
 }
 

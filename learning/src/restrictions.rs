@@ -7,7 +7,7 @@ use crate::decision::{Choice, Decision};
 /// The most positions visited to find a safe end of the turn after one move. Chains of captures can branch widely.
 const LOOKAHEAD_MAX: u32 = 512;
 
-/// What the player to move may not do, now or in its later turns. The default allows every legal move.
+/// The restrictions on the player to move, now and in its later turns. The default allows every legal move.
 ///
 /// A restriction that would leave no move does not apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

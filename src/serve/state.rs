@@ -36,7 +36,7 @@ pub struct ServeState {
     pub is_stale: AtomicBool,
     /// The number of requests being handled.
     pub calls: AtomicUsize,
-    /// What has been counted and logged about the games of RingRift's game server.
+    /// The counts and logged warnings about the games of RingRift's game server.
     pub notices: GameNotices,
 }
 

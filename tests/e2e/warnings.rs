@@ -1,4 +1,4 @@
-//! What an operator is told about an unfinished setup, an old certificate, lost workers and a deleted directory.
+//! Tests the warnings about an unfinished setup, an old certificate, lost workers and a deleted directory.
 
 use std::fs;
 
