@@ -13,16 +13,27 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Completes with the reason to exit once a part of the directory is gone. Open files stay writable, so a voter would
 /// otherwise go on acknowledging entries that no restart can find.
 pub(super) fn deleted(data: &DataDir) -> impl Future<Output = String> + use<> {
-    let parts = [data.path().join(GENERATION_FILE), data.raft()];
-    let parts: Vec<PathBuf> = parts.into_iter().filter(|part| part.exists()).collect();
+    let lost =
+        "put the data directory back, or start a new node on an empty one and retire this one";
+    let parts = [
+        (data.path().join(GENERATION_FILE), lost),
+        (data.raft(), lost),
+        (
+            data.blobs(),
+            "start the node again, and it goes on without those files",
+        ),
+    ];
+    let parts: Vec<(PathBuf, _)> = parts
+        .into_iter()
+        .filter(|(part, _)| part.exists())
+        .collect();
     async move {
         loop {
             sleep(CHECK_INTERVAL).await;
-            for part in &parts {
+            for (part, advice) in &parts {
                 if matches!(tokio::fs::try_exists(part).await, Ok(false)) {
                     return format!(
-                        "{} was deleted or moved while the node ran; put the data directory back, or start a new node \
-                         on an empty one and retire this one",
+                        "{} was deleted or moved while the node ran; {advice}",
                         part.display()
                     );
                 }
