@@ -211,6 +211,14 @@ fn filters_and_long_lists_change_many_jobs() {
         assert_eq!(node.run(wrong).status.code(), Some(64), "{wrong}");
     }
 
+    let reader = node.printed("key create --scope read");
+    let refused = node.run(&format!("job cancel --tenant lab --yes --key {reader}"));
+    assert_eq!(
+        text(&refused.stderr).matches("needs submit").count(),
+        1,
+        "{refused:?}"
+    );
+
     assert_eq!(
         node.printed("job cancel --tenant lab --yes"),
         "cancelled 308 of 308 jobs"

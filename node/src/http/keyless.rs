@@ -164,6 +164,8 @@ fn is_foreign(host: &Authority) -> bool {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
+    use axum::{Extension, Router, middleware};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -237,5 +239,31 @@ mod tests {
             .into_iter()
             .any(is_foreign)
         );
+    }
+
+    #[tokio::test]
+    async fn a_connection_from_a_web_servers_account_is_marked() {
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, own) = (
+            socket.local_addr().unwrap(),
+            rustix::process::geteuid().as_raw(),
+        );
+        let listener = KeylessListener {
+            is_private: true,
+            address,
+            web_accounts: Arc::new(WebAccounts([(own, "nginx")].into())),
+            open_option: "--open",
+        };
+        let reason = |Extension(outsider): Extension<Outsider>| async { outsider.reason };
+        let router = Router::new()
+            .fallback(reason)
+            .layer(middleware::from_fn_with_state(listener, screen));
+        tokio::spawn(crate::http::connections::serve(socket, router, 4));
+        let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
+        let request = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        client.write_all(request).await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.contains("from the account nginx"), "{answer}");
     }
 }

@@ -25,7 +25,7 @@ const OWNER_AT: usize = 80;
 
 /// The web servers' accounts on this machine: their names by user id.
 #[derive(Debug, Default)]
-pub(super) struct WebAccounts(BTreeMap<u32, &'static str>);
+pub(super) struct WebAccounts(pub BTreeMap<u32, &'static str>);
 
 impl WebAccounts {
     /// Reads the accounts. A container may have no such file, and then has no such accounts either.
