@@ -13,7 +13,6 @@ pub mod events;
 pub mod filter;
 pub mod history;
 pub mod job_text;
-// Shared with the command line, and no part of the API.
 pub mod keys;
 pub mod model_bundle;
 pub mod orders;

@@ -266,7 +266,7 @@ pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
 fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
     bounded("the manifest", bytes.len() as u64, MANIFEST_BYTES_MAX)?;
     // Editors on Windows put a byte order mark in front.
-    let text = String::from_utf8_lossy(bytes);
+    let text = json::text_of(bytes)?;
     let manifest: Manifest = json::parse(text.trim_start_matches('\u{feff}'))?;
     if manifest.version != MANIFEST_VERSION {
         return Err(CheckpointError::Version {

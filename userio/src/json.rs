@@ -30,6 +30,21 @@ impl Display for JsonTextError {
 
 impl std::error::Error for JsonTextError {}
 
+/// Returns `bytes` as text.
+///
+/// # Errors
+/// Returns the position of the first byte that is not UTF-8.
+pub fn text_of(bytes: &[u8]) -> Result<&str, JsonTextError> {
+    str::from_utf8(bytes).map_err(|error| {
+        let text = String::from_utf8_lossy(bytes);
+        error_at(
+            &text,
+            error.valid_up_to(),
+            "this is not UTF-8; save it as UTF-8",
+        )
+    })
+}
+
 /// Parses `text` as a single value.
 ///
 /// # Errors

@@ -74,7 +74,7 @@ pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
         read => read?,
     };
     let read = || {
-        let text = String::from_utf8(bytes)?;
+        let text = json::text_of(&bytes)?;
         Ok::<_, anyhow::Error>(json::parse(text.trim_start_matches('\u{feff}'))?)
     };
     read().with_context(|| format!("{} is not a manifest", path.display()))
