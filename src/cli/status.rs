@@ -93,7 +93,7 @@ fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
             Err(CallFailure::Refused(_)) => return outcome,
             Ok(envelope) if args.accepts(envelope.answer.health) => return outcome,
             Ok(envelope) => obstacle(&envelope.answer),
-            Err(_) => "no node answers".to_owned(),
+            Err(_) => "no node gives its status".to_owned(),
         };
         let left = args.timeout.saturating_sub(began.elapsed());
         if left.is_zero() {
