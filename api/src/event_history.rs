@@ -120,9 +120,11 @@ pub struct StoredEvent {
 pub struct StoredEventQuery {
     /// The earliest time, in milliseconds since the Unix epoch. A query may also give an RFC 3339 date or an age.
     #[serde(default, deserialize_with = "typed_time")]
+    #[schemars(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     /// The first time that is excluded, in the same forms.
     #[serde(default, deserialize_with = "typed_time")]
+    #[schemars(skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
     /// Kinds of events, separated by commas.
     pub kind: Option<String>,
