@@ -82,9 +82,10 @@ async function firstConfiguration() {
   return players.find(({ hash }) => hash)?.configuration ?? DEFAULT_CONFIGURATION;
 }
 
-async function startFromAddress() {
+/** @param {string} hash */
+async function startFromAddress(hash) {
   try {
-    await start(parseGame(location.hash || (await firstConfiguration())));
+    await start(parseGame(hash || (await firstConfiguration())));
   } catch (error) {
     render(byId("notice"), messageOf(error));
   }
@@ -101,6 +102,7 @@ for (const type of ["pointerover", "pointerleave", "focusin"]) {
   });
 }
 if (await signIn("play")) {
-  window.onhashchange = startFromAddress;
-  await startFromAddress();
+  // An answer for the old game may rewrite the address before this event arrives, so only the event has the new one.
+  window.onhashchange = ({ newURL }) => startFromAddress(new URL(newURL).hash);
+  await startFromAddress(location.hash);
 }
