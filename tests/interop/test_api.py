@@ -36,7 +36,7 @@ def test_errors_are_json_only_for_clients_that_ask(nodes: list[Server]) -> None:
     for api in map(Api, nodes[2:]):
         for path in ("/nothing", "/v1/jobs/j99999", "/v1/jobs/j99999/events"):
             assert api.error(path) == (404, "not-found", False)
-        for query in ("since=yesterday", "node=nobody", "state=lost", "tennant=a"):
+        for query in ("since=soon", "node=nobody", "state=lost", "tennant=a"):
             for route in ("jobs", "history", "events"):
                 assert api.error(f"/v1/{route}?{query}") == (400, "invalid", False)
         assert api.error("/v1/status", b"{}") == (405, "wrong-method", False)

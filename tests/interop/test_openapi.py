@@ -192,8 +192,11 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
     }
     for route, body in bodies.items():
         api.call("post", route, body)
+    # Without a receiver this can only fail; the end-to-end tests have one.
+    assert api.error("/v1/webhook/test", b"null") == (404, "not-found", False)
     Api(worker).call("post", "/v1/mesh/leave")
-    assert api.uncalled == {("post", "/v1/mesh/leave")}, "every route needs a call in this test"
+    called_above = {("post", "/v1/mesh/leave"), ("post", "/v1/webhook/test")}
+    assert api.uncalled == called_above, "every route needs a call in this test"
 
 
 def test_every_route_of_serve_answers_as_described(serve: Server) -> None:

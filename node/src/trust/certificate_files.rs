@@ -192,6 +192,9 @@ mod tests {
             "the root has expired"
         );
 
+        let wide: Vec<_> = leaf.iter().flat_map(|byte| [*byte, 0]).collect();
+        load(&wide, &key).unwrap();
+
         let mut old = der.clone();
         let version = old.windows(5).position(|at| at == [0xa0, 3, 2, 1, 2]);
         old[version.unwrap() + 4] = 0;
@@ -211,7 +214,6 @@ mod tests {
                 &key,
                 "openssl pkcs12",
             ),
-            (&vec![0xff, 0xfe, b'-', 0], &key, "UTF-8"),
         ] {
             let error = load(chain, key).err().unwrap().to_string();
             assert!(error.contains(cure), "{cure}: {error}");
