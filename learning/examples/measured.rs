@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::Seed;
 use riftmesh_learning::codec::Codec;
+use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, squares_of};
 use riftmesh_learning::frame::Frame;
 use riftmesh_learning::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
@@ -70,10 +71,8 @@ struct Server {
 }
 
 struct Positions {
-    /// The number of plane values per position.
-    planes: usize,
-    globals: usize,
-    numbers: Vec<f32>,
+    /// The squares and globals of each position.
+    encoded: Vec<(Vec<PackedSquare>, Vec<f32>)>,
     actions: Vec<u32>,
     players: usize,
 }
@@ -85,12 +84,17 @@ impl Server {
         let frame = Frame::of(configuration.board());
         let bytes = fs::read(inputs)?;
         let numbers = bytes.as_chunks::<4>().0.iter();
+        let numbers: Vec<f32> = numbers.map(|four| f32::from_le_bytes(*four)).collect();
+        let planes = PLANES * frame.area();
+        let encoded =
+            |numbers: &[f32]| (squares_of(&numbers[..planes]), numbers[planes..].to_vec());
         Ok(Self {
             net: CpuNet::new(&model.weights, frame),
             batch: Positions {
-                planes: model.manifest.dims.planes * frame.area(),
-                globals: model.manifest.dims.globals,
-                numbers: numbers.map(|four| f32::from_le_bytes(*four)).collect(),
+                encoded: numbers
+                    .chunks_exact(planes + GLOBALS)
+                    .map(encoded)
+                    .collect(),
                 actions: actions(configuration),
                 players: configuration.players(),
             },
@@ -137,17 +141,13 @@ impl Server {
 
 impl Positions {
     fn inputs(&self, batch: usize) -> Outcome<Vec<PositionInput<'_>>> {
-        let length = self.planes + self.globals;
-        let numbers = self.numbers.get(..batch * length);
-        let numbers = numbers.ok_or("there are fewer positions than that")?;
-        let positions = numbers.chunks_exact(length).map(|position| {
-            let (planes, globals) = position.split_at(self.planes);
-            PositionInput {
-                planes,
-                globals,
-                actions: &self.actions,
-                players: self.players,
-            }
+        let encoded = self.encoded.get(..batch);
+        let encoded = encoded.ok_or("there are fewer positions than that")?;
+        let positions = encoded.iter().map(|(squares, globals)| PositionInput {
+            squares,
+            globals,
+            actions: &self.actions,
+            players: self.players,
         });
         Ok(positions.collect())
     }

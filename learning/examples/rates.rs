@@ -7,16 +7,19 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::Seed;
-use riftmesh_learning::burn::{BurnGradient, BurnNet, Device};
+use riftmesh_learning::burn::{BurnNet, BurnTrainer, Device};
 use riftmesh_learning::codec::Codec;
 use riftmesh_learning::device::Precision;
+use riftmesh_learning::encode::{PLANES, PackedSquare, squares_of};
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::frame::Frame;
-use riftmesh_learning::gradient::GradientEngine;
-use riftmesh_learning::infer::{Inference, PositionInput};
+use riftmesh_learning::gpu::{DeviceFault, GpuNet};
+use riftmesh_learning::infer::{Inference, NetEvaluation, PositionInput};
 use riftmesh_learning::loss::LossWeights;
+use riftmesh_learning::optimizer::OptimizerSettings;
 use riftmesh_learning::rows::{ABSENT, TrainingRow};
-use riftmesh_learning::{CpuGradient, CpuNet, NetShape, Weights};
+use riftmesh_learning::trainer::{Trainer, TrainerState, trainer};
+use riftmesh_learning::{Backend, CpuNet, NetShape, Weights};
 use riftmesh_rules::Configuration;
 
 const MEASURE: Duration = Duration::from_secs(1);
@@ -50,21 +53,22 @@ fn training_rates(
     for shape in [NetShape::Tiny, NetShape::Parity] {
         let weights = Weights::fresh(dims_of(shape, configuration), Seed(1));
         let rows = vec![training_row(&weights, configuration); BATCH];
-        let mut engines: [Box<dyn GradientEngine>; 2] = [
-            Box::new(CpuGradient::new(frame)),
-            Box::new(BurnGradient::new(frame, &Device::flex(), Precision::F32)),
+        let fresh = || TrainerState::fresh(&weights);
+        let burn = BurnTrainer::new(fresh(), frame, &Device::flex(), Precision::F32)?;
+        let mut engines = [
+            ("cpu", trainer(Backend::Cpu, fresh(), frame)?),
+            ("burn", Box::new(burn)),
         ];
         for _ in 0..ROUNDS {
-            let wanted = |engine: &&mut Box<dyn GradientEngine>| {
-                only.is_none_or(|only| only == engine.name())
-            };
-            for engine in engines.iter_mut().filter(wanted) {
-                let (rate, busy) = training_rates_of(engine.as_mut(), &weights, &rows);
+            let wanted = engines
+                .iter_mut()
+                .filter(|(name, _)| only.is_none_or(|only| only == *name));
+            for (engine, trainer) in wanted {
+                let (rate, busy) = training_rates_of(trainer.as_mut(), &rows)?;
                 let threads = rayon::current_num_threads();
                 writeln!(
                     std::io::stdout(),
-                    "{name} {shape} {} batch {BATCH}: {rate:.0} training rows/s on {threads} threads, {busy:.0} per second of processor time",
-                    engine.name()
+                    "{name} {shape} {engine} batch {BATCH}: {rate:.0} training rows/s on {threads} threads, {busy:.0} per second of processor time"
                 )?;
             }
         }
@@ -74,20 +78,19 @@ fn training_rates(
 
 /// Returns rows per second of wall-clock time and of total CPU time. The latter is valid on a busy machine too.
 fn training_rates_of(
-    engine: &mut dyn GradientEngine,
-    weights: &Weights,
+    trainer: &mut dyn Trainer,
     rows: &[TrainingRow],
-) -> (f64, f64) {
-    let loss = LossWeights::default();
-    engine.gradient(weights, rows, &loss);
+) -> Result<(f64, f64), DeviceFault> {
+    let mut step = || trainer.step(rows, &LossWeights::default(), &OptimizerSettings::default());
+    step()?;
     let (begin, begin_busy, mut done) = (Instant::now(), processor_seconds(), 0);
     while begin.elapsed() < MEASURE {
-        engine.gradient(weights, rows, &loss);
+        step()?;
         done += rows.len();
     }
     let busy = processor_seconds() - begin_busy;
     let done = done as f64;
-    (done / begin.elapsed().as_secs_f64(), done / busy)
+    Ok((done / begin.elapsed().as_secs_f64(), done / busy))
 }
 
 /// Returns the CPU time of this process with a resolution of 10 ms, or NaN on systems other than Linux.
@@ -108,6 +111,11 @@ fn processor_seconds() -> f64 {
     }
 }
 
+/// Returns squares on which every plane is 1.
+fn squares(frame: &Frame) -> Vec<PackedSquare> {
+    squares_of(&frame.mask().repeat(PLANES))
+}
+
 /// Returns a row with an average number of legal actions.
 fn training_row(weights: &Weights, configuration: Configuration) -> TrainingRow {
     let (dims, frame) = (weights.layout.dims, Frame::of(configuration.board()));
@@ -116,7 +124,7 @@ fn training_row(weights: &Weights, configuration: Configuration) -> TrainingRow 
     let players = configuration.players();
     let owner = |mask: &f32| if *mask > 0.0 { 0 } else { ABSENT };
     TrainingRow {
-        planes: mask.repeat(dims.planes),
+        squares: squares(frame),
         globals: vec![0.1; dims.globals],
         policy: (0..40)
             .map(|index| (index * (size / 40), 1.0 / 40.0))
@@ -129,25 +137,24 @@ fn training_row(weights: &Weights, configuration: Configuration) -> TrainingRow 
     }
 }
 
+type Evaluate<'a> =
+    &'a mut dyn FnMut(&[PositionInput<'_>]) -> Result<Vec<NetEvaluation>, DeviceFault>;
+
 fn inference_rates(name: &str, configuration: Configuration) -> Result<(), Box<dyn Error>> {
     let frame = Frame::of(configuration.board());
     for shape in [NetShape::Tiny, NetShape::Small, NetShape::Parity] {
         let weights = Weights::fresh(dims_of(shape, configuration), Seed(1));
-        let mut engines: [(&str, Box<dyn Inference>); 2] = [
-            ("cpu", Box::new(CpuNet::new(&weights, frame))),
-            (
-                "burn",
-                Box::new(BurnNet::new(
-                    &weights,
-                    frame,
-                    &Device::flex(),
-                    Precision::F32,
-                )),
-            ),
+        let mut cpu = CpuNet::new(&weights, frame);
+        let mut burn = BurnNet::new(&weights, frame, &Device::flex(), Precision::F32)?;
+        let engines: [(&str, Evaluate<'_>); 2] = [
+            ("cpu", &mut |batch| Ok(cpu.infer(batch))),
+            ("burn", &mut |batch| {
+                Ok(burn.compute(batch, batch.len())?.evaluations)
+            }),
         ];
-        for (engine, inference) in &mut engines {
+        for (engine, evaluate) in engines {
             for batch in [1, 8, 32, 128] {
-                let rate = rate(inference.as_mut(), &weights, configuration, batch);
+                let rate = rate(evaluate, &weights, configuration, batch)?;
                 writeln!(
                     std::io::stdout(),
                     "{name} {shape} {engine} batch {batch}: {rate:.0} evaluations/s"
@@ -159,34 +166,29 @@ fn inference_rates(name: &str, configuration: Configuration) -> Result<(), Box<d
 }
 
 fn rate(
-    inference: &mut dyn Inference,
+    evaluate: Evaluate<'_>,
     weights: &Weights,
     configuration: Configuration,
     batch: usize,
-) -> f64 {
+) -> Result<f64, DeviceFault> {
     let dims = weights.layout.dims;
     let frame = Frame::of(configuration.board());
-    let planes: Vec<f32> = frame
-        .mask()
-        .into_iter()
-        .cycle()
-        .take(dims.planes * frame.area())
-        .collect();
+    let squares = squares(frame);
     let globals = vec![0.1; dims.globals];
     let size = Codec::of(configuration.board()).size() as u32;
     let actions: Vec<u32> = (0..40).map(|index| index * (size / 40)).collect();
     let input = PositionInput {
-        planes: &planes,
+        squares: &squares,
         globals: &globals,
         actions: &actions,
         players: configuration.players(),
     };
     let inputs = vec![input; batch];
-    inference.infer(&inputs);
+    evaluate(&inputs)?;
     let (begin, mut done) = (Instant::now(), 0);
     while begin.elapsed() < MEASURE {
-        inference.infer(&inputs);
+        evaluate(&inputs)?;
         done += batch;
     }
-    done as f64 / begin.elapsed().as_secs_f64()
+    Ok(done as f64 / begin.elapsed().as_secs_f64())
 }

@@ -170,7 +170,7 @@ impl CpuNet {
             self.stem_globals.apply(position.globals.iter(), start);
             let planes = self.dims.planes;
             self.grid
-                .scatter(slot, position.planes, planes, &mut buffers.input);
+                .scatter(slot, position.squares, planes, &mut buffers.input);
         }
     }
 

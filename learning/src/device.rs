@@ -2,39 +2,127 @@
 
 use std::any::Any;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::frame::Frame;
-use crate::gradient::GradientEngine;
-use crate::infer::Inference;
-use crate::weights::Weights;
+use crate::gpu::GpuRuntime;
+use crate::gpu::simulated::SimulatedGpus;
 
 /// The float type of a network's convolutions on a GPU. Weights, sums over the board, logits and losses are always
 /// `f32` (mixed precision).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Precision {
-    /// 32-bit floats.
+    /// 32-bit floats. NVIDIA's tensor cores multiply them as TF32, which keeps 10 bits of the mantissa.
     #[default]
     F32,
     /// bfloat16. It has the range of `f32`, so gradients need no scaling, and GPUs multiply it many times faster.
     Bf16,
 }
 
-/// A GPU and its precision, such as `cuda:0` or `cuda:0:bf16`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct CudaDevice {
-    /// The CUDA ordinal among the devices visible to this process, fastest first. The driver's tools use another order.
+/// The way in which a GPU is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum GpuKind {
+    /// NVIDIA's driver and compiler.
+    Cuda,
+    /// Vulkan or Metal, for AMD, Intel and Apple.
+    Wgpu,
+    /// No GPU at all: a stand-in that computes on the CPU.
+    Simulated,
+}
+
+impl GpuKind {
+    /// The kinds that are hardware, in the order in which `auto` prefers them.
+    pub const REAL: [Self; 2] = [Self::Cuda, Self::Wgpu];
+
+    /// The start of a device's name, and the Cargo feature that builds a real kind in.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cuda => "cuda",
+            Self::Wgpu => "wgpu",
+            Self::Simulated => "simulated",
+        }
+    }
+
+    /// Returns the number of visible devices, or `None` if this build lacks the kind.
+    pub fn devices(self) -> Option<usize> {
+        self.runtime().map(GpuRuntime::devices)
+    }
+
+    fn runtime(self) -> Option<&'static dyn GpuRuntime> {
+        match self {
+            #[cfg(feature = "cuda")]
+            Self::Cuda => Some(&crate::burn::CUDA),
+            #[cfg(not(feature = "cuda"))]
+            Self::Cuda => None,
+            #[cfg(feature = "wgpu")]
+            Self::Wgpu => Some(&crate::burn::WGPU),
+            #[cfg(not(feature = "wgpu"))]
+            Self::Wgpu => None,
+            Self::Simulated => Some(&SimulatedGpus),
+        }
+    }
+}
+
+impl fmt::Display for GpuKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// A GPU and its precision, such as `cuda:0`, `cuda:0:bf16` or `wgpu:1`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Gpu {
+    /// How the GPU is reached.
+    pub kind: GpuKind,
+    /// The ordinal among the devices of that kind that this process sees, fastest first. The driver's tools use
+    /// another order.
     pub number: u16,
-    /// The precision of the convolutions.
+    /// The precision of the convolutions. Only CUDA has bfloat16.
     pub precision: Precision,
 }
 
-impl fmt::Display for CudaDevice {
+impl Gpu {
+    /// The first device of `kind`, with 32 bits.
+    pub fn first(kind: GpuKind) -> Self {
+        Self {
+            kind,
+            number: 0,
+            precision: Precision::F32,
+        }
+    }
+
+    /// The runtime that runs networks on this device.
+    pub(crate) fn runtime(self) -> &'static dyn GpuRuntime {
+        #[expect(
+            clippy::expect_used,
+            reason = "`Backend::resolve` gives a GPU only where there is a runtime for it"
+        )]
+        self.kind.runtime().expect("a build with this kind of GPU")
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let parts: Vec<_> = text.split(':').collect();
+        let mut kinds = GpuKind::REAL.into_iter().chain([GpuKind::Simulated]);
+        let kind = kinds.find(|kind| kind.name() == parts[0])?;
+        let (number, precision) = match (kind, &parts[1..]) {
+            (_, []) => (0, Precision::F32),
+            (_, [number]) => (number.parse().ok()?, Precision::F32),
+            (GpuKind::Cuda, [number, "bf16"]) => (number.parse().ok()?, Precision::Bf16),
+            _ => return None,
+        };
+        Some(Self {
+            kind,
+            number,
+            precision,
+        })
+    }
+}
+
+impl fmt::Display for Gpu {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cuda:{}", self.number)?;
+        write!(f, "{}:{}", self.kind, self.number)?;
         match self.precision {
             Precision::F32 => Ok(()),
             Precision::Bf16 => f.write_str(":bf16"),
@@ -42,41 +130,35 @@ impl fmt::Display for CudaDevice {
     }
 }
 
-/// A device as users name it: `cpu`, `cuda`, `cuda:1`, `cuda:1:bf16` or `auto`.
+/// A device as users name it: `cpu`, `cuda`, `cuda:1`, `cuda:1:bf16`, `wgpu:0` or `auto`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum DeviceChoice {
-    /// The first CUDA device if this build and machine have one, otherwise the CPU. The result is shown to the user.
+    /// The first GPU if this build and machine have one, otherwise the CPU. The result is shown to the user.
     #[default]
     Auto,
     /// The CPU.
     Cpu,
-    /// A specific CUDA device. It is an error if the device is missing.
-    Cuda(CudaDevice),
+    /// A specific GPU. It is an error if the device is missing.
+    Gpu(Gpu),
 }
 
 /// The error for an invalid device name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a device: expected auto, cpu, cuda, cuda:<number> or cuda:<number>:bf16")]
+#[error(
+    "`{0}` is not a device: expected auto, cpu, cuda, cuda:<number>, cuda:<number>:bf16 or wgpu:<number>"
+)]
 pub struct UnknownDevice(pub String);
 
 impl FromStr for DeviceChoice {
     type Err = UnknownDevice;
 
     fn from_str(text: &str) -> Result<Self, UnknownDevice> {
-        let unknown = || UnknownDevice(text.to_owned());
         match text {
             "auto" => Ok(Self::Auto),
             "cpu" => Ok(Self::Cpu),
-            "cuda" => Ok(Self::Cuda(CudaDevice::default())),
-            _ => {
-                let device = text.strip_prefix("cuda:").ok_or_else(unknown)?;
-                let (number, precision) = match device.strip_suffix(":bf16") {
-                    Some(number) => (number, Precision::Bf16),
-                    None => (device, Precision::F32),
-                };
-                let number = number.parse().map_err(|_| unknown())?;
-                Ok(Self::Cuda(CudaDevice { number, precision }))
-            }
+            _ => Gpu::parse(text)
+                .map(Self::Gpu)
+                .ok_or_else(|| UnknownDevice(text.to_owned())),
         }
     }
 }
@@ -86,7 +168,7 @@ impl fmt::Display for DeviceChoice {
         match self {
             Self::Auto => f.pad("auto"),
             Self::Cpu => f.pad("cpu"),
-            Self::Cuda(device) => device.fmt(f),
+            Self::Gpu(gpu) => gpu.fmt(f),
         }
     }
 }
@@ -117,25 +199,26 @@ impl<'de> Deserialize<'de> for DeviceChoice {
 /// started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeviceError {
-    /// The program was built for the CPU only.
+    /// The program was built without this kind of GPU.
     #[error(
-        "{0} was asked for, but this program was built without the `cuda` feature: build it with `--features cuda`, or let it \
-         run on the CPU"
+        "{0} was asked for, but this program was built without the `{kind}` feature: build it with `--features {kind}`, \
+         or let it run on the CPU",
+        kind = .0.kind
     )]
-    NotBuilt(DeviceChoice),
+    NotBuilt(Gpu),
     /// The machine has fewer devices, or no driver.
-    #[error("{wanted} was asked for, but this machine shows {found} CUDA devices")]
+    #[error("{wanted} was asked for, but this machine shows {found} {} devices", .wanted.kind)]
     Missing {
         /// The device that was asked for.
-        wanted: DeviceChoice,
-        /// The number of CUDA devices found.
+        wanted: Gpu,
+        /// The number of devices of its kind.
         found: usize,
     },
     /// The device exists but fails or returns wrong results.
     #[error("{device} failed its self-test: {reason}")]
     Broken {
         /// The device that failed.
-        device: Backend,
+        device: Gpu,
         /// Description of the failure.
         reason: String,
     },
@@ -146,15 +229,15 @@ pub enum DeviceError {
 pub enum Backend {
     /// The CPU, using this crate's native inference and training code.
     Cpu,
-    /// A CUDA device.
-    Cuda(CudaDevice),
+    /// A GPU.
+    Gpu(Gpu),
 }
 
 impl fmt::Display for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cpu => f.pad("cpu"),
-            Self::Cuda(device) => device.fmt(f),
+            Self::Gpu(gpu) => gpu.fmt(f),
         }
     }
 }
@@ -169,36 +252,38 @@ impl Backend {
     /// Resolves the user's choice to a device.
     ///
     /// # Errors
-    /// [`DeviceError`] if an explicitly requested CUDA device is unavailable.
+    /// [`DeviceError`] if an explicitly requested GPU is unavailable.
     pub fn resolve(choice: DeviceChoice) -> Result<Self, DeviceError> {
         match choice {
             DeviceChoice::Cpu => Ok(Self::Cpu),
-            DeviceChoice::Auto if cuda_devices() == Some(0) || cuda_devices().is_none() => {
-                Ok(Self::Cpu)
+            DeviceChoice::Auto => {
+                let mut kinds = GpuKind::REAL.into_iter();
+                let found = kinds.find(|kind| kind.runtime().is_some_and(GpuRuntime::has_hardware));
+                Ok(found.map_or(Self::Cpu, |kind| Self::Gpu(Gpu::first(kind))))
             }
-            DeviceChoice::Auto => Ok(Self::Cuda(CudaDevice::default())),
-            DeviceChoice::Cuda(device) => match cuda_devices() {
-                None => Err(DeviceError::NotBuilt(choice)),
-                Some(found) if usize::from(device.number) >= found => Err(DeviceError::Missing {
-                    wanted: choice,
-                    found,
-                }),
-                Some(_) => Ok(Self::Cuda(device)),
+            DeviceChoice::Gpu(wanted) => match wanted.kind.devices() {
+                None => Err(DeviceError::NotBuilt(wanted)),
+                Some(found) if usize::from(wanted.number) >= found => {
+                    Err(DeviceError::Missing { wanted, found })
+                }
+                Some(_) => Ok(Self::Gpu(wanted)),
             },
         }
     }
 
-    /// Runs a small self-test on a GPU, to detect a broken device before a job starts.
+    /// Runs a small self-test on a GPU, to detect a broken device or toolkit before a job starts.
     ///
     /// # Errors
-    /// [`DeviceError::Broken`].
+    /// [`DeviceError::Broken`], with the message of the driver or its compiler.
     pub fn self_test(self) -> Result<Self, DeviceError> {
-        match self {
-            Self::Cpu => Ok(self),
-            Self::Cuda(device) => check_self_test(self, || {
-                device.runtime().product_of_ones(device, SELF_TEST_SIDE)
-            }),
+        if let Self::Gpu(device) = self {
+            let tested = device.runtime().self_test(device);
+            tested.map_err(|fault| DeviceError::Broken {
+                device,
+                reason: fault.reason,
+            })?;
         }
+        Ok(self)
     }
 
     /// Returns the GPU's PCI address, such as `0000:07:00.0`. Unlike the device number, it is the same in every tool.
@@ -206,7 +291,7 @@ impl Backend {
     pub fn pci_address(self) -> Option<String> {
         match self {
             Self::Cpu => None,
-            Self::Cuda(device) => device.runtime().pci_address(device),
+            Self::Gpu(gpu) => gpu.runtime().pci_address(gpu),
         }
     }
 
@@ -214,27 +299,15 @@ impl Backend {
     pub fn precision(self) -> Precision {
         match self {
             Self::Cpu => Precision::F32,
-            Self::Cuda(device) => device.precision,
+            Self::Gpu(gpu) => gpu.precision,
         }
     }
 }
 
-/// The side length of the matrices in the self-test.
-pub(crate) const SELF_TEST_SIDE: usize = 16;
-
-/// Checks that `product` returns the product of two all-ones matrices. Catches panics, because driver failures panic.
-pub(crate) fn check_self_test(
-    device: Backend,
-    product: impl FnOnce() -> Vec<f32>,
-) -> Result<Backend, DeviceError> {
-    let reason = match catch_unwind(AssertUnwindSafe(product)) {
-        Ok(numbers) if numbers == vec![SELF_TEST_SIDE as f32; SELF_TEST_SIDE * SELF_TEST_SIDE] => {
-            return Ok(device);
-        }
-        Ok(_) => "a matrix product had a wrong result".to_owned(),
-        Err(panic) => panic_text(panic.as_ref()),
-    };
-    Err(DeviceError::Broken { device, reason })
+/// Names the folder in which this process keeps compiled and tuned kernels. Call it before any GPU is used; without the
+/// call they go to the user's cache folder.
+pub fn keep_kernels_in(folder: &Path) {
+    crate::gpu::KERNEL_FOLDER.get_or_init(|| folder.to_owned());
 }
 
 /// The message of a panic.
@@ -244,97 +317,39 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("a panic without a message").to_owned()
 }
 
-/// Returns the number of visible CUDA devices, or `None` if this build has no CUDA support.
-pub fn cuda_devices() -> Option<usize> {
-    CUDA.map(GpuRuntime::devices)
-}
-
-/// Runs networks on GPUs, identified by their CUDA ordinals.
-pub(crate) trait GpuRuntime: Sync {
-    /// Returns the number of devices.
-    fn devices(&self) -> usize;
-
-    /// Returns the PCI address of a device, if the driver reports it.
-    fn pci_address(&self, device: CudaDevice) -> Option<String>;
-
-    /// Returns the elements of the product of two `side` by `side` all-ones matrices.
-    fn product_of_ones(&self, device: CudaDevice, side: usize) -> Vec<f32>;
-
-    /// Returns a closure that runs `length` multiplications of `side` by `side` matrices and waits for the result.
-    fn products(&self, device: CudaDevice, side: usize, length: usize) -> Box<dyn FnMut()>;
-
-    /// Loads a network for inference on `frame`.
-    fn inference(&self, device: CudaDevice, weights: &Weights, frame: &Frame)
-    -> Box<dyn Inference>;
-
-    /// Creates a gradient engine for `frame`.
-    fn gradient_engine(&self, device: CudaDevice, frame: &Frame) -> Box<dyn GradientEngine>;
-}
-
-/// The CUDA runtime, or `None` without the `cuda` feature.
-#[cfg(feature = "cuda")]
-const CUDA: Option<&dyn GpuRuntime> = Some(&crate::burn::BurnCuda);
-#[cfg(not(feature = "cuda"))]
-const CUDA: Option<&dyn GpuRuntime> = None;
-
-impl CudaDevice {
-    /// The runtime that runs networks on this device.
-    pub(crate) fn runtime(self) -> &'static dyn GpuRuntime {
-        #[expect(
-            clippy::expect_used,
-            reason = "`Backend::resolve` gives a CUDA device only where there is a runtime for it"
-        )]
-        CUDA.expect("a build with the feature `cuda`")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn device_names_round_trip() {
-        for text in ["auto", "cpu", "cuda:3", "cuda:3:bf16"] {
+        for text in ["auto", "cpu", "cuda:3", "cuda:3:bf16", "wgpu:1"] {
             let choice: DeviceChoice = text.parse().unwrap();
             assert_eq!(choice.to_string(), text);
         }
         assert_eq!("cuda".parse(), "cuda:0".parse::<DeviceChoice>());
         for wrong in [
+            "",
             "cuda:x",
             "gpu",
             "cuda:bf16",
             "cuda:0:f8",
             "cuda:0:bf16:bf16",
+            "wgpu:0:bf16",
         ] {
             assert!(wrong.parse::<DeviceChoice>().is_err(), "{wrong}");
         }
     }
 
-    /// The self-test detects both a panic and a wrong result.
-    #[test]
-    fn self_test_detects_broken_device() {
-        let device = Backend::Cuda(CudaDevice {
-            number: 1,
-            precision: Precision::F32,
-        });
-        let right = check_self_test(device, || {
-            vec![SELF_TEST_SIDE as f32; SELF_TEST_SIDE * SELF_TEST_SIDE]
-        });
-        assert_eq!(right, Ok(device));
-        let wrong =
-            check_self_test(device, || vec![0.0; SELF_TEST_SIDE * SELF_TEST_SIDE]).unwrap_err();
-        assert!(wrong.to_string().contains("wrong result"), "{wrong}");
-        let gone = check_self_test(device, || panic!("the driver is gone")).unwrap_err();
-        let said = "cuda:1 failed its self-test: the driver is gone";
-        assert_eq!(gone.to_string(), said);
-    }
-
     /// An explicitly requested GPU never falls back to the CPU.
-    #[cfg(not(feature = "cuda"))]
+    #[cfg(not(feature = "gpu"))]
     #[test]
     fn no_silent_fallback() {
-        let choice = DeviceChoice::Cuda(CudaDevice::default());
-        assert_eq!(Backend::resolve(choice), Err(DeviceError::NotBuilt(choice)));
+        for gpu in GpuKind::REAL.map(Gpu::first) {
+            let error = Backend::resolve(DeviceChoice::Gpu(gpu)).unwrap_err();
+            let advice = format!("`--features {}`", gpu.kind);
+            assert!(error.to_string().contains(&advice), "{error}");
+        }
         assert_eq!(Backend::resolve(DeviceChoice::Auto), Ok(Backend::Cpu));
     }
 }

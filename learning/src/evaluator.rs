@@ -11,7 +11,7 @@ use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::codec::{CODEC_VERSION, Codec, SPECIALS};
 use crate::decision::Decision;
 use crate::device::Backend;
-use crate::encode::{ENCODER_VERSION, Encoder, GLOBALS, PLANES};
+use crate::encode::{ENCODER_VERSION, Encoder, GLOBALS, PLANES, PackedSquare};
 use crate::frame::Frame;
 use crate::infer::{Inference, NetEvaluation, PositionInput, load};
 use crate::weights::{NetDims, NetShape, SEATS, Weights};
@@ -66,7 +66,7 @@ pub struct NetEvaluator {
     counts: EvaluatorCounts,
     young: HashMap<u64, Evaluation>,
     old: HashMap<u64, Evaluation>,
-    planes: Vec<f32>,
+    squares: Vec<PackedSquare>,
     globals: Vec<f32>,
     actions: Vec<u32>,
 }
@@ -89,7 +89,7 @@ impl NetEvaluator {
             counts: EvaluatorCounts::default(),
             young: HashMap::new(),
             old: HashMap::new(),
-            planes: Vec::new(),
+            squares: Vec::new(),
             globals: Vec::new(),
             actions: Vec::new(),
         }
@@ -121,17 +121,18 @@ impl NetEvaluator {
 
     /// Evaluates the cache misses with the network.
     fn compute(&mut self, leaves: &[&Leaf<'_, Decision>]) -> Vec<Evaluation> {
-        let planes_len = self.encoder.planes_len();
-        self.planes.resize(leaves.len() * planes_len, 0.0);
+        let area = self.encoder.area();
+        self.squares
+            .resize(leaves.len() * area, PackedSquare::default());
         self.globals.resize(leaves.len() * GLOBALS, 0.0);
         self.actions.clear();
         let mut ends = Vec::with_capacity(leaves.len());
         let slots = self
-            .planes
-            .chunks_exact_mut(planes_len)
+            .squares
+            .chunks_exact_mut(area)
             .zip(self.globals.chunks_exact_mut(GLOBALS));
-        for (leaf, (planes, globals)) in leaves.iter().zip(slots) {
-            self.encoder.encode_into(leaf.game, planes, globals);
+        for (leaf, (squares, globals)) in leaves.iter().zip(slots) {
+            self.encoder.encode_into(leaf.game, squares, globals);
             let indices = leaf
                 .actions
                 .iter()
@@ -141,7 +142,7 @@ impl NetEvaluator {
         }
         let inputs: Vec<_> = (0..leaves.len())
             .map(|slot| PositionInput {
-                planes: &self.planes[slot * planes_len..][..planes_len],
+                squares: &self.squares[slot * area..][..area],
                 globals: &self.globals[slot * GLOBALS..][..GLOBALS],
                 actions: &self.actions
                     [slot.checked_sub(1).map_or(0, |last| ends[last])..ends[slot]],

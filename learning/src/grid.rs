@@ -1,6 +1,7 @@
 //! The zero-padded grid of the CPU kernels. Each position of a chunk is stored as its frame plus an empty border, so a
 //! 3x3 window needs no edge checks.
 
+use crate::encode::{PLANES, PackedSquare};
 use crate::frame::Frame;
 use crate::kernels::Windows;
 
@@ -72,12 +73,19 @@ impl Grid {
         [(0, self.corner())]
     }
 
-    /// Writes `planes`, `[plane][side * side]`, channels-last into the slot's cells of `output`.
+    /// Expands `squares` channels-last into the slot's cells of `output`.
     #[inline(always)]
-    pub(crate) fn scatter(&self, slot: usize, planes: &[f32], stride: usize, output: &mut [f32]) {
-        for (plane, values) in planes.chunks_exact(self.frame.area()).enumerate() {
-            for (&square, &centre) in self.frame.squares().iter().zip(self.of(slot)) {
-                output[centre * stride + plane] = values[usize::from(square)];
+    pub(crate) fn scatter(
+        &self,
+        slot: usize,
+        squares: &[PackedSquare],
+        stride: usize,
+        output: &mut [f32],
+    ) {
+        for (&square, &centre) in self.frame.squares().iter().zip(self.of(slot)) {
+            let square = squares[usize::from(square)];
+            for (plane, value) in output[centre * stride..][..PLANES].iter_mut().enumerate() {
+                *value = square.value(plane);
             }
         }
     }

@@ -2,14 +2,15 @@
 
 use crate::cpu::CpuNet;
 use crate::device::Backend;
+use crate::encode::PackedSquare;
 use crate::frame::Frame;
 use crate::weights::{SEATS, Weights};
 
 /// An encoded position.
 #[derive(Debug, Clone, Copy)]
 pub struct PositionInput<'a> {
-    /// `[planes][side * side]`, zero off the board.
-    pub planes: &'a [f32],
+    /// The input planes of each of the `side * side` squares.
+    pub squares: &'a [PackedSquare],
     /// The global (non-spatial) input features.
     pub globals: &'a [f32],
     /// Dense indices of the legal actions: `plane * cells + cell`, then the specials.
@@ -46,18 +47,8 @@ pub trait Inference {
 pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
     match backend {
         Backend::Cpu => Box::new(CpuNet::new(weights, frame)),
-        Backend::Cuda(device) => device.runtime().inference(device, weights, frame),
+        Backend::Gpu(gpu) => Box::new(crate::gpu::Unbatched::new(gpu, weights, frame)),
     }
-}
-
-/// Index of an action's logit in the network's row of logits, which has one for every square of the frame.
-pub fn logit_index(action: u32, frame: &Frame, action_planes: usize) -> usize {
-    let action = action as usize;
-    let (cells, area) = (frame.cells(), frame.area());
-    if action >= action_planes * cells {
-        return action - action_planes * cells + action_planes * area;
-    }
-    action / cells * area + usize::from(frame.squares()[action % cells])
 }
 
 /// Softmax of value logits over the first `players` seats.

@@ -30,7 +30,7 @@ impl Default for LossWeights {
 }
 
 /// Temperature of the softened policy.
-const SOFT_TEMPERATURE: f32 = 4.0;
+pub(crate) const SOFT_TEMPERATURE: f32 = 4.0;
 
 /// The number of heads with a loss in [`HeadLosses`].
 pub const HEADS: usize = 6;

@@ -3,6 +3,7 @@
 
 use pulp::{Simd, WithSimd};
 
+use crate::gpu::Products;
 use crate::kernels::{Lanes, PackedConv, Plain, Windows, convolve, dispatch};
 
 /// A square matrix, packed as the right operand of a multiplication.
@@ -59,17 +60,18 @@ impl WithSimd for Product<'_> {
 }
 
 /// Returns a closure that runs a chain of `length` multiplications of `side` by `side` matrices.
-pub(crate) fn chain(side: usize, length: usize) -> impl FnMut() {
+pub(crate) fn products(side: usize, length: usize) -> Products {
     // Each column sums to one, so that the products stay matrices of ones.
     let mean = PackedMatrix::new(&vec![1.0 / side as f32; side * side], side);
     let mut last = vec![1.0; side * mean.stride()];
     let mut next = last.clone();
-    move || {
+    Box::new(move || {
         for _ in 0..length {
             mean.multiply(&last, &mut next);
             std::mem::swap(&mut last, &mut next);
         }
-    }
+        Ok(())
+    })
 }
 
 #[cfg(test)]

@@ -15,10 +15,9 @@ use serde::Serialize;
 use crate::codec::Codec;
 use crate::decision::Decision;
 use crate::device::Backend;
-use crate::encode::{Encoder, GLOBALS};
+use crate::encode::{Encoder, GLOBALS, PackedSquare};
 use crate::evaluator::{NetEvaluator, dims_of};
 use crate::frame::Frame;
-use crate::gradient::{GradientEngine, engine};
 use crate::infer::{Inference, PositionInput, load};
 use crate::load::{EvaluatorStats, LoadMeter};
 use crate::loss::LossWeights;
@@ -96,7 +95,7 @@ impl NetBenchmark {
         let inputs = self.inputs(rows.len());
         let mut second: Box<dyn Inference> = match self.backend {
             Backend::Cpu => Box::new(ReferenceNet::new(&self.weights, self.frame)),
-            Backend::Cuda(_) => Box::new(CpuNet::new(&self.weights, self.frame)),
+            Backend::Gpu(_) => Box::new(CpuNet::new(&self.weights, self.frame)),
         };
         let first = load(&self.weights, self.frame, self.backend).infer(&inputs);
         let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
@@ -106,11 +105,11 @@ impl NetBenchmark {
             values = max_difference(&first.values, &second.values).max(values);
         }
         let loss = LossWeights::default();
-        let mut device = engine(self.backend, self.frame);
+        let mut device = CpuGradient::new(self.frame);
         let (_, gradient) = device.gradient(&self.weights, rows, &loss);
         let apart = match self.backend {
             Backend::Cpu => self.estimate_gradient_error(&gradient, rows, &loss),
-            Backend::Cuda(_) => {
+            Backend::Gpu(_) => {
                 let mut cpu = CpuGradient::new(self.frame);
                 let (_, second) = cpu.gradient(&self.weights, rows, &loss);
                 norm(gradient.iter().zip(&second).map(|(a, b)| a - b))
@@ -163,7 +162,7 @@ impl NetBenchmark {
         let mut average = weights.values.clone();
         let mut state = OptimizerState::fresh(&weights);
         let (settings, loss) = (OptimizerSettings::default(), LossWeights::default());
-        let mut device = engine(self.backend, self.frame);
+        let mut device = CpuGradient::new(self.frame);
         batch as f64
             * per_second(time, || {
                 let (_, gradient) = device.gradient(&weights, &rows, &loss);
@@ -233,7 +232,7 @@ impl NetBenchmark {
         let positions = self.rows.iter().zip(&self.actions).cycle().take(count);
         positions
             .map(|(row, actions)| PositionInput {
-                planes: &row.planes,
+                squares: &row.squares,
                 globals: &row.globals,
                 actions,
                 players: row.players,
@@ -247,12 +246,15 @@ impl NetBenchmark {
 pub fn matrix_product(backend: Backend, side: usize, time: Duration) -> f64 {
     /// The number of multiplications per read-back, to amortise launch and read overhead.
     const CHAIN: usize = 8;
-    let products: Box<dyn FnMut()> = match backend {
-        Backend::Cpu => Box::new(matmul::chain(side, CHAIN)),
-        Backend::Cuda(device) => device.runtime().products(device, side, CHAIN),
+    let mut products = match backend {
+        Backend::Cpu => matmul::products(side, CHAIN),
+        Backend::Gpu(device) => device
+            .runtime()
+            .products(device, side, CHAIN)
+            .unwrap_or_else(|fault| panic!("{fault}")),
     };
     let operations = 2.0 * (side as f64).powi(3) * CHAIN as f64;
-    operations * per_second(time, products)
+    operations * per_second(time, || drop(products()))
 }
 
 /// Calls `act` repeatedly for `time` and returns the calls per second. The first call is an uncounted warm-up.
@@ -276,7 +278,7 @@ fn operations(layout: &Layout, frame: &Frame) -> f64 {
         .filter(|t| !t.name.starts_with("aux."));
     let weights = plays.filter(|tensor| tensor.decays);
     let count = weights.map(|tensor| {
-        let spatial = tensor.name.contains("conv");
+        let spatial = tensor.is_convolution;
         tensor.range.len() * if spatial { frame.area() } else { 1 }
     });
     2.0 * count.sum::<usize>() as f64
@@ -325,16 +327,16 @@ fn row(decision: &Decision) -> TrainingRow {
     let configuration = decision.position().configuration();
     let (players, board) = (configuration.players(), configuration.board());
     let encoder = Encoder::of(board);
-    let mut planes = vec![0.0; encoder.planes_len()];
+    let mut squares = vec![PackedSquare::default(); encoder.area()];
     let mut globals = vec![0.0; GLOBALS];
-    encoder.encode_into(decision, &mut planes, &mut globals);
+    encoder.encode_into(decision, &mut squares, &mut globals);
     let mut legal = Vec::new();
     Codec::of(board).encode_all(decision, &mut legal);
     let share = 1.0 / legal.len() as f32;
     let owner = |mask: f32| if mask > 0.0 { 0 } else { ABSENT };
     let rank = |slot: usize| if slot < players { slot as u8 } else { ABSENT };
     TrainingRow {
-        planes,
+        squares,
         globals,
         policy: legal.into_iter().map(|action| (action, share)).collect(),
         value: [1.0, 0.0, 0.0, 0.0],

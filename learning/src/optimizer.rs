@@ -2,11 +2,32 @@
 //! [`crate::weights`].
 //!
 //! burn's AdamW is not used because weight decay must skip biases and the state must resume bit-exactly from a
-//! safetensors file. The update is one pass over a slice, so its cost is negligible next to a training step.
+//! safetensors file. A GPU makes the same update in `burn::BurnTrainer`.
 
 use serde::{Deserialize, Serialize};
 
 use crate::weights::{Layout, NetShape, Weights};
+
+/// The decay of Adam's moving average of the gradients.
+pub(crate) const BETA_1: f32 = 0.9;
+/// The decay of Adam's moving average of the squared gradients.
+pub(crate) const BETA_2: f32 = 0.999;
+/// Keeps Adam from dividing by zero.
+pub(crate) const EPSILON: f32 = 1e-8;
+
+/// The numbers that all parameters share in one step, on any device.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StepFactors {
+    /// The learning rate, with the warm-up.
+    pub rate: f32,
+    /// The share that weight decay takes from a weight.
+    pub decay: f32,
+    /// The divisors that correct the two moments for starting at zero.
+    pub unbias_1: f32,
+    pub unbias_2: f32,
+    /// The share of itself that the moving average keeps.
+    pub keep: f32,
+}
 
 /// Settings of the optimiser.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -67,6 +88,19 @@ impl OptimizerSettings {
             ..*self
         }
     }
+
+    /// Returns the factors of the optimiser's step number `step`, counted from 1.
+    pub(crate) fn factors(&self, step: u64) -> StepFactors {
+        let rate = self.rate * warmup(step, self.warmup_steps);
+        let power = step.min(1 << 20) as i32;
+        StepFactors {
+            rate,
+            decay: rate * self.decay,
+            unbias_1: 1.0 - BETA_1.powi(power),
+            unbias_2: 1.0 - BETA_2.powi(power),
+            keep: average_share(step, self.average),
+        }
+    }
 }
 
 /// The optimiser's state between steps. The averaged weights used for play are stored in the checkpoint.
@@ -117,16 +151,17 @@ impl OptimizerState {
         } else {
             1.0
         };
-        let rate = settings.rate * warmup(self.steps, settings.warmup_steps);
+        let factors = settings.factors(self.steps);
         for tensor in layout.tensors() {
-            let decay = if tensor.decays {
-                rate * settings.decay
-            } else {
-                0.0
-            };
-            self.update(tensor.range.clone(), gradient, scale, rate, decay);
+            let decay = if tensor.decays { factors.decay } else { 0.0 };
+            self.update(
+                tensor.range.clone(),
+                gradient,
+                scale,
+                StepFactors { decay, ..factors },
+            );
         }
-        let keep = average_share(self.steps, settings.average);
+        let keep = factors.keep;
         for (average, live) in average.iter_mut().zip(&self.live) {
             *average = keep * *average + (1.0 - keep) * live;
         }
@@ -138,14 +173,15 @@ impl OptimizerState {
         range: std::ops::Range<usize>,
         gradient: &[f32],
         scale: f32,
-        rate: f32,
-        decay: f32,
+        factors: StepFactors,
     ) {
-        const BETA_1: f32 = 0.9;
-        const BETA_2: f32 = 0.999;
-        const EPSILON: f32 = 1e-8;
-        let steps = self.steps.min(1 << 20) as i32;
-        let (unbias_1, unbias_2) = (1.0 - BETA_1.powi(steps), 1.0 - BETA_2.powi(steps));
+        let StepFactors {
+            rate,
+            decay,
+            unbias_1,
+            unbias_2,
+            ..
+        } = factors;
         for index in range {
             let gradient = gradient[index] * scale;
             let first = &mut self.first_moment[index];

@@ -5,7 +5,7 @@ use riftmesh_rules::{Configuration, Seat, Symmetry};
 
 use crate::codec::Codec;
 use crate::decision::{Choice, Decision};
-use crate::encode::{Encoder, GLOBALS};
+use crate::encode::{Encoder, GLOBALS, PackedSquare};
 use crate::frame::Frame;
 use crate::record::{DecisionRecord, GameRecord};
 use crate::replay::ReplayedGame;
@@ -14,8 +14,8 @@ use crate::weights::{SCORES_PER_SEAT, SEATS};
 /// A training row. Players are relative to the decider.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrainingRow {
-    /// The input planes, `[PLANES][side * side]`.
-    pub planes: Vec<f32>,
+    /// The input planes of each of the `side * side` squares.
+    pub squares: Vec<PackedSquare>,
     /// The global input features, `[GLOBALS]`.
     pub globals: Vec<f32>,
     /// Every legal action's dense index with its probability in the target.
@@ -108,9 +108,9 @@ fn transformed_row(
     let policy = transformed_policy(decision, record, &transformed, symmetry)?;
     let configuration = decision.position().configuration();
     let encoder = Encoder::of(configuration.board());
-    let mut planes = vec![0.0; encoder.planes_len()];
+    let mut squares = vec![PackedSquare::default(); encoder.area()];
     let mut globals = vec![0.0; GLOBALS];
-    encoder.encode_into(&transformed, &mut planes, &mut globals);
+    encoder.encode_into(&transformed, &mut squares, &mut globals);
     let decider = decision.decider()?;
     let ends = EndView {
         replayed,
@@ -119,7 +119,7 @@ fn transformed_row(
         exchanged,
     };
     Some(TrainingRow {
-        planes,
+        squares,
         globals,
         policy,
         value: ends.value(),

@@ -4,6 +4,7 @@
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
 
+use crate::encode::PackedSquare;
 use crate::infer::{Inference, NetEvaluation, PositionInput};
 use crate::load::LoadMeter;
 
@@ -21,10 +22,10 @@ pub struct SharedNet {
 /// The positions of a request, concatenated in each vector.
 #[derive(Default)]
 struct Positions {
-    planes: Vec<f32>,
+    squares: Vec<PackedSquare>,
     globals: Vec<f32>,
     actions: Vec<u32>,
-    /// For each position: the lengths of its planes, globals and actions, and the number of players.
+    /// For each position: the lengths of its squares, globals and actions, and the number of players.
     shapes: Vec<[usize; 4]>,
 }
 
@@ -111,11 +112,11 @@ impl Positions {
     fn copy(batch: &[PositionInput<'_>]) -> Self {
         let mut all = Self::default();
         for position in batch {
-            all.planes.extend_from_slice(position.planes);
+            all.squares.extend_from_slice(position.squares);
             all.globals.extend_from_slice(position.globals);
             all.actions.extend_from_slice(position.actions);
             all.shapes.push([
-                position.planes.len(),
+                position.squares.len(),
                 position.globals.len(),
                 position.actions.len(),
                 position.players,
@@ -125,17 +126,17 @@ impl Positions {
     }
 
     fn inputs(&self) -> impl Iterator<Item = PositionInput<'_>> {
-        let (mut planes, mut globals, mut actions) =
-            (&self.planes[..], &self.globals[..], &self.actions[..]);
+        let (mut squares, mut globals, mut actions) =
+            (&self.squares[..], &self.globals[..], &self.actions[..]);
         self.shapes.iter().map(move |shape| {
             let position;
-            (position, planes) = planes.split_at(shape[0]);
+            (position, squares) = squares.split_at(shape[0]);
             let numbers;
             (numbers, globals) = globals.split_at(shape[1]);
             let legal;
             (legal, actions) = actions.split_at(shape[2]);
             PositionInput {
-                planes: position,
+                squares: position,
                 globals: numbers,
                 actions: legal,
                 players: shape[3],
@@ -156,7 +157,7 @@ mod tests {
             let answer = |position: &PositionInput<'_>| NetEvaluation {
                 logits: position.actions.iter().map(|a| *a as f32).collect(),
                 values: [
-                    position.planes[0],
+                    position.squares[0].0[0] as f32,
                     position.globals[0],
                     0.0,
                     position.players as f32,
@@ -229,7 +230,7 @@ mod tests {
 
     fn input(actions: &[u32], players: usize) -> PositionInput<'_> {
         PositionInput {
-            planes: &[1.0],
+            squares: &[PackedSquare([1; 3])],
             globals: &[1.0],
             actions,
             players,
@@ -237,11 +238,11 @@ mod tests {
     }
 
     fn ask(net: &mut SharedNet, thread: u32, round: u64) {
-        let planes = [thread as f32];
+        let squares = [PackedSquare([thread; 3])];
         let globals = [round as f32];
         let actions: Vec<u32> = (0..thread).map(|action| 1_000 * thread + action).collect();
         let position = PositionInput {
-            planes: &planes,
+            squares: &squares,
             globals: &globals,
             actions: &actions,
             players: 2,

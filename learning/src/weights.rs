@@ -65,6 +65,8 @@ pub struct TensorSpec {
     pub shape: Vec<usize>,
     /// True if weight decay applies: to convolution and linear weights, not to biases.
     pub decays: bool,
+    /// True for the weights of a convolution, which apply to every square.
+    pub is_convolution: bool,
     /// Range of its values in [`Weights::values`].
     pub range: Range<usize>,
     init: Init,
@@ -172,6 +174,9 @@ impl Layout {
             inputs * kernel * kernel,
             gain,
         );
+        if let Some(weight) = self.tensors.last_mut() {
+            weight.is_convolution = true;
+        }
         self.bias(name, out);
     }
 
@@ -200,6 +205,7 @@ impl Layout {
             name,
             shape,
             decays,
+            is_convolution: false,
             range: start..self.len,
             init,
         });

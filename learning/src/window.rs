@@ -122,13 +122,6 @@ impl<'a> RowStream<'a> {
         self
     }
 
-    /// Resets the stream as if it had been created with `seed`.
-    pub(crate) fn restart(&mut self, seed: Seed) {
-        self.order.clear();
-        self.pool.clear();
-        self.rng = Self::new(self.configuration, self.games, seed).rng;
-    }
-
     /// Returns the next `count` rows, or an empty vector if the games have no rows.
     pub fn draw(&mut self, count: usize) -> Vec<TrainingRow> {
         if self.rows == 0 {

@@ -9,7 +9,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
 use riftmesh_learning::codec::Codec;
 use riftmesh_learning::decision::{Choice, Decision};
-use riftmesh_learning::encode::{Encoder, GLOBALS};
+use riftmesh_learning::encode::{Encoder, GLOBALS, PackedSquare, WORDS, planes_of};
 use riftmesh_learning::frame::Frame;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, Symmetry};
 use riftmesh_search::Game;
@@ -179,12 +179,10 @@ fn split_slides_offer_exactly_the_legal_actions() {
 
 fn encoded(decision: &Decision) -> (Vec<f32>, Vec<f32>) {
     let encoder = Encoder::of(decision.position().configuration().board());
-    let (mut planes, mut globals) = (
-        vec![f32::NAN; encoder.planes_len()],
-        vec![f32::NAN; GLOBALS],
-    );
-    encoder.encode_into(decision, &mut planes, &mut globals);
-    (planes, globals)
+    let mut squares = vec![PackedSquare([u32::MAX; WORDS]); encoder.area()];
+    let mut globals = vec![f32::NAN; GLOBALS];
+    encoder.encode_into(decision, &mut squares, &mut globals);
+    (planes_of(&squares), globals)
 }
 
 /// A position parsed from its own text encodes identically. Every input value is written, finite and small.

@@ -98,10 +98,10 @@ pub fn device_at(pci_address: &str) -> Option<DeviceReport> {
 /// Returns the PCI addresses of the real devices among `names`. CUDA and NVML number the same GPUs differently.
 fn pci_addresses(names: &[String], locate: impl Fn(Backend) -> Option<String>) -> Vec<String> {
     let found = names.iter().filter_map(|name| {
-        let Ok(DeviceChoice::Cuda(device)) = name.parse() else {
+        let Ok(DeviceChoice::Gpu(device)) = name.parse() else {
             return None;
         };
-        let address = locate(Backend::Cuda(device));
+        let address = locate(Backend::Gpu(device));
         if address.is_none() {
             tracing::warn!(
                 device = name,
@@ -341,7 +341,7 @@ mod tests {
     fn only_the_nodes_own_gpus_are_measured() {
         let names = ["cuda:2:bf16", "simulated:1", "cuda:5"].map(str::to_owned);
         let locate = |backend| match backend {
-            Backend::Cuda(device) => Some(format!("0000:0{}:00.0", device.number)),
+            Backend::Gpu(device) => Some(format!("0000:0{}:00.0", device.number)),
             Backend::Cpu => None,
         };
         assert_eq!(

@@ -91,7 +91,7 @@ impl SearchThread<'_> {
     fn next_batch(&mut self) -> Vec<Running> {
         let mut room = match self.backend {
             Backend::Cpu => CPU_BATCH_CELLS,
-            Backend::Cuda(_) => GPU_BATCH_CELLS,
+            Backend::Gpu(_) => GPU_BATCH_CELLS,
         };
         let mut batch: Vec<Running> = Vec::new();
         while room > 0 {

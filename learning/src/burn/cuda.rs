@@ -1,45 +1,81 @@
-//! GPU support through burn's CUDA backend.
+//! Finds NVIDIA's GPUs, and checks that the installed toolkit can compile kernels for their tensor cores.
+
+use std::fs;
 
 use burn::tensor::{Device, DeviceType};
+use cubecl::cuda::install::cuda_path;
+use cudarc::nvrtc::{CompileError, CompileOptions, compile_ptx_with_opts};
 
-use super::{BurnGradient, BurnNet, products};
-use crate::device::{CudaDevice, GpuRuntime};
-use crate::frame::Frame;
-use crate::gradient::GradientEngine;
-use crate::infer::Inference;
-use crate::weights::Weights;
+use super::runtime::{BurnGpus, kernel_folder};
+use super::transfer::{fault, guarded};
+use crate::gpu::DeviceFault;
 
-/// Runs networks on the CUDA devices visible to this process.
-pub(crate) struct BurnCuda;
+/// The devices `cuda:N`.
+pub(crate) static CUDA: BurnGpus = BurnGpus {
+    list,
+    has_hardware: || !list().is_empty(),
+    check_compiler,
+};
 
-fn device(cuda: CudaDevice) -> Device {
-    Device::cuda(usize::from(cuda.number))
+/// A tensor-core kernel with the headers that cubecl's fast kernels include.
+const PROBE: &str = r#"
+#include <cuda_runtime.h>
+#include <cuda_bf16.h>
+#include <mma.h>
+#include <cuda/barrier>
+extern "C" __global__ void probe(const __nv_bfloat16 *values, float *product) {
+    using namespace nvcuda::wmma;
+    fragment<matrix_a, 16, 16, 16, __nv_bfloat16, row_major> left;
+    fragment<matrix_b, 16, 16, 16, __nv_bfloat16, col_major> right;
+    fragment<accumulator, 16, 16, 16, float> sums;
+    fill_fragment(sums, 0.0f);
+    load_matrix_sync(left, values, 16);
+    load_matrix_sync(right, values, 16);
+    mma_sync(sums, left, right, sums);
+    store_matrix_sync(product, sums, 16, mem_row_major);
+}
+"#;
+
+const ADVICE: &str = "install the CUDA 13 toolkit, or NVIDIA's packages nvidia-cuda-nvrtc, -runtime, -crt and -cccl, and \
+                      set CUDA_PATH and LD_LIBRARY_PATH (docs/operating/gpus.md)";
+
+fn list() -> Vec<Device> {
+    Device::enumerate(DeviceType::Cuda).into_vec()
 }
 
-impl GpuRuntime for BurnCuda {
-    fn devices(&self) -> usize {
-        Device::enumerate(DeviceType::Cuda).into_vec().len()
+/// Compiles [`PROBE`], once for each state of the toolkit. cubecl cannot tell us: its tuning drops the kernels that do
+/// not compile, and a missing compiler only panics on a thread of its own.
+fn check_compiler() -> Result<(), DeviceFault> {
+    let advised = |reason: &str| DeviceFault {
+        reason: format!("{reason}; {ADVICE}"),
+    };
+    let toolkit = cuda_path().ok_or_else(|| advised("CUDA's headers were not found"))?;
+    // Creating a program loads the library, and panics without it.
+    let load = || cudarc::nvrtc::result::create_program(c"", None).map_err(fault);
+    guarded(load).map_err(|_| advised("NVIDIA's compiler, libnvrtc, cannot be loaded"))?;
+    let headers = toolkit.join("include");
+    let changed = fs::metadata(&headers).and_then(|folder| folder.modified());
+    let state = format!("{} {changed:?}\n", headers.display());
+    let checked = kernel_folder().join("checked-toolkit");
+    if fs::read_to_string(&checked).is_ok_and(|known| known == state) {
+        return Ok(());
     }
-
-    fn pci_address(&self, cuda: CudaDevice) -> Option<String> {
-        let address = device(cuda).identity()?.physical?.pci_address?;
-        Some(address.to_string())
-    }
-
-    fn product_of_ones(&self, cuda: CudaDevice, side: usize) -> Vec<f32> {
-        products::product_of_ones(&device(cuda), cuda.precision, side)
-    }
-
-    fn products(&self, cuda: CudaDevice, side: usize, length: usize) -> Box<dyn FnMut()> {
-        Box::new(products::chain(&device(cuda), cuda.precision, side, length))
-    }
-
-    fn inference(&self, cuda: CudaDevice, weights: &Weights, frame: &Frame) -> Box<dyn Inference> {
-        let (device, precision) = (device(cuda), cuda.precision);
-        Box::new(BurnNet::new(weights, frame, &device, precision))
-    }
-
-    fn gradient_engine(&self, cuda: CudaDevice, frame: &Frame) -> Box<dyn GradientEngine> {
-        Box::new(BurnGradient::new(frame, &device(cuda), cuda.precision))
-    }
+    let folders = [headers.join("cccl"), headers];
+    let options = CompileOptions {
+        arch: Some("sm_80"),
+        include_paths: folders.map(|path| path.display().to_string()).to_vec(),
+        ..CompileOptions::default()
+    };
+    compile_ptx_with_opts(PROBE, options).map_err(|error| {
+        let message = match error {
+            CompileError::CompileError { log, .. } => fault(log.to_string_lossy()),
+            other => fault(other),
+        };
+        advised(&format!(
+            "a tensor-core kernel does not compile: {}",
+            message.reason
+        ))
+    })?;
+    let written = fs::create_dir_all(kernel_folder()).and_then(|()| fs::write(&checked, state));
+    written.map_err(|error| fault(format!("cannot write {}: {error}", checked.display())))
 }

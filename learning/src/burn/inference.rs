@@ -1,194 +1,109 @@
 //! Evaluates positions through burn.
 
-use burn::tensor::{Device, Int, Tensor, TensorData};
+use std::time::Instant;
 
-use super::network::{Net, NetInput, log_values, to_values};
+use burn::tensor::{Device, ProfileOptions, Tensor};
+use futures::executor::block_on;
+
+use super::input::Unpacker;
+use super::network::{Net, NetFrame};
+use super::parameters::DeviceLayout;
+use super::transfer::{fault, floats, guarded, integers, read};
 use crate::device::Precision;
 use crate::frame::Frame;
-use crate::infer::{Inference, NetEvaluation, PositionInput, logit_index};
+use crate::gpu::{ComputedBatch, DeviceFault, GpuNet};
+use crate::infer::{NetEvaluation, PositionInput, softmax_present};
 use crate::weights::{SEATS, Weights};
 
-/// Batches are padded to these sizes, because kernels are autotuned per size and each new size causes a stall. Above
-/// 128, where computation outweighs launch overhead, at most half of a batch is padding.
-const BATCH_SIZES: [usize; 8] = [1, 8, 32, 128, 256, 512, 1024, 2048];
-const LARGEST: usize = BATCH_SIZES[BATCH_SIZES.len() - 1];
-/// Lists of legal actions are padded to these lengths. The largest exceeds the maximum of every board.
-const ACTION_SIZES: [usize; 4] = [64, 256, 1024, 4096];
+/// The list of wanted outputs is padded to a multiple of this, so that one vectorised kernel serves every length.
+const WANTED_ALIGNMENT: usize = 256;
 
-/// An [`Inference`] implementation that runs on any burn device.
+/// A network on any burn device.
 pub struct BurnNet {
     net: Net,
-    frame: Frame,
+    frame: NetFrame,
+    unpacker: Unpacker,
     device: Device,
-    action_planes: usize,
-    planes: usize,
-    globals: usize,
 }
 
 impl BurnNet {
     /// Loads `weights` on `device`.
-    pub fn new(weights: &Weights, frame: &Frame, device: &Device, precision: Precision) -> Self {
-        let dims = weights.layout.dims;
-        Self {
-            net: Net::load(weights, frame, device, precision),
-            frame: frame.clone(),
-            device: device.clone(),
-            action_planes: dims.action_planes,
-            planes: dims.planes,
-            globals: dims.globals,
-        }
-    }
-
-    fn run(&self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
-        let size = fixed_size(&BATCH_SIZES, batch.len());
-        let output = self.net.play(self.input(batch, size));
-        let most = batch
-            .iter()
-            .map(|position| position.actions.len())
-            .max()
-            .unwrap_or(0);
-        let width = fixed_size(&ACTION_SIZES, most);
-        let logits = to_values(output.policy.gather(1, self.indices(batch, size, width)));
-        let present = self.present(batch, size);
-        let values = to_values(log_values(output.value, present).exp());
-        let rows = logits
-            .chunks_exact(width)
-            .zip(values.as_chunks::<SEATS>().0);
-        let evaluation =
-            |(position, (logits, values)): (&PositionInput<'_>, (&[f32], &[f32; SEATS]))| {
-                NetEvaluation {
-                    logits: logits[..position.actions.len()].to_vec(),
-                    values: *values,
-                }
+    ///
+    /// # Errors
+    /// The device cannot take them.
+    pub fn new(
+        weights: &Weights,
+        frame: &Frame,
+        device: &Device,
+        precision: Precision,
+    ) -> Result<Self, DeviceFault> {
+        let layout = DeviceLayout::new(&weights.layout, frame);
+        let places = layout.to_device(&weights.values).into_iter();
+        let places = places.zip(layout.used()).map(|(value, used)| value * used);
+        guarded(|| {
+            let flat = floats(places.collect(), [layout.used().len()], device);
+            let net_frame = NetFrame::new(weights.layout.dims, frame, device, precision);
+            let loaded = Self {
+                net: Net::new(&layout.name(&layout.split(&flat)), &net_frame),
+                unpacker: Unpacker::new(frame.side(), net_frame.wide, device),
+                frame: net_frame,
+                device: device.clone(),
             };
-        batch.iter().zip(rows).map(evaluation).collect()
+            // Fusion looks for patterns in the queued operations. Keep the loading out of the first batch's.
+            device.flush().map_err(fault)?;
+            Ok(loaded)
+        })
     }
 
-    fn input(&self, batch: &[PositionInput<'_>], size: usize) -> NetInput {
-        let side = self.frame.side();
-        let planes = padded(
-            batch.iter().map(|position| position.planes),
-            size * self.planes * self.frame.area(),
-        );
-        let globals = padded(
-            batch.iter().map(|position| position.globals),
-            size * self.globals,
-        );
-        NetInput {
-            planes: Tensor::from_data(
-                TensorData::new(planes, [size, self.planes, side, side]),
-                &self.device,
-            ),
-            globals: Tensor::from_data(
-                TensorData::new(globals, [size, self.globals]),
-                &self.device,
-            ),
+    /// Queues the computation. The result has each position's value logits, followed by those of its legal actions.
+    fn launch(&self, batch: &[PositionInput<'_>], size: usize) -> Tensor<1> {
+        let (logits, width) = (self.frame.logits as i32, self.frame.logits + SEATS);
+        let mut wanted = Vec::new();
+        for (start, position) in (0..).step_by(width).zip(batch) {
+            wanted.extend((0..SEATS as i32).map(|seat| start + logits + seat));
+            let actions = position.actions.iter();
+            wanted.extend(actions.map(|action| start + self.frame.logit_place(*action)));
         }
-    }
-
-    fn indices(&self, batch: &[PositionInput<'_>], size: usize, width: usize) -> Tensor<2, Int> {
-        let mut indices = vec![0_i32; size * width];
-        for (position, row) in batch.iter().zip(indices.chunks_exact_mut(width)) {
-            for (action, place) in position.actions.iter().zip(row) {
-                *place = logit_index(*action, &self.frame, self.action_planes) as i32;
-            }
-        }
-        Tensor::from_data(TensorData::new(indices, [size, width]), &self.device)
-    }
-
-    fn present(&self, batch: &[PositionInput<'_>], size: usize) -> Tensor<2> {
-        let mut present = vec![1.0_f32; size * SEATS];
-        for (position, row) in batch.iter().zip(present.chunks_exact_mut(SEATS)) {
-            row[position.players..].fill(0.0);
-        }
-        Tensor::from_data(TensorData::new(present, [size, SEATS]), &self.device)
+        let length = wanted.len().next_multiple_of(WANTED_ALIGNMENT);
+        wanted.resize(length, 0);
+        let wanted = integers(wanted, [length], &self.device);
+        let positions = batch.iter().map(|one| (one.squares, one.globals));
+        let output = self.net.play(self.unpacker.upload(positions, size));
+        let all = Tensor::cat(vec![output.policy, output.value], 1);
+        all.reshape([size * width]).select(0, wanted)
     }
 }
 
-impl Inference for BurnNet {
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
-        batch
-            .chunks(LARGEST)
-            .flat_map(|chunk| self.run(chunk))
-            .collect()
-    }
-
-    fn padded_len(&self, positions: usize) -> usize {
-        padded_len(positions)
-    }
-
-    fn warm_up(&mut self, positions: usize) {
-        let planes = vec![0.0; self.planes * self.frame.area()];
-        let globals = vec![0.0; self.globals];
-        let position = PositionInput {
-            planes: &planes,
-            globals: &globals,
-            actions: &[0],
-            players: SEATS,
+impl GpuNet for BurnNet {
+    fn compute(
+        &mut self,
+        batch: &[PositionInput<'_>],
+        size: usize,
+    ) -> Result<ComputedBatch, DeviceFault> {
+        assert!(batch.len() <= size, "a batch fits its padded size");
+        let begin = Instant::now();
+        let (outputs, ticks) = guarded(|| {
+            let whole = ProfileOptions::default().flush();
+            let timed = self.device.profile_with(whole, || self.launch(batch, size));
+            let (outputs, time) = timed.map_err(fault)?;
+            Ok((read(outputs)?, block_on(time.resolve())))
+        })?;
+        let ticks = ticks.ok_or_else(|| fault("it did not measure its time"))?;
+        let mut rest = &outputs[..];
+        let evaluation = |position: &PositionInput<'_>| {
+            let own;
+            (own, rest) = rest.split_at(SEATS + position.actions.len());
+            NetEvaluation {
+                logits: own[SEATS..].to_vec(),
+                values: softmax_present(own, position.players),
+            }
         };
-        for size in warm_sizes(positions) {
-            self.run(&vec![position; size]);
-        }
-    }
-}
-
-/// Returns the number of positions computed, padding included: full batches of the largest size plus one padded batch.
-fn padded_len(positions: usize) -> usize {
-    let rest = match positions % LARGEST {
-        0 => 0,
-        rest => fixed_size(&BATCH_SIZES, rest),
-    };
-    positions / LARGEST * LARGEST + rest
-}
-
-/// Returns the padded sizes that batches of up to `positions` can have.
-fn warm_sizes(positions: usize) -> impl Iterator<Item = usize> {
-    let largest = fixed_size(&BATCH_SIZES, positions.min(LARGEST));
-    BATCH_SIZES.into_iter().filter(move |size| *size <= largest)
-}
-
-fn fixed_size(sizes: &[usize], needed: usize) -> usize {
-    let fits = sizes.iter().copied().find(|size| *size >= needed);
-    fits.unwrap_or_else(|| needed.next_power_of_two())
-}
-
-fn padded<'a>(rows: impl Iterator<Item = &'a [f32]>, length: usize) -> Vec<f32> {
-    let mut all = Vec::with_capacity(length);
-    rows.for_each(|row| all.extend_from_slice(row));
-    all.resize(length, 0.0);
-    all
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Above 128 positions, less than half of the computation is padding.
-    #[test]
-    fn padding_is_bounded() {
-        for positions in 1..=3 * LARGEST {
-            let padded_len = padded_len(positions);
-            assert!(padded_len >= positions);
-            assert!(
-                positions <= 128 || padded_len < 2 * positions,
-                "{positions}: {padded_len}"
-            );
-        }
-        assert_eq!(
-            (padded_len(0), padded_len(LARGEST), padded_len(LARGEST + 9)),
-            (0, LARGEST, LARGEST + 32)
-        );
-    }
-
-    /// Warm-up covers every batch size that can occur, and no larger size.
-    #[test]
-    fn warm_up_covers_every_batch_size() {
-        for positions in [1, 9, 128, 300, 5_000] {
-            let warm: Vec<_> = warm_sizes(positions).collect();
-            for batch in 1..=positions.min(LARGEST) {
-                assert!(warm.contains(&padded_len(batch)), "{batch} of {positions}");
-            }
-            assert_eq!(warm.last(), Some(&padded_len(positions.min(LARGEST))));
-        }
+        // The device's clock may drift from ours, and the work cannot have happened outside this call.
+        let within = |offset| Instant::now().min(begin + offset);
+        let start = within(ticks.start_duration_since(begin));
+        Ok(ComputedBatch {
+            busy: start..Instant::now().min(start + ticks.duration()),
+            evaluations: batch.iter().map(evaluation).collect(),
+        })
     }
 }

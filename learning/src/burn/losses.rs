@@ -1,228 +1,173 @@
 //! The losses of [`crate::loss`] as tensor operations that burn can differentiate.
 
 use burn::tensor::activation::log_softmax;
-use burn::tensor::{Device, Int, Tensor, TensorData};
+use burn::tensor::{Device, Int, Tensor};
 
-use super::network::{Net, NetInput, TrainOutput, log_values, to_values};
-use crate::frame::Frame;
-use crate::infer::logit_index;
-use crate::loss::{HEADS, HeadLosses, LossWeights, softened};
+use super::network::{NetFrame, TrainOutput};
+use super::transfer::{floats, integers};
+use crate::loss::{HEADS, HeadLosses, LossWeights, SOFT_TEMPERATURE};
 use crate::rows::{ABSENT, TrainingRow};
-use crate::weights::{NetDims, OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
+use crate::running_game::PROBABILITY_MIN;
+use crate::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
 
-/// A batch of training rows as tensors.
-pub struct TrainingBatch {
-    input: NetInput,
-    /// `[batch, most]`: the index of each legal action's logit.
+/// The numbers that [`Targets::losses`] reports: one per head, and the entropy of the policy targets.
+pub const LOSS_NUMBERS: usize = HEADS + 1;
+
+/// The offset that masks the logits of illegal actions and empty seats: far below any logit, and far from overflowing.
+const MASKED: f32 = -1e4;
+
+/// The least width of a batch's policy targets. Widths are powers of two, because each needs its own tuned kernels.
+const ACTIONS_MIN: usize = 256;
+
+/// The targets of a batch of training rows, as tensors. The rows that pad the batch have no weight in any of them.
+pub struct Targets {
+    /// `[batch, width]`: the place of each legal action's logit.
     places: Tensor<2, Int>,
-    /// `[batch, most]`: 0 for legal actions, a large negative value for padding.
+    /// `[batch, width]`: 0 for legal actions, [`MASKED`] for padding.
     legal: Tensor<2>,
     policy: Tensor<2>,
     soft: Tensor<2>,
     value: Tensor<2>,
+    /// `[batch, SEATS]`: 0 for occupied seats, [`MASKED`] for the others.
     present: Tensor<2>,
-    /// `[batch, OWNER_CLASSES, squares]`: one-hot divided by the cell count, zero off the board.
-    owner: Tensor<3>,
-    /// `[batch, SEATS, SEATS]`: one-hot divided by the player count, zero for empty seats.
-    rank: Tensor<3>,
-    scores: Tensor<3>,
-    /// `[batch, SEATS, 2]`: one divided by the number of scores, zero for empty seats.
-    score_share: Tensor<3>,
-    policy_entropy: f32,
+    /// `[batch * squares, OWNER_CLASSES]`: one-hot divided by the cell count, zero off the board.
+    owner: Tensor<2>,
+    /// `[batch * SEATS, SEATS]`: one-hot divided by the player count, zero for empty seats.
+    rank: Tensor<2>,
+    scores: Tensor<2>,
+    /// Shaped as `scores`: one divided by the number of scores, zero for empty seats.
+    score_share: Tensor<2>,
     rows: usize,
 }
 
-/// The losses of a batch, as tensors in the autodiff graph.
-pub struct BatchLoss {
-    /// The weighted sum that training minimises.
-    pub total: Tensor<1>,
-    /// The loss of each head.
-    heads: Tensor<1>,
-    policy_entropy: f32,
-}
-
-impl BatchLoss {
-    /// Copies the losses from the device.
-    pub fn read(&self) -> HeadLosses {
-        let heads = to_values(self.heads.clone());
-        HeadLosses {
-            policy: heads[0],
-            value: heads[1],
-            owner: heads[2],
-            rank: heads[3],
-            scores: heads[4],
-            soft: heads[5],
-            policy_entropy: self.policy_entropy,
-        }
-    }
-}
-
-/// The offset added to logits to mask illegal actions.
-const ILLEGAL: f32 = -1e4;
-
-impl TrainingBatch {
-    /// Uploads `rows` to `device`.
-    pub fn new(rows: &[TrainingRow], dims: &NetDims, frame: &Frame, device: &Device) -> Self {
-        let (batch, side, area) = (rows.len(), frame.side(), frame.area());
-        let most = rows.iter().map(|row| row.policy.len()).max().unwrap_or(1);
-        // Round up to limit the number of tensor shapes, and so of autotuned kernels.
-        let most = most.next_multiple_of(64);
-        let actions = Actions::new(rows, dims, frame, most);
-        let flat = |pick: fn(&TrainingRow) -> &[f32]| {
-            rows.iter().flat_map(pick).copied().collect::<Vec<_>>()
-        };
-        let float2 = |values: Vec<f32>, width: usize| {
-            Tensor::<2>::from_data(TensorData::new(values, [batch, width]), device)
-        };
-        let float3 = |values: Vec<f32>, a: usize, b: usize| {
-            Tensor::<3>::from_data(TensorData::new(values, [batch, a, b]), device)
-        };
-        let planes = TensorData::new(flat(|row| &row.planes), [batch, dims.planes, side, side]);
+impl Targets {
+    /// Uploads the targets of `rows`, padded to `size`. With `autodiff`, they can meet outputs that are differentiated.
+    pub fn upload(
+        rows: &[TrainingRow],
+        size: usize,
+        frame: &NetFrame,
+        device: &Device,
+        autodiff: bool,
+    ) -> Self {
+        const SCORES: usize = SEATS * SCORES_PER_SEAT;
+        let most = rows.iter().map(|row| row.policy.len()).max().unwrap_or(0);
+        let width = most.next_power_of_two().max(ACTIONS_MIN);
+        let batch = Padded { rows, size, device };
+        let places = batch.table(width, 0, |row| {
+            row.policy.iter().map(|entry| frame.logit_place(entry.0))
+        });
+        let policy = batch.floats(width, -1.0, |row| row.policy.iter().map(|entry| entry.1));
+        let is_legal = policy.clone().greater_equal_elem(0.0).float();
+        let soft = policy.clone().clamp_min(PROBABILITY_MIN);
+        let soft = soft.powf_scalar(1.0 / SOFT_TEMPERATURE) * is_legal.clone();
+        let finish = |tensor: Tensor<2>| if autodiff { tensor.autodiff() } else { tensor };
+        let rank = batch.floats(SEATS * SEATS, 0.0, rank_target);
         Self {
-            input: NetInput {
-                planes: Tensor::from_data(planes, device),
-                globals: float2(flat(|row| &row.globals), dims.globals),
-            },
-            places: Tensor::from_data(TensorData::new(actions.places, [batch, most]), device),
-            legal: float2(actions.legal, most),
-            policy: float2(actions.policy, most),
-            soft: float2(actions.soft, most),
-            value: float2(flat(|row| &row.value), SEATS),
-            present: float2(rows.iter().flat_map(present).collect(), SEATS),
-            owner: float3(
-                rows.iter()
-                    .flat_map(|row| owner_target(row, frame))
-                    .collect(),
-                OWNER_CLASSES,
-                area,
-            ),
-            rank: float3(rows.iter().flat_map(rank_target).collect(), SEATS, SEATS),
-            scores: float3(
-                flat(|row| row.scores.as_flattened()),
-                SEATS,
-                SCORES_PER_SEAT,
-            ),
-            score_share: float3(
-                rows.iter().flat_map(score_share).collect(),
-                SEATS,
-                SCORES_PER_SEAT,
-            ),
-            policy_entropy: actions.entropy,
-            rows: batch,
+            places: integers(places, [size, width], device),
+            legal: finish((is_legal - 1.0) * -MASKED),
+            policy: finish(policy.clamp_min(0.0)),
+            soft: finish(soft.clone() / soft.sum_dim(1).clamp_min(f32::MIN_POSITIVE)),
+            value: finish(batch.floats(SEATS, 0.0, |row| row.value)),
+            present: finish(batch.floats(SEATS, MASKED, |row| vec![0.0; row.players])),
+            owner: finish(batch.owners()),
+            rank: finish(rank.reshape([size * SEATS, SEATS])),
+            scores: finish(batch.floats(SCORES, 0.0, |row| row.scores.into_iter().flatten())),
+            score_share: finish(batch.floats(SCORES, 0.0, |row| {
+                let scores = row.players * SCORES_PER_SEAT;
+                std::iter::repeat_n(1.0 / scores as f32, scores)
+            })),
+            rows: rows.len(),
         }
     }
 
-    /// The losses of `net` on this batch.
-    pub fn loss(&self, net: &Net, weights: &LossWeights) -> BatchLoss {
-        let output = net.train(self.input.clone());
-        let heads = self.heads(output);
-        let factors = [
-            1.0,
-            1.0,
-            weights.owner,
-            weights.rank,
-            weights.scores,
-            weights.soft,
-        ];
-        let total = heads
-            .iter()
-            .zip(factors)
-            .map(|(head, factor)| head.clone() * factor);
-        let total = total.reduce(|sum, part| sum + part);
-        BatchLoss {
-            total: total.unwrap_or_else(|| heads[0].clone()),
-            heads: Tensor::cat(heads.map(Tensor::detach).to_vec(), 0),
-            policy_entropy: self.policy_entropy,
+    /// Returns the weighted sum that training minimises, and the [`LOSS_NUMBERS`] for [`head_losses`].
+    pub fn losses(self, output: TrainOutput, weights: &LossWeights) -> (Tensor<1>, Tensor<1>) {
+        let mean = |terms: Tensor<2>| terms.sum().div_scalar(self.rows as f32);
+        let cross_entropy = |logits, target: Tensor<2>| mean(log_softmax(logits, 1) * target).neg();
+        let legal = |logits: Tensor<2>| logits.gather(1, self.places.clone()) + self.legal.clone();
+        let surprise = self.policy.clone().clamp_min(f32::MIN_POSITIVE).log().neg();
+        let entropy = mean(surprise * self.policy.clone());
+        let policy = cross_entropy(legal(output.play.policy), self.policy);
+        let value = cross_entropy(output.play.value + self.present, self.value);
+        let owner = cross_entropy(output.owner, self.owner);
+        let rank = cross_entropy(output.rank, self.rank);
+        let scores = mean((output.scores - self.scores).square() * self.score_share);
+        let soft = cross_entropy(legal(output.soft), self.soft);
+        let numbers = [&policy, &value, &owner, &rank, &scores, &soft, &entropy];
+        let numbers = numbers.map(|number| number.clone().without_autodiff());
+        let auxiliary = owner * weights.owner + rank * weights.rank;
+        let auxiliary = auxiliary + scores * weights.scores + soft * weights.soft;
+        (policy + value + auxiliary, Tensor::cat(numbers.to_vec(), 0))
+    }
+}
+
+/// Names the numbers of [`Targets::losses`].
+pub fn head_losses(numbers: &[f32; LOSS_NUMBERS]) -> HeadLosses {
+    let [policy, value, owner, rank, scores, soft, policy_entropy] = *numbers;
+    HeadLosses {
+        policy,
+        value,
+        owner,
+        rank,
+        scores,
+        soft,
+        policy_entropy,
+    }
+}
+
+/// Rows that are padded to `size` on their way to a device.
+struct Padded<'a> {
+    rows: &'a [TrainingRow],
+    size: usize,
+    device: &'a Device,
+}
+
+impl<'a> Padded<'a> {
+    /// Returns `[size, width]`, with the `entries` of each row at its start and `padding` everywhere else.
+    fn table<T: Clone, I: IntoIterator<Item = T>>(
+        &self,
+        width: usize,
+        padding: T,
+        entries: impl Fn(&'a TrainingRow) -> I,
+    ) -> Vec<T> {
+        let mut table = Vec::with_capacity(self.size * width);
+        for (number, row) in self.rows.iter().enumerate() {
+            table.extend(entries(row));
+            table.resize((number + 1) * width, padding.clone());
         }
+        table.resize(self.size * width, padding);
+        table
     }
 
-    fn heads(&self, output: TrainOutput) -> [Tensor<1>; HEADS] {
-        let error = output.scores - self.scores.clone();
-        [
-            self.policy_loss(output.play.policy, &self.policy),
-            self.mean(log_values(output.play.value, self.present.clone()) * self.value.clone()),
-            self.mean(log_softmax(output.owner, 1) * self.owner.clone()),
-            self.mean(log_softmax(output.rank, 2) * self.rank.clone()),
-            self.mean(error.clone() * error * self.score_share.clone())
-                .neg(),
-            self.policy_loss(output.soft, &self.soft),
-        ]
+    fn floats<I: IntoIterator<Item = f32>>(
+        &self,
+        width: usize,
+        padding: f32,
+        entries: impl Fn(&'a TrainingRow) -> I,
+    ) -> Tensor<2> {
+        let table = self.table(width, padding, entries);
+        floats(table, [self.size, width], self.device)
     }
 
-    fn policy_loss(&self, logits: Tensor<2>, target: &Tensor<2>) -> Tensor<1> {
-        let logits = logits.gather(1, self.places.clone()) + self.legal.clone();
-        self.mean(log_softmax(logits, 1) * target.clone())
-    }
-
-    /// Returns the negated sum of all elements, divided by the batch size.
-    fn mean<const D: usize>(&self, weighted: Tensor<D>) -> Tensor<1> {
-        weighted.sum().div_scalar(-(self.rows as f32))
-    }
-}
-
-/// The policy targets of a batch as padded rows.
-struct Actions {
-    places: Vec<i32>,
-    legal: Vec<f32>,
-    policy: Vec<f32>,
-    soft: Vec<f32>,
-    entropy: f32,
-}
-
-impl Actions {
-    fn new(rows: &[TrainingRow], dims: &NetDims, frame: &Frame, most: usize) -> Self {
-        let mut actions = Self {
-            places: vec![0; rows.len() * most],
-            legal: vec![ILLEGAL; rows.len() * most],
-            policy: vec![0.0; rows.len() * most],
-            soft: vec![0.0; rows.len() * most],
-            entropy: 0.0,
-        };
-        for (number, row) in rows.iter().enumerate() {
-            let start = number * most;
-            let softened = softened(&row.policy);
-            for ((place, (action, probability)), soft) in (start..).zip(&row.policy).zip(softened) {
-                actions.places[place] = logit_index(*action, frame, dims.action_planes) as i32;
-                actions.legal[place] = 0.0;
-                actions.policy[place] = *probability;
-                actions.soft[place] = soft;
-            }
-            let entropy = crate::replay::entropy(row.policy.iter().map(|entry| entry.1));
-            actions.entropy += entropy as f32 / rows.len() as f32;
-        }
-        actions
+    fn owners(&self) -> Tensor<2> {
+        let first = &self.rows[0].owner;
+        let cells = first.iter().filter(|owner| **owner != ABSENT).count();
+        let owners = self.floats(first.len(), ABSENT.into(), |row| {
+            row.owner.iter().map(|owner| f32::from(*owner))
+        });
+        let classes = (0..OWNER_CLASSES).map(|class| class as f32).collect();
+        let classes = floats(classes, [1, OWNER_CLASSES], self.device);
+        let is_owner = (owners.reshape([-1, 1]) - classes).equal_elem(0.0);
+        is_owner.float().div_scalar(cells as f32)
     }
 }
 
-fn present(row: &TrainingRow) -> [f32; SEATS] {
-    std::array::from_fn(|slot| if slot < row.players { 1.0 } else { 0.0 })
-}
-
-fn owner_target(row: &TrainingRow, frame: &Frame) -> Vec<f32> {
-    let mut target = vec![0.0; OWNER_CLASSES * frame.area()];
-    let share = 1.0 / frame.cells() as f32;
-    for (square, owner) in row.owner.iter().enumerate() {
-        if *owner != ABSENT {
-            target[usize::from(*owner) * frame.area() + square] = share;
-        }
-    }
-    target
-}
-
-fn rank_target(row: &TrainingRow) -> Vec<f32> {
-    let mut target = vec![0.0; SEATS * SEATS];
+fn rank_target(row: &TrainingRow) -> [f32; SEATS * SEATS] {
+    let mut target = [0.0; SEATS * SEATS];
     for (slot, rank) in row.rank.iter().enumerate() {
         if *rank != ABSENT {
             target[slot * SEATS + usize::from(*rank)] = 1.0 / row.players as f32;
         }
     }
     target
-}
-
-fn score_share(row: &TrainingRow) -> Vec<f32> {
-    let share = 1.0 / (row.players * SCORES_PER_SEAT) as f32;
-    present(row)
-        .iter()
-        .flat_map(|present| [present * share; SCORES_PER_SEAT])
-        .collect()
 }

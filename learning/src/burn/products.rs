@@ -1,54 +1,66 @@
 //! Matrix multiplications for self-testing a device and measuring its peak speed.
 
-use burn::tensor::{Device, Tensor, TensorData};
+use burn::tensor::{Device, Tensor};
 
-use super::network::{float_type, to_f32, to_values};
+use super::network::{float_type, to_f32};
+use super::transfer::{fault, floats, guarded, read};
 use crate::device::Precision;
+use crate::gpu::{DeviceFault, Products};
+
+/// The side length of the matrices in the self-test.
+const SELF_TEST_SIDE: usize = 16;
 
 /// Returns a square matrix filled with `value`.
 fn filled(device: &Device, precision: Precision, side: usize, value: f32) -> Tensor<2> {
-    let values = TensorData::new(vec![value; side * side], [side, side]);
-    Tensor::<2>::from_data(values, device).cast(float_type(precision))
+    floats(vec![value; side * side], [side, side], device).cast(float_type(precision))
 }
 
-/// Returns the elements of the product of two all-ones matrices. Small integers are exact in every precision.
-pub fn product_of_ones(device: &Device, precision: Precision, side: usize) -> Vec<f32> {
-    let ones = filled(device, precision, side, 1.0);
-    to_values(to_f32(ones.clone().matmul(ones)))
+/// Checks the product of two all-ones matrices. Small integers are exact in every precision.
+///
+/// # Errors
+/// The device fails, or the result is wrong.
+pub fn self_test(device: &Device, precision: Precision) -> Result<(), DeviceFault> {
+    let product = guarded(|| {
+        let ones = filled(device, precision, SELF_TEST_SIDE, 1.0);
+        read(to_f32(ones.clone().matmul(ones)))
+    })?;
+    match product == [SELF_TEST_SIDE as f32; SELF_TEST_SIDE * SELF_TEST_SIDE] {
+        true => Ok(()),
+        false => Err(fault("a matrix product had a wrong result")),
+    }
 }
 
 /// Returns a closure that runs a chain of `length` matrix multiplications and waits for the result.
+///
+/// # Errors
+/// The device cannot take the matrices.
 pub fn chain(
     device: &Device,
     precision: Precision,
     side: usize,
     length: usize,
-) -> impl FnMut() + use<> {
+) -> Result<Products, DeviceFault> {
     // Each row sums to one, so that the products stay matrices of ones.
-    let mean = filled(device, precision, side, 1.0 / side as f32);
-    let ones = filled(device, precision, side, 1.0);
-    move || {
-        let product = (0..length).fold(ones.clone(), |last, _| mean.clone().matmul(last));
-        // Reading an element blocks until the device has finished.
-        to_values(to_f32(product.narrow(0, 0, 1).narrow(1, 0, 1)));
-    }
+    let mean = guarded(|| Ok(filled(device, precision, side, 1.0 / side as f32)))?;
+    let ones = guarded(|| Ok(filled(device, precision, side, 1.0)))?;
+    Ok(Box::new(move || {
+        guarded(|| {
+            let product = (0..length).fold(ones.clone(), |last, _| mean.clone().matmul(last));
+            // Reading an element blocks until the device has finished.
+            read(to_f32(product.narrow(0, 0, 1).narrow(1, 0, 1))).map(drop)
+        })
+    }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::device::{Backend, CudaDevice, SELF_TEST_SIDE, check_self_test};
 
     /// The GPU self-test passes in every precision. burn's CPU device stands in for the GPU.
     #[test]
     fn working_device_passes_self_test() {
         for precision in [Precision::F32, Precision::Bf16] {
-            let device = Backend::Cuda(CudaDevice {
-                number: 0,
-                precision,
-            });
-            let product = || product_of_ones(&Device::flex(), precision, SELF_TEST_SIDE);
-            assert_eq!(check_self_test(device, product), Ok(device));
+            assert_eq!(self_test(&Device::flex(), precision), Ok(()));
         }
     }
 }

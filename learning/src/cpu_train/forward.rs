@@ -57,7 +57,7 @@ impl TrainNet<'_> {
                 super::layers::add_scaled(*value, weights, start);
             }
             self.grid
-                .scatter(slot, &row.planes, self.dims.planes, &mut work.input);
+                .scatter(slot, &row.squares, self.dims.planes, &mut work.input);
         }
     }
 

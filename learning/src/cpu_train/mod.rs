@@ -22,7 +22,6 @@ use rayon::prelude::*;
 use self::heads::Objective;
 use self::network::{TrainNet, Workspace};
 use crate::frame::Frame;
-use crate::gradient::GradientEngine;
 use crate::grid::Grid;
 use crate::kernels::dispatch;
 use crate::loss::{HeadLosses, LossWeights};
@@ -138,12 +137,10 @@ fn accumulate(into: &mut [f32], chunks: &[Vec<f32>]) {
     });
 }
 
-impl GradientEngine for CpuGradient {
-    fn name(&self) -> &'static str {
-        "cpu"
-    }
-
-    fn gradient(
+impl CpuGradient {
+    /// Returns the mean losses on `rows`, which must not be empty, and the gradient of their weighted sum: one number per
+    /// parameter, in the layout's order.
+    pub fn gradient(
         &mut self,
         weights: &Weights,
         rows: &[TrainingRow],
@@ -173,7 +170,8 @@ impl GradientEngine for CpuGradient {
         (total(&losses), net.gradient(weights, &all))
     }
 
-    fn losses(
+    /// Returns the mean losses on `rows`, which must not be empty.
+    pub fn losses(
         &mut self,
         weights: &Weights,
         rows: &[TrainingRow],

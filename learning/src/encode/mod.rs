@@ -28,12 +28,15 @@
 //! each); last-standing candidate by slot (4) and its rounds / 3, opener of the round by slot (4), the decider's
 //! absolute seat (4), acted, recovered, swap open.
 
+mod packed;
+
 use std::sync::LazyLock;
 
 use riftmesh_rules::{
     Board, Cell, CellSet, LAST_STANDING_ROUNDS, PLAYERS_MAX, Phase, Position, Seat,
 };
 
+pub use self::packed::{PLANE_FIELDS, PackedSquare, PlaneField, WORDS, planes_of, squares_of};
 use crate::decision::Decision;
 use crate::frame::Frame;
 
@@ -66,9 +69,6 @@ const LINES: usize = 35;
 /// The number of phases in which a player can have a decision.
 const PHASES: usize = 7;
 
-/// The number of buried rings of one colour in a stack that is encoded as 1.0.
-const BURIED_UNIT: f32 = 4.0;
-
 static ENCODERS: LazyLock<[Encoder; 4]> = LazyLock::new(|| Board::ALL.map(Encoder::new));
 
 /// The encoder of one board.
@@ -89,20 +89,25 @@ impl Encoder {
         }
     }
 
-    /// Returns the number of plane values per decision: `PLANES * side * side`.
-    pub fn planes_len(&self) -> usize {
-        PLANES * self.frame.area()
+    /// Returns the number of squares per decision: `side * side`.
+    pub fn area(&self) -> usize {
+        self.frame.area()
     }
 
-    /// Encodes `decision` from the decider's perspective: `planes` as `[PLANES, side, side]`, row-major, and `globals`
-    /// as `[GLOBALS]`. Both are overwritten completely.
+    /// Encodes `decision` from the decider's perspective: `squares` as `[side, side]`, row-major, and `globals` as
+    /// `[GLOBALS]`. Both are overwritten completely.
     ///
     /// # Panics
     /// Panics if a slice has the wrong length or the game is over.
-    pub fn encode_into(&self, decision: &Decision, planes: &mut [f32], globals: &mut [f32]) {
+    pub fn encode_into(
+        &self,
+        decision: &Decision,
+        squares: &mut [PackedSquare],
+        globals: &mut [f32],
+    ) {
         assert_eq!(
-            (planes.len(), globals.len()),
-            (self.planes_len(), GLOBALS),
+            (squares.len(), globals.len()),
+            (self.area(), GLOBALS),
             "buffer lengths must match the board"
         );
         let Some(decider) = decision.decider() else {
@@ -117,9 +122,9 @@ impl Encoder {
         };
         let mut writer = PlaneWriter {
             frame: self.frame,
-            planes,
+            squares,
         };
-        writer.planes.fill(0.0);
+        writer.squares.fill(PackedSquare::default());
         writer.write_cells(view);
         writer.write_marks(decision);
         let mut row = GlobalRow {
@@ -159,26 +164,26 @@ impl View<'_> {
 /// The planes of one decision.
 struct PlaneWriter<'a> {
     frame: &'static Frame,
-    planes: &'a mut [f32],
+    squares: &'a mut [PackedSquare],
 }
 
 impl PlaneWriter<'_> {
-    fn set(&mut self, plane: usize, cell: Cell, value: f32) {
+    fn set(&mut self, plane: usize, cell: Cell, count: u16) {
         let square = usize::from(self.frame.squares()[usize::from(cell)]);
-        self.planes[plane * self.frame.area() + square] = value;
+        self.squares[square].set(plane, count.into());
     }
 
     fn set_all(&mut self, plane: usize, cells: CellSet) {
-        cells.iter().for_each(|cell| self.set(plane, cell, 1.0));
+        cells.iter().for_each(|cell| self.set(plane, cell, 1));
     }
 
     fn write_cells(&mut self, view: View<'_>) {
-        (0..self.frame.cells() as Cell).for_each(|cell| self.set(ON_BOARD, cell, 1.0));
+        (0..self.frame.cells() as Cell).for_each(|cell| self.set(ON_BOARD, cell, 1));
         for (slot, seat) in view.seats().enumerate() {
             self.set_all(MARKER + slot, view.position.markers_of(seat));
             self.set_all(TERRITORY + slot, view.position.territory_of(seat));
             for cell in view.position.stacks_of(seat).iter() {
-                self.set(CONTROLLER + slot, cell, 1.0);
+                self.set(CONTROLLER + slot, cell, 1);
                 self.write_stack(view, cell);
             }
         }
@@ -189,38 +194,34 @@ impl PlaneWriter<'_> {
         self.set(
             HEIGHT + usize::from(height).min(HEIGHT_CLASSES) - 1,
             cell,
-            1.0,
+            1,
         );
-        self.set(HEIGHT_SCALED, cell, log_scaled(height));
-        self.set(CAP + usize::from(cap).min(CAP_CLASSES) - 1, cell, 1.0);
-        self.set(CAP_SCALED, cell, log_scaled(cap));
-        let mut buried = [0.0_f32; PLAYERS_MAX];
+        self.set(HEIGHT_SCALED, cell, height);
+        self.set(CAP + usize::from(cap).min(CAP_CLASSES) - 1, cell, 1);
+        self.set(CAP_SCALED, cell, cap);
+        let mut buried = [0; PLAYERS_MAX];
         for (depth, colour) in (0u16..).zip(view.position.rings(cell)) {
             let slot = view.slot(colour);
             if depth > 0 {
-                buried[slot] += 1.0;
+                buried[slot] += 1;
             }
             if depth == cap {
-                self.set(UNDER_CAP + slot, cell, 1.0);
+                self.set(UNDER_CAP + slot, cell, 1);
             }
         }
-        for (slot, rings) in buried
-            .into_iter()
-            .enumerate()
-            .filter(|(_, rings)| *rings > 0.0)
-        {
-            self.set(BURIED + slot, cell, rings / BURIED_UNIT);
+        for (slot, rings) in buried.into_iter().enumerate() {
+            self.set(BURIED + slot, cell, rings);
         }
     }
 
     fn write_marks(&mut self, decision: &Decision) {
         let position = decision.position();
         if let Some(anchor) = position.anchor() {
-            self.set(ACTOR, anchor, 1.0);
+            self.set(ACTOR, anchor, 1);
         }
         if let Some(prefix) = decision.prefix() {
-            self.set(ACTOR, prefix.from, 1.0);
-            self.set(PREFIX, prefix.to, 1.0);
+            self.set(ACTOR, prefix.from, 1);
+            self.set(PREFIX, prefix.to, 1);
         }
         if position.phase() == Phase::Territory && !position.flags().territory_due {
             for region in position.processable_regions() {
@@ -230,14 +231,10 @@ impl PlaneWriter<'_> {
         if position.phase() == Phase::Lines && !position.flags().line_due {
             for line in position.own_lines() {
                 let cells = position.cells_along(line.axis, line.low, line.length);
-                cells.for_each(|cell| self.set(LINES, cell, 1.0));
+                cells.for_each(|cell| self.set(LINES, cell, 1));
             }
         }
     }
-}
-
-fn log_scaled(rings: u16) -> f32 {
-    f32::from(rings + 1).log2() / 4.0
 }
 
 /// The globals of one decision, written from left to right.

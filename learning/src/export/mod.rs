@@ -324,7 +324,7 @@ fn write_game(
     for (number, row) in rows_as_played(game.record, &replayed) {
         let expected = expected_values(&replayed.decisions[number], &game.record.decisions[number]);
         columns.add_row(number, &row, expected.unwrap_or_default())?;
-        out(&row.planes)?;
+        out(&crate::encode::planes_of(&row.squares))?;
     }
     columns.add_game(game, configuration, first_row)
 }

@@ -11,6 +11,7 @@ use rayon::prelude::*;
 use self::number::{
     Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
 };
+use crate::encode::{PLANES, PackedSquare};
 use crate::frame::{Frame, TAPS};
 use crate::infer::{Inference, NetEvaluation, PositionInput};
 use crate::loss::{LossWeights, softened};
@@ -69,7 +70,7 @@ impl Inference for ReferenceNet {
         let values: Vec<f64> = self.weights.values.iter().map(|v| (*v).into()).collect();
         let net = GenericNet::new(&self.weights.layout, values, &self.frame);
         let evaluate = |position: &PositionInput<'_>| {
-            let heads = net.heads(position.planes, position.globals);
+            let heads = net.heads(position.squares, position.globals);
             let mut values = [0.0; SEATS];
             let present = log_softmax(&heads.value[..position.players]);
             for (value, log) in values.iter_mut().zip(present) {
@@ -142,7 +143,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
 
     /// The weighted sum of the losses of [`crate::loss`] on one row.
     fn loss(&self, row: &TrainingRow, weights: &LossWeights) -> T {
-        let heads = self.heads(&row.planes, &row.globals);
+        let heads = self.heads(&row.squares, &row.globals);
         let logits = |head: &ActionLogits<T>| -> Vec<T> {
             let actions = row.policy.iter();
             actions.map(|(action, _)| head.of(*action)).collect()
@@ -170,12 +171,12 @@ impl<'a, T: Number> GenericNet<'a, T> {
     }
 
     /// Computes all heads. `planes` is `[plane][square]`; activations are `[cell][channel]`.
-    fn heads(&self, planes: &[f32], globals: &[f32]) -> Heads<T> {
+    fn heads(&self, squares: &[PackedSquare], globals: &[f32]) -> Heads<T> {
         let number = |value: &f32| T::constant((*value).into());
         let of_cell = |square: &u16| -> Vec<T> {
-            let planes = planes.chunks(self.frame.area());
-            planes
-                .map(|plane| number(&plane[usize::from(*square)]))
+            let square = squares[usize::from(*square)];
+            (0..PLANES)
+                .map(|plane| number(&square.value(plane)))
                 .collect()
         };
         let input: Vec<_> = self.frame.squares().iter().map(of_cell).collect();

@@ -19,6 +19,7 @@ use crate::device::Backend;
 use crate::encode::ENCODER_VERSION;
 use crate::evaluator::{check_compatible, dims_of};
 use crate::game_validation::GameValidationReport;
+use crate::gpu::DeviceFault;
 use crate::loss::{HeadLosses, LossWeights};
 use crate::optimizer::{OptimizerSettings, OptimizerState};
 use crate::replay::GameDefect;
@@ -158,6 +159,9 @@ pub enum TrainError {
     /// The saved state is from a run that differs in the named property. The job can start from the beginning.
     #[error("the saved state is from another run: its {0} differs")]
     ResumeMismatch(&'static str),
+    /// The GPU failed; another device may succeed.
+    #[error(transparent)]
+    Device(#[from] DeviceFault),
 }
 
 /// The instruction that a [`TrainObserver`] gives before each step.
@@ -238,10 +242,7 @@ pub fn train_resumable(
         }
     }
     let data = load_data(job)?;
-    let mut run = Run::new(job, &data, backend);
-    if let Some(pause) = pause {
-        run.resume(pause, data.range)?;
-    }
+    let run = Run::new(job, &data, backend, pause)?;
     run.finish(planned_steps(job, &data), &data, observer)
 }
 

@@ -10,11 +10,11 @@ use crate::device::Backend;
 use crate::encode::ENCODER_VERSION;
 use crate::evaluator::dims_of;
 use crate::frame::Frame;
-use crate::gradient::{GradientEngine, engine};
 use crate::loss::HeadLosses;
 use crate::optimizer::OptimizerState;
 use crate::resume::{ResumeMetadata, TrainResumeState};
 use crate::rows::TrainingRow;
+use crate::trainer::{Trainer, TrainerState, trainer};
 use crate::weights::Weights;
 use crate::window::RowStream;
 
@@ -27,99 +27,64 @@ const PARENT_WARMUP_STEPS: u64 = 50;
 pub(super) struct Run<'a> {
     job: &'a TrainJob,
     backend: Backend,
-    engine: Box<dyn GradientEngine>,
+    trainer: Box<dyn Trainer>,
     stream: RowStream<'a>,
     validation: Vec<TrainingRow>,
-    average: Weights,
-    optimizer: OptimizerState,
+    /// The optimiser's step count when the run began, and now.
     first_step: u64,
+    steps: u64,
     best: Option<HeadLosses>,
-    /// The averaged weights that achieved the `best` losses.
-    best_average: Vec<f32>,
     misses: u32,
-    /// Losses since the last report.
+    /// Losses since the last report, without those that the trainer still holds.
     recent: Vec<HeadLosses>,
     /// Losses of the last report.
     last: HeadLosses,
 }
 
 impl<'a> Run<'a> {
-    pub fn new(job: &'a TrainJob, data: &'a Data, backend: Backend) -> Self {
-        let dims = dims_of(job.shape, job.configuration);
-        let average = match &job.parent {
-            Some(parent) => parent.weights.clone(),
-            None => Weights::fresh(dims, job.seed),
+    /// Starts a run, or continues from the `pause` of an earlier attempt of this job.
+    pub fn new(
+        job: &'a TrainJob,
+        data: &'a Data,
+        backend: Backend,
+        pause: Option<TrainResumeState>,
+    ) -> Result<Self, TrainError> {
+        let (state, notes) = match pause {
+            Some(pause) => resumed(job, data.range, pause)?,
+            None => fresh(job, data.range),
         };
-        let resumed = job
-            .optimizer
-            .clone()
-            .filter(|state| state.live.len() == average.values.len());
-        let optimizer = resumed.unwrap_or_else(|| OptimizerState::fresh(&average));
-        let seed = job.seed.derive("train", optimizer.steps);
+        // The row order depends on the optimiser's step count at the start. Use the saved count, because only one of
+        // two attempts may have had the parent's optimiser state.
+        let seed = job.seed.derive("train", notes.first_step);
+        let mut stream = RowStream::new(job.configuration, &data.training, seed)
+            .with_search_share(job.settings.search_share);
+        for _ in notes.first_step..notes.steps {
+            stream.draw(job.settings.batch);
+        }
         let mut check = RowStream::new(
             job.configuration,
             &data.validation,
             job.seed.derive("validation", 0),
         );
         let available: usize = data.validation.iter().map(|game| game.record.rows()).sum();
-        Self {
+        Ok(Self {
             job,
             backend,
-            engine: engine(backend, Frame::of(job.configuration.board())),
-            stream: RowStream::new(job.configuration, &data.training, seed)
-                .with_search_share(job.settings.search_share),
+            trainer: trainer(backend, state, Frame::of(job.configuration.board()))?,
+            stream,
             validation: check.draw(available.min(job.settings.validation_rows_max)),
-            first_step: optimizer.steps,
-            best_average: average.values.clone(),
-            average,
-            optimizer,
-            best: None,
-            misses: 0,
-            recent: Vec::new(),
-            last: HeadLosses::default(),
-        }
+            first_step: notes.first_step,
+            steps: notes.steps,
+            best: notes.best,
+            misses: notes.misses,
+            recent: notes.recent,
+            last: notes.last,
+        })
     }
 
     /// Steps of this run so far.
     fn taken(&self) -> u64 {
-        self.optimizer.steps - self.first_step
-    }
-
-    /// Restores the saved state of an earlier attempt of this job.
-    pub fn resume(&mut self, pause: TrainResumeState, data: DataRange) -> Result<(), TrainError> {
-        let own = self.notes(data);
-        let TrainResumeState {
-            average,
-            best,
-            optimizer,
-            notes,
-        } = pause;
-        let agreement = [
-            ("seed", own.seed == notes.seed),
-            ("parent", own.parent == notes.parent),
-            ("data", own.data == notes.data),
-            ("batch", own.batch == notes.batch),
-            ("shape", self.average.values.len() == average.len()),
-        ];
-        if let Some((what, _)) = agreement.into_iter().find(|(_, agrees)| !agrees) {
-            return Err(TrainError::ResumeMismatch(what));
-        }
-        // The row order depends on the optimiser's step count at the start. Use the saved count, because only one of
-        // the two attempts may have had the parent's optimiser state.
-        let seed = self.job.seed.derive("train", notes.first_step);
-        self.stream.restart(seed);
-        for _ in notes.first_step..notes.steps {
-            self.stream.draw(self.job.settings.batch);
-        }
-        self.average.values = average;
-        self.best_average = best;
-        self.optimizer = optimizer;
-        self.first_step = notes.first_step;
-        self.best = notes.best;
-        self.misses = notes.misses;
-        self.recent = notes.recent;
-        self.last = notes.last;
-        Ok(())
+        self.steps - self.first_step
     }
 
     fn notes(&self, data: DataRange) -> ResumeMetadata {
@@ -130,7 +95,7 @@ impl<'a> Run<'a> {
             data,
             batch: self.job.settings.batch as u64,
             first_step: self.first_step,
-            steps: self.optimizer.steps,
+            steps: self.steps,
             best: self.best,
             misses: self.misses,
             recent: self.recent.clone(),
@@ -138,11 +103,17 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn pause(&self, data: DataRange) -> TrainResumeState {
+    fn pause(&mut self, data: DataRange) -> Result<TrainResumeState, TrainError> {
+        self.collect_losses()?;
+        let state = self.trainer.state()?;
+        Ok(self.saved(state, data))
+    }
+
+    fn saved(&self, state: TrainerState, data: DataRange) -> TrainResumeState {
         TrainResumeState {
-            average: self.average.values.clone(),
-            best: self.best_average.clone(),
-            optimizer: self.optimizer.clone(),
+            average: state.average.values,
+            best: state.best,
+            optimizer: state.optimizer,
             notes: self.notes(data),
         }
     }
@@ -154,20 +125,26 @@ impl<'a> Run<'a> {
         data: &Data,
         observer: &mut dyn TrainObserver,
     ) -> Result<TrainOutcome, TrainError> {
-        let (backend, engine, from) = (self.backend, self.engine.name(), self.taken());
-        tracing::info!(%backend, engine, steps, from, "training starts");
+        let (backend, from) = (self.backend, self.taken());
+        tracing::info!(%backend, steps, from, "training starts");
         let stopped = self.steps(steps, data.range, observer)?;
+        self.collect_losses()?;
         let training = match mean(&self.recent) {
             Some(recent) if stopped => recent,
             _ => self.last,
         };
-        let validation = self.validate();
-        let steps = self.taken();
+        let validation = self.validate()?;
+        let state = self.trainer.state()?;
         Ok(TrainOutcome {
-            checkpoint: self.checkpoint(data.range, steps, &training, validation.as_ref()),
-            pause: stopped.then(|| self.pause(data.range)),
-            optimizer: self.optimizer,
-            steps,
+            checkpoint: self.checkpoint(
+                state.average.clone(),
+                data.range,
+                &training,
+                validation.as_ref(),
+            ),
+            pause: stopped.then(|| self.saved(state.clone(), data.range)),
+            optimizer: state.optimizer,
+            steps: self.taken(),
             validation,
             training,
             gate: data.gate.clone(),
@@ -185,12 +162,12 @@ impl<'a> Run<'a> {
         for step in self.taken() + 1..=steps {
             match observer.control() {
                 TrainControl::Continue => {}
-                TrainControl::Save => observer.save(self.pause(data)),
+                TrainControl::Save => observer.save(self.pause(data)?),
                 TrainControl::Stop => return Ok(true),
             }
-            let losses = self.step()?;
-            self.recent.push(losses);
+            self.step()?;
             if step % REPORT_EVERY == 0 || step == steps {
+                self.collect_losses()?;
                 self.last = mean(&self.recent).unwrap_or(self.last);
                 self.recent.clear();
                 observer.progress(TrainProgress {
@@ -199,25 +176,16 @@ impl<'a> Run<'a> {
                     losses: self.last,
                 });
             }
-            if step % self.job.settings.validate_every == 0 && self.check_early_stop() {
+            if step % self.job.settings.validate_every == 0 && self.check_early_stop()? {
                 break;
             }
         }
         Ok(false)
     }
 
-    fn step(&mut self) -> Result<HeadLosses, TrainError> {
+    fn step(&mut self) -> Result<(), TrainError> {
         let settings = &self.job.settings;
         let rows = self.stream.draw(settings.batch);
-        let live = Weights {
-            layout: self.average.layout.clone(),
-            values: std::mem::take(&mut self.optimizer.live),
-        };
-        let (losses, gradient) = self.engine.gradient(&live, &rows, &settings.loss);
-        self.optimizer.live = live.values;
-        if !losses.total(&settings.loss).is_finite() {
-            return Err(TrainError::Diverged(self.optimizer.steps));
-        }
         let parent = self.job.parent.as_ref();
         let before = parent.map_or(0, |parent| parent.manifest.steps);
         let mut schedule = settings.optimizer.at(before + self.taken() + 1);
@@ -226,16 +194,28 @@ impl<'a> Run<'a> {
             // moments, because the network is already trained.
             schedule.warmup_steps = schedule.warmup_steps.min(PARENT_WARMUP_STEPS);
         }
-        self.optimizer
-            .step(&schedule, &live.layout, &gradient, &mut self.average.values);
-        Ok(losses)
+        self.trainer.step(&rows, &settings.loss, &schedule)?;
+        self.steps += 1;
+        Ok(())
+    }
+
+    /// Fetches the losses of the newest steps. This waits for a GPU, so it is not done at every step.
+    fn collect_losses(&mut self) -> Result<(), TrainError> {
+        let losses = self.trainer.take_losses()?;
+        for (step, losses) in (self.steps - losses.len() as u64..).zip(losses) {
+            if !losses.total(&self.job.settings.loss).is_finite() {
+                return Err(TrainError::Diverged(step));
+            }
+            self.recent.push(losses);
+        }
+        Ok(())
     }
 
     /// Measures the validation loss. After `patience` measurements without improvement, restores the best weights and
     /// returns true.
-    fn check_early_stop(&mut self) -> bool {
-        let Some(losses) = self.validate() else {
-            return false;
+    fn check_early_stop(&mut self) -> Result<bool, TrainError> {
+        let Some(losses) = self.validate()? else {
+            return Ok(false);
         };
         let total = |losses: &HeadLosses| losses.total(&self.job.settings.loss);
         match &self.best {
@@ -243,36 +223,36 @@ impl<'a> Run<'a> {
             _ => {
                 self.misses = 0;
                 self.best = Some(losses);
-                self.best_average.clone_from(&self.average.values);
+                self.trainer.keep_best();
             }
         }
         let is_over = self.misses >= self.job.settings.patience;
         if is_over {
-            self.average.values.clone_from(&self.best_average);
-            self.optimizer.live.clone_from(&self.best_average);
+            self.trainer.restore_best();
         }
-        is_over
+        Ok(is_over)
     }
 
     /// Returns the losses of the averaged weights on the validation rows.
-    fn validate(&mut self) -> Option<HeadLosses> {
+    fn validate(&mut self) -> Result<Option<HeadLosses>, TrainError> {
         let mut mean = HeadLosses::default();
         for rows in self.validation.chunks(self.job.settings.batch) {
             let loss = &self.job.settings.loss;
-            let losses = self.engine.losses(&self.average, rows, loss);
+            let losses = self.trainer.validate(rows, loss)?;
             mean.add(&losses, rows.len() as f32 / self.validation.len() as f32);
         }
-        (!self.validation.is_empty()).then_some(mean)
+        Ok((!self.validation.is_empty()).then_some(mean))
     }
 
     fn checkpoint(
         &self,
+        weights: Weights,
         data: DataRange,
-        steps: u64,
         training: &HeadLosses,
         validation: Option<&HeadLosses>,
     ) -> Checkpoint {
         let parent = self.job.parent.as_ref().map(|parent| &parent.manifest);
+        let steps = self.taken();
         let rows = steps * self.job.settings.batch as u64;
         let mut metrics = metrics_of("training", training);
         if let Some(validation) = validation {
@@ -284,7 +264,7 @@ impl<'a> Run<'a> {
                 weights: BlobHash([0; 32]),
                 configuration: self.job.configuration.into(),
                 shape: self.job.shape,
-                dims: self.average.layout.dims,
+                dims: weights.layout.dims,
                 codec: CODEC_VERSION,
                 encoder: ENCODER_VERSION,
                 parent: parent.map(|parent| parent.weights),
@@ -295,11 +275,63 @@ impl<'a> Run<'a> {
                 metrics,
                 revision: self.job.revision.clone(),
             },
-            weights: self.average.clone(),
+            weights,
         };
         checkpoint.manifest.weights = BlobHash::of(&checkpoint.weights_bytes());
         checkpoint
     }
+}
+
+/// Returns the state before the first step: the parent's, or that of a new network.
+fn fresh(job: &TrainJob, data: DataRange) -> (TrainerState, ResumeMetadata) {
+    let average = match &job.parent {
+        Some(parent) => parent.weights.clone(),
+        None => Weights::fresh(dims_of(job.shape, job.configuration), job.seed),
+    };
+    let inherited = job.optimizer.clone();
+    let inherited = inherited.filter(|state| state.live.len() == average.values.len());
+    let optimizer = inherited.unwrap_or_else(|| OptimizerState::fresh(&average));
+    let notes = ResumeMetadata {
+        seed: job.seed,
+        parent: job.parent.as_ref().map(|parent| parent.manifest.weights),
+        data,
+        batch: job.settings.batch as u64,
+        first_step: optimizer.steps,
+        steps: optimizer.steps,
+        best: None,
+        misses: 0,
+        recent: Vec::new(),
+        last: HeadLosses::default(),
+    };
+    let state = TrainerState {
+        best: average.values.clone(),
+        average,
+        optimizer,
+    };
+    (state, notes)
+}
+
+/// Returns the state in `pause`, if it belongs to this job.
+fn resumed(
+    job: &TrainJob,
+    data: DataRange,
+    pause: TrainResumeState,
+) -> Result<(TrainerState, ResumeMetadata), TrainError> {
+    let ((mut state, own), notes) = (fresh(job, data), pause.notes);
+    let agreement = [
+        ("seed", own.seed == notes.seed),
+        ("parent", own.parent == notes.parent),
+        ("data", own.data == notes.data),
+        ("batch", own.batch == notes.batch),
+        ("shape", state.average.values.len() == pause.average.len()),
+    ];
+    if let Some((what, _)) = agreement.into_iter().find(|(_, agrees)| !agrees) {
+        return Err(TrainError::ResumeMismatch(what));
+    }
+    state.average.values = pause.average;
+    state.best = pause.best;
+    state.optimizer = pause.optimizer;
+    Ok((state, notes))
 }
 
 fn mean(losses: &[HeadLosses]) -> Option<HeadLosses> {

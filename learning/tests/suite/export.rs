@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use flate2::read::DeflateDecoder;
 use riftmesh_base::Seed;
-use riftmesh_learning::encode::{GLOBALS, PLANES};
+use riftmesh_learning::encode::{GLOBALS, PLANES, squares_of};
 use riftmesh_learning::export::{ExportError, ExportSummary, export};
 use riftmesh_learning::frame::Frame;
 use riftmesh_learning::infer::{Inference, PositionInput};
@@ -355,12 +355,16 @@ fn expect(
     let frame = Frame::of(configuration.board());
 
     let mut net = CpuNet::new(weights, frame);
-    let inputs: Vec<PositionInput<'_>> = planes
+    let squares: Vec<_> = planes
         .chunks(PLANES * frame.area())
+        .map(squares_of)
+        .collect();
+    let inputs: Vec<PositionInput<'_>> = squares
+        .iter()
         .zip(globals.chunks(GLOBALS))
         .zip(starts.windows(2))
-        .map(|((planes, globals), ends)| PositionInput {
-            planes,
+        .map(|((squares, globals), ends)| PositionInput {
+            squares,
             globals,
             actions: &index[ends[0] as usize..ends[1] as usize],
             players: configuration.players(),

@@ -3,16 +3,17 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
-use riftmesh_learning::burn::{BurnGradient, Device};
+use riftmesh_learning::burn::{BurnTrainer, Device};
 use riftmesh_learning::device::Precision;
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::frame::Frame;
-use riftmesh_learning::gradient::GradientEngine;
 use riftmesh_learning::loss::{HeadLosses, LossWeights};
+use riftmesh_learning::optimizer::OptimizerSettings;
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::rows::TrainingRow;
+use riftmesh_learning::trainer::{Trainer, TrainerState, first_gradient, trainer};
 use riftmesh_learning::window::{RowStream, WindowGame};
-use riftmesh_learning::{CpuGradient, NetShape, Weights};
+use riftmesh_learning::{Backend, CpuGradient, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration};
 
 use crate::common::{configuration, games, hex8, job};
@@ -39,6 +40,17 @@ fn noisy_weights(configuration: Configuration, channels: usize, blocks: usize) -
     weights
 }
 
+/// Returns a trainer on burn's CPU device.
+fn with_burn(weights: &Weights, frame: &Frame, precision: Precision) -> BurnTrainer {
+    BurnTrainer::new(
+        TrainerState::fresh(weights),
+        frame,
+        &Device::flex(),
+        precision,
+    )
+    .unwrap()
+}
+
 fn norm(values: impl Iterator<Item = f32>) -> f64 {
     values
         .map(|value| f64::from(value).powi(2))
@@ -59,9 +71,9 @@ fn assert_agreement(configuration: Configuration, weights: &Weights, rows: &[Tra
     let frame = Frame::of(configuration.board());
     let loss = LossWeights::default();
     let mut ours = CpuGradient::new(frame);
-    let mut theirs = BurnGradient::new(frame, &Device::flex(), Precision::F32);
+    let mut theirs = with_burn(weights, frame, Precision::F32);
     let (our_losses, our_gradient) = ours.gradient(weights, rows, &loss);
-    let (their_losses, their_gradient) = theirs.gradient(weights, rows, &loss);
+    let (their_losses, their_gradient) = first_gradient(&mut theirs, rows, &loss).unwrap();
     for ((head, ours), (_, theirs)) in our_losses.named().into_iter().zip(their_losses.named()) {
         assert!(
             (ours - theirs).abs() <= 1e-5 * theirs.abs(),
@@ -109,7 +121,7 @@ fn bf16_gradient_is_close_to_f32() {
         Frame::of(Board::Hex8),
     );
     let gradient = |precision| {
-        BurnGradient::new(frame, &Device::flex(), precision).gradient(&weights, &rows, &loss)
+        first_gradient(&mut with_burn(&weights, frame, precision), &rows, &loss).unwrap()
     };
     let (full_losses, full) = gradient(Precision::F32);
     let (half_losses, half) = gradient(Precision::Bf16);
@@ -152,6 +164,53 @@ fn large_batches_agree_with_burn() {
     let fresh = CpuGradient::new(Frame::of(Board::Hex8)).gradient(&other, &few, &loss);
     engine.gradient(&weights, &few, &loss);
     assert_eq!(engine.gradient(&other, &few, &loss), fresh);
+}
+
+/// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a short
+/// batch that it pads.
+#[test]
+fn optimiser_steps_agree_with_burn() {
+    let (weights, frame) = (noisy_weights(hex8(), 8, 1), Frame::of(Board::Hex8));
+    let (rows, loss) = (rows(hex8(), 12), LossWeights::default());
+    let settings = OptimizerSettings {
+        warmup_steps: 2,
+        decay: 1.0,
+        clip: 0.5,
+        ..OptimizerSettings::default()
+    };
+    let run = |trainer: &mut dyn Trainer| {
+        for (step, rows) in rows.chunks(4).chain([&rows[..3]]).enumerate() {
+            trainer.step(rows, &loss, &settings).unwrap();
+            match step {
+                0 => trainer.keep_best(),
+                1 => trainer.restore_best(),
+                _ => {}
+            }
+        }
+        let mut losses = trainer.take_losses().unwrap();
+        losses.push(trainer.validate(&rows[5..7], &loss).unwrap());
+        (losses, trainer.state().unwrap())
+    };
+    let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame).unwrap();
+    let (our_losses, ours) = run(cpu.as_mut());
+    let (their_losses, theirs) = run(&mut with_burn(&weights, frame, Precision::F32));
+    assert_eq!((their_losses.len(), theirs.optimizer.steps), (5, 4));
+    for (ours, theirs) in our_losses.iter().zip(&their_losses) {
+        assert!(
+            (ours.total(&loss) - theirs.total(&loss)).abs() < 1e-4,
+            "{ours:?} {theirs:?}"
+        );
+        assert!((ours.policy_entropy - theirs.policy_entropy).abs() < 1e-4);
+    }
+    let apart = |a: &[f32], b: &[f32]| norm(a.iter().zip(b).map(|(a, b)| a - b));
+    for (name, ours, theirs) in [
+        ("live", &ours.optimizer.live, &theirs.optimizer.live),
+        ("average", &ours.average.values, &theirs.average.values),
+        ("best", &ours.best, &theirs.best),
+    ] {
+        let share = apart(ours, theirs) / apart(ours, &weights.values);
+        assert!(share < 2e-3, "{name}: {share}");
+    }
 }
 
 /// Checks the gradient without burn. Its dot product with a direction must equal the reference network's directional

@@ -6,8 +6,10 @@ use riftmesh_base::Seed;
 use riftmesh_learning::burn::{BurnNet, Device};
 use riftmesh_learning::codec::Codec;
 use riftmesh_learning::device::Precision;
+use riftmesh_learning::encode::{PLANE_FIELDS, PackedSquare};
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::frame::Frame;
+use riftmesh_learning::gpu::GpuNet;
 use riftmesh_learning::infer::{Inference, NetEvaluation, PositionInput};
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::{CpuNet, NetShape, Weights};
@@ -16,7 +18,7 @@ use riftmesh_rules::Board;
 use crate::common::configuration;
 
 struct RandomInput {
-    planes: Vec<f32>,
+    squares: Vec<PackedSquare>,
     globals: Vec<f32>,
     actions: Vec<u32>,
     players: usize,
@@ -30,16 +32,19 @@ impl RandomInput {
             Frame::of(board),
             Codec::of(board).size(),
         );
-        let mask = frame.mask();
-        let planes = (0..dims.planes * frame.area())
-            .map(|i| mask[i % frame.area()] * rng.random_range(-1.0..1.0));
-        let planes = planes.collect();
+        let mut squares = vec![PackedSquare::default(); frame.area()];
+        for square in frame.squares() {
+            for (plane, field) in PLANE_FIELDS.iter().enumerate() {
+                let count = rng.random_range(0..=field.mask.min(6));
+                squares[usize::from(*square)].set(plane, count);
+            }
+        }
         let actions = (0..60)
             .map(|_| rng.random_range(0..size as u32))
             .chain(size as u32 - 6..size as u32)
             .collect();
         Self {
-            planes,
+            squares,
             globals: (0..dims.globals)
                 .map(|_| rng.random_range(0.0..1.0))
                 .collect(),
@@ -50,7 +55,7 @@ impl RandomInput {
 
     fn input(&self) -> PositionInput<'_> {
         PositionInput {
-            planes: &self.planes,
+            squares: &self.squares,
             globals: &self.globals,
             actions: &self.actions,
             players: self.players,
@@ -66,6 +71,17 @@ fn noisy_weights(board: Board, shape: NetShape) -> Weights {
         *value += rng.random_range(-0.03..0.03);
     }
     weights
+}
+
+/// Evaluates `batch` on burn's CPU device, with some padding.
+fn with_burn(
+    weights: &Weights,
+    board: Board,
+    precision: Precision,
+    batch: &[PositionInput<'_>],
+) -> Vec<NetEvaluation> {
+    let mut net = BurnNet::new(weights, Frame::of(board), &Device::flex(), precision).unwrap();
+    net.compute(batch, batch.len() + 1).unwrap().evaluations
 }
 
 fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
@@ -90,8 +106,7 @@ fn cpu_network_agrees_with_burn_and_the_reference() {
             .collect();
         let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
         let ours = CpuNet::new(&weights, Frame::of(board)).infer(&batch);
-        let theirs =
-            BurnNet::new(&weights, Frame::of(board), &Device::flex(), Precision::F32).infer(&batch);
+        let theirs = with_burn(&weights, board, Precision::F32, &batch);
         for (ours, theirs) in ours.iter().zip(&theirs) {
             assert!(
                 difference(ours, theirs) < 1e-4,
@@ -123,8 +138,7 @@ fn odd_widths_agree_with_burn() {
     let weights = Weights::fresh(dims, Seed(9));
     let input = RandomInput::new(&weights, board, 3);
     let ours = CpuNet::new(&weights, Frame::of(board)).infer(&[input.input()]);
-    let theirs = BurnNet::new(&weights, Frame::of(board), &Device::flex(), Precision::F32)
-        .infer(&[input.input()]);
+    let theirs = with_burn(&weights, board, Precision::F32, &[input.input()]);
     assert!(difference(&ours[0], &theirs[0]) < 1e-4);
 }
 
@@ -137,9 +151,7 @@ fn bf16_outputs_are_close_to_f32() {
             .map(|seed| RandomInput::new(&weights, board, seed))
             .collect();
         let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
-        let infer = |precision| {
-            BurnNet::new(&weights, Frame::of(board), &Device::flex(), precision).infer(&batch)
-        };
+        let infer = |precision| with_burn(&weights, board, precision, &batch);
         let (full, half) = (infer(Precision::F32), infer(Precision::Bf16));
         let apart = full
             .iter()

@@ -119,7 +119,7 @@ impl JobContext<'_> {
                 let net = meter.on(load());
                 games.play(job, &mut NetEvaluator::with_inference(net, configuration))
             }
-            Backend::Cuda(_) => games.play_together(job.clone(), meter, load),
+            Backend::Gpu(_) => games.play_together(job.clone(), meter, load),
         }
     }
 
@@ -142,7 +142,7 @@ impl JobContext<'_> {
             }
         };
         match (player, self.backend) {
-            (Some(_), Backend::Cuda(_)) => ReplayCheck::default(),
+            (Some(_), Backend::Gpu(_)) => ReplayCheck::default(),
             (None, _) | (_, Backend::Cpu) => {
                 let stop = progress.stop;
                 sample.play(job, evaluator, &mut || progress.working(), stop)

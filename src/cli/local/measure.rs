@@ -253,7 +253,7 @@ impl Bench {
         };
         let compared = match self.backend {
             Backend::Cpu => POSITIONS_DEFINED,
-            Backend::Cuda(_) => POSITIONS,
+            Backend::Gpu(_) => POSITIONS,
         };
         let apart = subject.disagreement(compared);
         let mut figures = vec![figure(

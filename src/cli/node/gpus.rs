@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
-use riftmesh_learning::device::{CudaDevice, cuda_devices};
+use riftmesh_learning::device::{Gpu, GpuKind};
 use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_node::hardware::{SIMULATED_GPU, device_at};
 
@@ -13,7 +13,7 @@ use crate::output::eprint_line;
 pub fn parse_cuda(text: &str) -> Result<String, String> {
     match (text, text.parse()) {
         ("all" | "all:bf16" | SIMULATED_GPU, _) => Ok(text.to_owned()),
-        (_, Ok(device @ DeviceChoice::Cuda(_))) => Ok(device.to_string()),
+        (_, Ok(device @ DeviceChoice::Gpu(_))) => Ok(device.to_string()),
         (_, Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_)) => Err(
             "expected cuda:<number> or all, each with an optional :bf16, or simulated; without --cuda jobs run on the CPU"
                 .to_owned(),
@@ -36,9 +36,9 @@ fn expand(given: &[String], installed: impl Fn() -> usize) -> Vec<String> {
     names
 }
 
-fn real_devices(names: &[String]) -> impl Iterator<Item = CudaDevice> {
+fn real_devices(names: &[String]) -> impl Iterator<Item = Gpu> {
     names.iter().filter_map(|name| match name.parse() {
-        Ok(DeviceChoice::Cuda(device)) => Some(device),
+        Ok(DeviceChoice::Gpu(device)) => (device.kind != GpuKind::Simulated).then_some(device),
         Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_) => None,
     })
 }
@@ -46,7 +46,7 @@ fn real_devices(names: &[String]) -> impl Iterator<Item = CudaDevice> {
 /// Returns the devices' names, after checking that this build and machine can use them. Otherwise the node would
 /// return every job it claims.
 pub fn find_devices(given: &[String]) -> anyhow::Result<Vec<String>> {
-    let names = expand(given, || cuda_devices().unwrap_or(0));
+    let names = expand(given, || GpuKind::Cuda.devices().unwrap_or(0));
     let mut known = BTreeSet::new();
     for device in real_devices(&names) {
         anyhow::ensure!(
@@ -54,7 +54,7 @@ pub fn find_devices(given: &[String]) -> anyhow::Result<Vec<String>> {
             "--cuda: cuda:{} is named twice",
             device.number
         );
-        Backend::resolve(DeviceChoice::Cuda(device)).context("--cuda")?;
+        Backend::resolve(DeviceChoice::Gpu(device)).context("--cuda")?;
     }
     Ok(names)
 }
@@ -62,7 +62,7 @@ pub fn find_devices(given: &[String]) -> anyhow::Result<Vec<String>> {
 /// Asks the driver for the memory of the smallest device that [`find_devices`] returned. Returns 0 if it is unknown.
 pub fn memory_mib(names: &[String]) -> u32 {
     let sizes = real_devices(names).map(|device| {
-        let report = Backend::Cuda(device).pci_address().and_then(|address| device_at(&address));
+        let report = Backend::Gpu(device).pci_address().and_then(|address| device_at(&address));
         let mib = report.map_or(0, |report| report.memory_mib);
         if mib == 0 {
             eprint_line(&format!(

@@ -1,0 +1,98 @@
+//! Runs networks on GPUs through burn. The kinds of GPU differ only in how their devices are found.
+
+use std::path::PathBuf;
+use std::sync::Once;
+
+use burn::tensor::Device;
+use cubecl::config::cache::CacheConfig;
+use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
+
+use super::transfer::{fault, guarded};
+use super::{BurnNet, BurnTrainer, products};
+use crate::device::Gpu;
+use crate::frame::Frame;
+use crate::gpu::{DeviceFault, GpuNet, GpuRuntime, KERNEL_FOLDER, Products};
+use crate::trainer::{Trainer, TrainerState};
+use crate::weights::Weights;
+
+/// The GPUs of one kind.
+pub(crate) struct BurnGpus {
+    /// Lists the devices, best first, without opening them.
+    pub(super) list: fn() -> Vec<Device>,
+    /// True if the first device is a real GPU.
+    pub(super) has_hardware: fn() -> bool,
+    /// Checks that this machine can compile all kernels.
+    pub(super) check_compiler: fn() -> Result<(), DeviceFault>,
+}
+
+impl BurnGpus {
+    fn open(&self, gpu: Gpu) -> Result<Device, DeviceFault> {
+        configure();
+        let listed = guarded(|| Ok((self.list)()))?;
+        let device = listed.into_iter().nth(gpu.number.into());
+        device.ok_or_else(|| fault(format!("the driver no longer shows {gpu}")))
+    }
+}
+
+/// Returns the folder for compiled and tuned kernels.
+pub(super) fn kernel_folder() -> PathBuf {
+    let default = || CacheConfig::Global.root().join("riftmesh");
+    KERNEL_FOLDER.get_or_init(default).clone()
+}
+
+/// Switches the cache of compiled kernels on. cubecl would otherwise take its settings from files above the working
+/// directory; its environment variables still apply.
+fn configure() {
+    static CONFIGURED: Once = Once::new();
+    CONFIGURED.call_once(|| {
+        let mut config = CubeClRuntimeConfig::default();
+        config.compilation.cache = true;
+        config.environment.path = CacheConfig::Directory(kernel_folder());
+        CubeClRuntimeConfig::set(config.override_from_env());
+    });
+}
+
+impl GpuRuntime for BurnGpus {
+    fn devices(&self) -> usize {
+        (self.list)().len()
+    }
+
+    fn has_hardware(&self) -> bool {
+        (self.has_hardware)()
+    }
+
+    fn pci_address(&self, gpu: Gpu) -> Option<String> {
+        let identity = guarded(|| Ok(self.open(gpu)?.identity())).ok()??;
+        Some(identity.physical?.pci_address?.to_string())
+    }
+
+    fn self_test(&self, gpu: Gpu) -> Result<(), DeviceFault> {
+        let device = self.open(gpu)?;
+        guarded(self.check_compiler)?;
+        products::self_test(&device, gpu.precision)
+    }
+
+    fn products(&self, gpu: Gpu, side: usize, length: usize) -> Result<Products, DeviceFault> {
+        products::chain(&self.open(gpu)?, gpu.precision, side, length)
+    }
+
+    fn network(
+        &self,
+        gpu: Gpu,
+        weights: &Weights,
+        frame: &Frame,
+    ) -> Result<Box<dyn GpuNet>, DeviceFault> {
+        let net = BurnNet::new(weights, frame, &self.open(gpu)?, gpu.precision)?;
+        Ok(Box::new(net))
+    }
+
+    fn trainer(
+        &self,
+        gpu: Gpu,
+        state: TrainerState,
+        frame: &Frame,
+    ) -> Result<Box<dyn Trainer>, DeviceFault> {
+        let trainer = BurnTrainer::new(state, frame, &self.open(gpu)?, gpu.precision)?;
+        Ok(Box::new(trainer))
+    }
+}

@@ -1,0 +1,105 @@
+//! What the rest of the crate needs from a GPU, whichever kind it is.
+
+pub(crate) mod simulated;
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use crate::device::Gpu;
+use crate::frame::Frame;
+use crate::infer::{NetEvaluation, PositionInput};
+use crate::trainer::{Trainer, TrainerState};
+use crate::weights::Weights;
+
+/// The folder that [`crate::device::keep_kernels_in`] named.
+pub(crate) static KERNEL_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+
+/// A failure of a device while it works. The process cannot trust the device afterwards.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the device failed: {reason}")]
+pub struct DeviceFault {
+    /// The message of the driver or its compiler.
+    pub reason: String,
+}
+
+/// The result of one batch.
+#[derive(Debug, Clone)]
+pub struct ComputedBatch {
+    /// One evaluation per position, in order.
+    pub evaluations: Vec<NetEvaluation>,
+    /// When the device worked on the batch, by its own clock. The periods of two threads may overlap.
+    pub busy: Range<Instant>,
+}
+
+/// A network on a GPU. It stays on the thread that loaded it, and each thread has its own stream on the device, so one
+/// thread's batch is uploaded while another's is computed.
+pub trait GpuNet {
+    /// Evaluates `batch`, padded to `size` positions, and waits for the result. Kernels are compiled and tuned for each
+    /// `size`, which can take minutes the first time, so callers use few.
+    ///
+    /// # Errors
+    /// The device is out of memory, is lost, or cannot compile a kernel.
+    fn compute(
+        &mut self,
+        batch: &[PositionInput<'_>],
+        size: usize,
+    ) -> Result<ComputedBatch, DeviceFault>;
+}
+
+/// Multiplies some matrices on a device and waits for the result.
+pub type Products = Box<dyn FnMut() -> Result<(), DeviceFault>>;
+
+/// Runs networks on the GPUs of one kind.
+pub(crate) trait GpuRuntime: Sync {
+    /// Returns the number of devices.
+    fn devices(&self) -> usize;
+
+    /// True if the first device is a real GPU, and not a driver that computes on the CPU.
+    fn has_hardware(&self) -> bool;
+
+    /// Returns the PCI address of a device, if the driver reports it.
+    fn pci_address(&self, gpu: Gpu) -> Option<String>;
+
+    /// Compiles and runs a few kernels, and checks their results.
+    fn self_test(&self, gpu: Gpu) -> Result<(), DeviceFault>;
+
+    /// Returns a closure that runs `length` multiplications of `side` by `side` matrices and waits for the result.
+    fn products(&self, gpu: Gpu, side: usize, length: usize) -> Result<Products, DeviceFault>;
+
+    /// Loads a network for inference on `frame`.
+    fn network(
+        &self,
+        gpu: Gpu,
+        weights: &Weights,
+        frame: &Frame,
+    ) -> Result<Box<dyn GpuNet>, DeviceFault>;
+
+    /// Moves a training run to the device.
+    fn trainer(
+        &self,
+        gpu: Gpu,
+        state: TrainerState,
+        frame: &Frame,
+    ) -> Result<Box<dyn Trainer>, DeviceFault>;
+}
+
+/// Sends each batch to a GPU as it comes.
+pub(crate) struct Unbatched(Result<Box<dyn GpuNet>, DeviceFault>);
+
+impl Unbatched {
+    pub(crate) fn new(gpu: Gpu, weights: &Weights, frame: &Frame) -> Self {
+        Self(gpu.runtime().network(gpu, weights, frame))
+    }
+}
+
+impl crate::infer::Inference for Unbatched {
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
+        let net = self.0.as_mut().map_err(|fault| fault.clone());
+        match net.and_then(|net| net.compute(batch, batch.len().next_power_of_two())) {
+            Ok(computed) => computed.evaluations,
+            Err(fault) => panic!("{fault}"),
+        }
+    }
+}
