@@ -12,8 +12,9 @@ use crate::gpu::DeviceFault;
 
 /// The devices `cuda:N`.
 pub(crate) static CUDA: BurnGpus = BurnGpus {
-    list,
-    has_hardware: || !list().is_empty(),
+    devices,
+    has_hardware: || devices() > 0,
+    open: |number| Ok(Device::cuda(number)),
     check_compiler,
 };
 
@@ -39,8 +40,8 @@ extern "C" __global__ void probe(const __nv_bfloat16 *values, float *product) {
 const ADVICE: &str = "install the CUDA 13 toolkit, or NVIDIA's packages nvidia-cuda-nvrtc, -runtime, -crt and -cccl, and \
                       set CUDA_PATH and LD_LIBRARY_PATH (docs/operating/gpus.md)";
 
-fn list() -> Vec<Device> {
-    Device::enumerate(DeviceType::Cuda).into_vec()
+fn devices() -> usize {
+    Device::enumerate(DeviceType::Cuda).into_vec().len()
 }
 
 /// Compiles [`PROBE`], once for each state of the toolkit. cubecl cannot tell us: its tuning drops the kernels that do

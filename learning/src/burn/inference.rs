@@ -1,8 +1,9 @@
 //! Evaluates positions through burn.
 
+use std::ops::Range;
 use std::time::Instant;
 
-use burn::tensor::{Device, ProfileOptions, Tensor};
+use burn::tensor::{Device, ProfileOptions, ProfileTicks, Tensor};
 use futures::executor::block_on;
 
 use super::input::Unpacker;
@@ -88,7 +89,7 @@ impl GpuNet for BurnNet {
             let (outputs, time) = timed.map_err(fault)?;
             Ok((read(outputs)?, block_on(time.resolve())))
         })?;
-        let ticks = ticks.ok_or_else(|| fault("it did not measure its time"))?;
+        let call = begin..Instant::now();
         let mut rest = &outputs[..];
         let evaluation = |position: &PositionInput<'_>| {
             let own;
@@ -98,12 +99,44 @@ impl GpuNet for BurnNet {
                 values: softmax_present(own, position.players),
             }
         };
-        // The device's clock may drift from ours, and the work cannot have happened outside this call.
-        let within = |offset| Instant::now().min(begin + offset);
-        let start = within(ticks.start_duration_since(begin));
         Ok(ComputedBatch {
-            busy: start..Instant::now().min(start + ticks.duration()),
+            busy: busy_period(call, ticks),
             evaluations: batch.iter().map(evaluation).collect(),
         })
+    }
+}
+
+/// Places the device's measurement within the `call` that waited for it, because the two clocks drift apart. Metal
+/// sometimes gives no measurement, and then the whole call counts.
+fn busy_period(call: Range<Instant>, ticks: Option<ProfileTicks>) -> Range<Instant> {
+    let Some(ticks) = ticks else {
+        return call;
+    };
+    let length = ticks.duration().min(call.end - call.start);
+    let end = call.start + ticks.end_duration_since(call.start);
+    let end = end.clamp(call.start + length, call.end);
+    end - length..end
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_drifting_clock_keeps_the_length_of_the_period() {
+        let zero = Instant::now();
+        let at = |seconds| zero + Duration::from_secs(seconds);
+        let busy = |start, end| {
+            busy_period(
+                at(10)..at(20),
+                Some(ProfileTicks::from_start_end(at(start), at(end))),
+            )
+        };
+        assert_eq!(busy(12, 15), at(12)..at(15));
+        assert_eq!(busy(1, 4), at(10)..at(13));
+        assert_eq!(busy(31, 34), at(17)..at(20));
+        assert_eq!(busy_period(at(10)..at(20), None), at(10)..at(20));
     }
 }

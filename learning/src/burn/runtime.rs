@@ -1,4 +1,4 @@
-//! Runs networks on GPUs through burn. The kinds of GPU differ only in how their devices are found.
+//! Runs networks on GPUs through burn. The kinds of GPU differ only in how their devices are opened.
 
 use std::path::PathBuf;
 use std::sync::Once;
@@ -7,7 +7,7 @@ use burn::tensor::Device;
 use cubecl::config::cache::CacheConfig;
 use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
 
-use super::transfer::{fault, guarded};
+use super::transfer::guarded;
 use super::{BurnNet, BurnTrainer, products};
 use crate::device::Gpu;
 use crate::frame::Frame;
@@ -17,10 +17,12 @@ use crate::weights::Weights;
 
 /// The GPUs of one kind.
 pub(crate) struct BurnGpus {
-    /// Lists the devices, best first, without opening them.
-    pub(super) list: fn() -> Vec<Device>,
+    /// Counts the devices without opening them.
+    pub(super) devices: fn() -> usize,
     /// True if the first device is a real GPU.
     pub(super) has_hardware: fn() -> bool,
+    /// Opens the device with a number below that count.
+    pub(super) open: fn(usize) -> Result<Device, DeviceFault>,
     /// Checks that this machine can compile all kernels.
     pub(super) check_compiler: fn() -> Result<(), DeviceFault>,
 }
@@ -28,9 +30,7 @@ pub(crate) struct BurnGpus {
 impl BurnGpus {
     fn open(&self, gpu: Gpu) -> Result<Device, DeviceFault> {
         configure();
-        let listed = guarded(|| Ok((self.list)()))?;
-        let device = listed.into_iter().nth(gpu.number.into());
-        device.ok_or_else(|| fault(format!("the driver no longer shows {gpu}")))
+        guarded(|| (self.open)(gpu.number.into()))
     }
 }
 
@@ -54,7 +54,7 @@ fn configure() {
 
 impl GpuRuntime for BurnGpus {
     fn devices(&self) -> usize {
-        (self.list)().len()
+        (self.devices)()
     }
 
     fn has_hardware(&self) -> bool {
