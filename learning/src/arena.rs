@@ -1,6 +1,8 @@
 //! Plays matches between two players. Each random opening is played once per seating. There are no draws.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::iter::from_fn;
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -10,9 +12,12 @@ use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
 use serde::{Deserialize, Serialize};
 
 use crate::decision::{Choice, Decision};
+use crate::device::Backend;
 use crate::engine::{Play, Turn, without_noise};
 use crate::evaluator::NetEvaluator;
+use crate::game_threads;
 use crate::stats::MatchScore;
+use crate::weights::Weights;
 
 /// A player in a match.
 pub enum MatchPlayer<'a> {
@@ -27,6 +32,48 @@ pub enum MatchPlayer<'a> {
         /// The search that makes its decisions.
         play: Play,
     },
+}
+
+/// A player whose network is not loaded yet, so that each thread can make its own [`MatchPlayer`].
+#[derive(Debug, Clone)]
+pub enum MatchEntrant {
+    /// Uniform choice over the legal actions.
+    Random,
+    /// The one-ply heuristic.
+    Heuristic,
+    /// A network, searched without noise.
+    Network {
+        /// Weights that fit the match's configuration.
+        weights: Weights,
+        /// The search that makes its decisions.
+        play: Play,
+    },
+}
+
+impl MatchEntrant {
+    /// Returns the player, whose evaluator is kept in `place`.
+    fn player<'a>(
+        &self,
+        configuration: Configuration,
+        backend: Backend,
+        place: &'a mut Option<NetEvaluator>,
+    ) -> MatchPlayer<'a> {
+        match self {
+            Self::Random => MatchPlayer::Random,
+            Self::Heuristic => MatchPlayer::Heuristic,
+            Self::Network { weights, play } => MatchPlayer::Network {
+                evaluator: place.insert(NetEvaluator::new(weights, configuration, backend)),
+                play: *play,
+            },
+        }
+    }
+
+    fn simulations(&self) -> u32 {
+        match self {
+            Self::Random | Self::Heuristic => 0,
+            Self::Network { play, .. } => play.simulations(),
+        }
+    }
 }
 
 /// The seating of games with more than two players.
@@ -113,39 +160,128 @@ pub fn play_match(
     progress: &mut dyn FnMut(MatchScore),
     stop: &AtomicBool,
 ) -> MatchResult {
-    let seatings = seatings(configuration.players(), settings.seating);
-    let groups = settings.games.div_ceil(seatings.len() as u32);
-    let mut players = [candidate, opponent];
-    let mut waiting =
-        (0..groups).flat_map(|group| seatings.iter().map(move |seats| (group, seats)));
-    let mut boards: Vec<MatchGame> = Vec::new();
-    let mut results = Results::new(groups, seatings.len() as u32);
-    while !stop.load(Ordering::Relaxed) {
-        let free = settings.concurrent.max(1).saturating_sub(boards.len());
-        boards.extend(
-            waiting.by_ref().take(free).map(|(group, seats)| {
-                MatchGame::new(configuration, settings, group, seats.clone())
-            }),
-        );
-        for board in &mut boards {
-            results.decisions += board.advance(&players);
+    let schedule = MatchSchedule::new(configuration, settings);
+    let mut results = Results::new(schedule.groups, schedule.seatings.len() as u32);
+    let mut emit = |event| results.handle(event, progress);
+    schedule.play([candidate, opponent], settings.concurrent, &mut emit, stop);
+    results.finish()
+}
+
+/// Like [`play_match`], for the candidate and the opponent in `entrants`. A GPU plays all games at once, as far as
+/// memory allows, with the use of `cores` cores, or all if that is zero. The number of threads changes no game.
+///
+/// # Panics
+/// See [`play_match`].
+pub fn play_match_on(
+    backend: Backend,
+    cores: usize,
+    configuration: Configuration,
+    entrants: &[MatchEntrant; 2],
+    settings: &MatchSettings,
+    progress: &mut dyn FnMut(MatchScore),
+    stop: &AtomicBool,
+) -> MatchResult {
+    let schedule = MatchSchedule::new(configuration, settings);
+    let mut results = Results::new(schedule.groups, schedule.seatings.len() as u32);
+    let play = |concurrent, emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>| {
+        let (mut first, mut second) = (None, None);
+        let players = [
+            entrants[0].player(configuration, backend, &mut first),
+            entrants[1].player(configuration, backend, &mut second),
+        ];
+        schedule.play(players, concurrent, emit, stop);
+    };
+    let mut handle = |event| results.handle(event, progress);
+    match backend {
+        Backend::Cpu => play(settings.concurrent, &mut handle),
+        Backend::Gpu(_) => {
+            let games = schedule.groups as usize * schedule.seatings.len();
+            let simulations = entrants[0].simulations().max(entrants[1].simulations());
+            let (threads, each) =
+                game_threads::spread(games, cores, configuration.board(), simulations);
+            game_threads::run(threads, |emit| play(each, emit), |_, event| handle(event));
         }
-        for board in boards.extract_if(.., |board| board.decision.decider().is_none()) {
-            results.add(board.group, board.candidate_won());
-            progress(results.score);
-        }
-        if boards.is_empty() && results.score.games() == groups * seatings.len() as u32 {
-            break;
-        }
-        for (side, player) in players.iter_mut().enumerate() {
-            if let MatchPlayer::Network { evaluator, .. } = player {
-                evaluate(&mut boards, side, evaluator);
-            }
-        }
-        // Report progress even if no game ended, because long games would otherwise look like a stall.
-        progress(results.score);
     }
     results.finish()
+}
+
+/// An event from a thread that plays games of a match.
+enum MatchEvent {
+    /// A game of `group` is over.
+    Game { group: u32, candidate_won: bool },
+    /// The pending leaves were evaluated, after this many decisions since the last time.
+    Batch { decisions: u64 },
+}
+
+/// The games of a match, which threads take in order.
+struct MatchSchedule<'a> {
+    configuration: Configuration,
+    settings: &'a MatchSettings,
+    seatings: Vec<Vec<bool>>,
+    groups: u32,
+    next: AtomicU64,
+}
+
+impl<'a> MatchSchedule<'a> {
+    fn new(configuration: Configuration, settings: &'a MatchSettings) -> Self {
+        let seatings = seatings(configuration.players(), settings.seating);
+        Self {
+            configuration,
+            settings,
+            groups: settings.games.div_ceil(seatings.len() as u32),
+            seatings,
+            next: AtomicU64::new(0),
+        }
+    }
+
+    fn next_game(&self) -> Option<MatchGame> {
+        let (number, size) = (
+            self.next.fetch_add(1, Ordering::Relaxed),
+            self.seatings.len() as u64,
+        );
+        let group = u32::try_from(number / size).ok()?;
+        let seats = self.seatings[(number % size) as usize].clone();
+        (group < self.groups)
+            .then(|| MatchGame::new(self.configuration, self.settings, group, seats))
+    }
+
+    /// Plays `concurrent` games at a time until none is left, `stop` is set or `emit` returns `Break`.
+    fn play(
+        &self,
+        mut players: [MatchPlayer<'_>; 2],
+        concurrent: usize,
+        emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>,
+        stop: &AtomicBool,
+    ) {
+        let mut boards: Vec<MatchGame> = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            let free = concurrent.max(1) - boards.len();
+            boards.extend(from_fn(|| self.next_game()).take(free));
+            if boards.is_empty() {
+                return;
+            }
+            let decisions = boards.iter_mut().map(|board| board.advance(&players)).sum();
+            for board in boards.extract_if(.., |board| board.decision.decider().is_none()) {
+                let (group, candidate_won) = (board.group, board.candidate_won());
+                if emit(MatchEvent::Game {
+                    group,
+                    candidate_won,
+                })
+                .is_break()
+                {
+                    return;
+                }
+            }
+            for (side, player) in players.iter_mut().enumerate() {
+                if let MatchPlayer::Network { evaluator, .. } = player {
+                    evaluate(&mut boards, side, evaluator);
+                }
+            }
+            if emit(MatchEvent::Batch { decisions }).is_break() {
+                return;
+            }
+        }
+    }
 }
 
 /// Returns all seat assignments of `seating`. `true` marks a seat of the candidate.
@@ -303,6 +439,23 @@ impl Results {
             score: MatchScore::default(),
             decisions: 0,
         }
+    }
+
+    fn handle(
+        &mut self,
+        event: MatchEvent,
+        progress: &mut dyn FnMut(MatchScore),
+    ) -> ControlFlow<()> {
+        match event {
+            MatchEvent::Game {
+                group,
+                candidate_won,
+            } => self.add(group, candidate_won),
+            MatchEvent::Batch { decisions } => self.decisions += decisions,
+        }
+        // Report progress even if no game ended, because long games would otherwise look like a stall.
+        progress(self.score);
+        ControlFlow::Continue(())
     }
 
     fn add(&mut self, group: u32, won: bool) {

@@ -32,22 +32,14 @@ pub struct NetEvaluation {
 pub trait Inference {
     /// One evaluation per position, in order.
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation>;
-
-    /// Returns the size of a batch of `positions` after padding to the device's fixed batch sizes.
-    fn padded_len(&self, positions: usize) -> usize {
-        positions
-    }
-
-    /// Does one-time work, such as tuning kernels, for batches of up to `positions`, so that no game has to wait for
-    /// it.
-    fn warm_up(&mut self, _positions: usize) {}
 }
 
-/// Loads `weights` on `backend` for inference.
+/// Loads `weights` on `backend` for inference. On a GPU, all handles of a process to the same weights share one network
+/// and its batches, and they unwind if the device fails; see [`catch_fault`](crate::gpu::catch_fault).
 pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
     match backend {
         Backend::Cpu => Box::new(CpuNet::new(weights, frame)),
-        Backend::Gpu(gpu) => Box::new(crate::gpu::Unbatched::new(gpu, weights, frame)),
+        Backend::Gpu(gpu) => Box::new(crate::gpu::batcher::handle(gpu, weights, frame)),
     }
 }
 

@@ -1,11 +1,14 @@
 //! Measures how busy the networks keep a device.
 
 use std::fmt;
+use std::ops::{AddAssign, Range};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use crate::device::Backend;
+use crate::gpu::load_of;
 use crate::infer::{Inference, NetEvaluation, PositionInput};
 
 /// Counters of a device's work.
@@ -13,13 +16,13 @@ use crate::infer::{Inference, NetEvaluation, PositionInput};
 pub struct DeviceLoad {
     /// The number of batches computed.
     pub batches: u64,
-    /// The number of requests in all batches.
+    /// The number of requests in all batches. One that was split counts once.
     pub requests: u64,
     /// The number of positions in all batches, excluding padding.
     pub positions: u64,
     /// The number of positions in all batches, including padding.
     pub padded_positions: u64,
-    /// Time spent computing.
+    /// The time in which the device computed at least one batch, by its own clock.
     pub busy: Duration,
     /// The total time that requests waited for the device.
     pub waited: Duration,
@@ -42,7 +45,32 @@ pub struct EvaluatorStats {
     pub busy: f64,
 }
 
+impl AddAssign for DeviceLoad {
+    fn add_assign(&mut self, other: Self) {
+        self.batches += other.batches;
+        self.requests += other.requests;
+        self.positions += other.positions;
+        self.padded_positions += other.padded_positions;
+        self.busy += other.busy;
+        self.waited += other.waited;
+    }
+}
+
 impl DeviceLoad {
+    /// Returns the work done since the totals were `earlier`.
+    pub fn since(&self, earlier: &Self) -> Self {
+        Self {
+            batches: self.batches.saturating_sub(earlier.batches),
+            requests: self.requests.saturating_sub(earlier.requests),
+            positions: self.positions.saturating_sub(earlier.positions),
+            padded_positions: self
+                .padded_positions
+                .saturating_sub(earlier.padded_positions),
+            busy: self.busy.saturating_sub(earlier.busy),
+            waited: self.waited.saturating_sub(earlier.waited),
+        }
+    }
+
     /// Computes rates and averages over a period of `time`. They are zero if there was no load.
     pub fn figures(&self, time: Duration) -> EvaluatorStats {
         let per = |amount: f64, whole: f64| if whole > 0.0 { amount / whole } else { 0.0 };
@@ -53,14 +81,14 @@ impl DeviceLoad {
             batch: per(positions, self.batches as f64),
             batch_fill: per(positions, self.padded_positions as f64),
             queue_wait_ms: 1e3 * per(self.waited.as_secs_f64(), self.requests as f64),
-            busy: per(self.busy.as_secs_f64(), seconds),
+            // A batch counts when it ends, with the part of its time that lies before the period.
+            busy: per(self.busy.as_secs_f64(), seconds).min(1.0),
         }
     }
 }
 
 impl EvaluatorStats {
-    /// Combines the statistics of evaluators that ran concurrently on separate devices. Returns `None` if `all` is
-    /// empty.
+    /// Combines the statistics of evaluators that ran concurrently. Returns `None` if `all` is empty.
     pub fn together(all: &[Self]) -> Option<Self> {
         let sum = |figure: fn(&Self) -> f64| all.iter().map(figure).sum::<f64>();
         let mean = |figure| sum(figure) / all.len() as f64;
@@ -89,69 +117,113 @@ impl fmt::Display for EvaluatorStats {
     }
 }
 
-/// Records device load. Clones share the same counters.
-#[derive(Debug, Clone, Default)]
-pub struct LoadMeter(Arc<Mutex<DeviceLoad>>);
+/// Adds up periods that overlap and arrive a little out of order, as those of a GPU's lanes do.
+#[derive(Debug, Default)]
+pub(crate) struct BusyPeriods {
+    /// The latest periods, merged so that none overlap.
+    recent: Vec<Range<Instant>>,
+}
 
-impl LoadMeter {
-    /// Returns the totals so far.
-    pub fn load(&self) -> DeviceLoad {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Wraps `net` so that this meter records its load.
-    pub fn on(&self, net: Box<dyn Inference>) -> Box<dyn Inference> {
-        let meter = self.clone();
-        Box::new(MeteredNet { net, meter })
-    }
-
-    /// Runs `net` on `batch` and records the load. `made` holds the submission time of each request in the batch.
-    pub(crate) fn infer(
-        &self,
-        net: &mut dyn Inference,
-        batch: &[PositionInput<'_>],
-        made: impl IntoIterator<Item = Instant>,
-    ) -> Vec<NetEvaluation> {
-        let begin = Instant::now();
-        let results = net.infer(batch);
-        let busy = begin.elapsed();
-        let mut load = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        load.batches += 1;
-        load.positions += batch.len() as u64;
-        load.padded_positions += net.padded_len(batch.len()) as u64;
-        load.busy += busy;
-        for made in made {
-            load.requests += 1;
-            load.waited += begin.saturating_duration_since(made);
+impl BusyPeriods {
+    /// Returns the time in `period` that no earlier one covered.
+    pub(crate) fn add(&mut self, period: Range<Instant>) -> Duration {
+        const RECENT_MAX: usize = 16;
+        let length = |period: &Range<Instant>| period.end.saturating_duration_since(period.start);
+        let touches = |old: &mut Range<Instant>| old.start <= period.end && period.start <= old.end;
+        let (mut merged, mut covered) = (period.clone(), Duration::ZERO);
+        for old in self.recent.extract_if(.., touches) {
+            covered += length(&old);
+            merged = merged.start.min(old.start)..merged.end.max(old.end);
         }
-        results
+        let added = length(&merged).saturating_sub(covered);
+        if self.recent.len() == RECENT_MAX {
+            self.recent.remove(0);
+        }
+        self.recent.push(merged);
+        added
     }
 }
 
-/// A metered network owned by one thread, so requests never queue.
+/// Measures a job's evaluations, and its device over the job's time.
+#[derive(Debug)]
+pub struct LoadMeter {
+    backend: Backend,
+    begin: Instant,
+    /// The totals of a GPU at `begin`.
+    before: DeviceLoad,
+    own: Arc<Mutex<DeviceLoad>>,
+}
+
+impl LoadMeter {
+    /// Starts to measure `backend`.
+    pub fn start(backend: Backend) -> Self {
+        Self {
+            backend,
+            begin: Instant::now(),
+            before: match backend {
+                Backend::Cpu => DeviceLoad::default(),
+                Backend::Gpu(gpu) => load_of(gpu),
+            },
+            own: Arc::default(),
+        }
+    }
+
+    /// Wraps `net` so that its evaluations count as the job's.
+    pub fn on(&self, net: Box<dyn Inference>) -> Box<dyn Inference> {
+        let load = Arc::clone(&self.own);
+        Box::new(MeteredNet { net, load })
+    }
+
+    /// Returns the statistics since the start. The evaluations and their rate are the job's own. On a GPU the other
+    /// figures include the jobs that share it.
+    pub fn figures(&self) -> EvaluatorStats {
+        let time = self.begin.elapsed();
+        let own = (self.own.lock().unwrap_or_else(PoisonError::into_inner)).figures(time);
+        match self.backend {
+            Backend::Cpu => own,
+            Backend::Gpu(gpu) => EvaluatorStats {
+                evaluations: own.evaluations,
+                evaluations_per_second: own.evaluations_per_second,
+                ..load_of(gpu).since(&self.before).figures(time)
+            },
+        }
+    }
+}
+
+/// Records each call as one batch without padding or waiting, which is what it is on the CPU.
 struct MeteredNet {
     net: Box<dyn Inference>,
-    meter: LoadMeter,
+    load: Arc<Mutex<DeviceLoad>>,
 }
 
 impl Inference for MeteredNet {
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
-        let now = Instant::now();
-        self.meter.infer(self.net.as_mut(), batch, [now])
-    }
-
-    fn padded_len(&self, positions: usize) -> usize {
-        self.net.padded_len(positions)
-    }
-
-    fn warm_up(&mut self, positions: usize) {
-        self.net.warm_up(positions);
+        let begin = Instant::now();
+        let results = self.net.infer(batch);
+        *self.load.lock().unwrap_or_else(PoisonError::into_inner) += DeviceLoad {
+            batches: 1,
+            requests: 1,
+            positions: batch.len() as u64,
+            padded_positions: batch.len() as u64,
+            busy: begin.elapsed(),
+            waited: Duration::ZERO,
+        };
+        results
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn overlapping_periods_count_once_in_any_order() {
+        let (begin, mut periods) = (Instant::now(), BusyPeriods::default());
+        let at = |millis| begin + Duration::from_millis(millis);
+        let added = [(10, 20), (15, 30), (50, 60), (0, 12), (20, 25), (25, 70)]
+            .map(|(start, end)| periods.add(at(start)..at(end)).as_millis());
+        assert_eq!(added, [10, 10, 10, 10, 0, 30]);
+    }
 
     #[test]
     fn statistics_are_computed_from_counters() {

@@ -5,19 +5,22 @@
 //! a job's games in the same order.
 
 use std::collections::BTreeSet;
+use std::iter::{from_fn, once};
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::sync_channel;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use riftmesh_base::{BlobHash, JobId, Seed};
+use riftmesh_base::{BlobHash, Engine, JobId, Seed};
 use riftmesh_rules::{Board, Configuration};
-use riftmesh_search::{SearchSettings, TemperatureSchedule};
+use riftmesh_search::{Algorithm, SearchSettings, TemperatureSchedule};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CODEC_VERSION;
 use crate::encode::ENCODER_VERSION;
 use crate::engine::Play;
 use crate::evaluator::{CountingEvaluator, EvaluatorCounts};
+use crate::frame::Frame;
+use crate::game_threads;
+use crate::gpu::networks::BatchSizes;
 use crate::record::{GameRecord, RULES_VERSION, SegmentHeader};
 use crate::running_game::{RunningGame, evaluate};
 use crate::segment::SegmentError;
@@ -66,29 +69,31 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
     TemperatureSchedule::Step { value: 1.0, until }
 }
 
-/// Chooses a thread count and per-thread concurrency that keep a GPU busy. Returns the adjusted job and the thread
-/// count.
-///
-/// Threads mostly wait for the device, so slightly exceeding `cores` is harmless. With fewer than three threads, the
-/// GPU idles while a batch's results are processed.
+/// Chooses the threads and the games on each that keep a GPU busy, with the use of `cores` cores, or all if that is
+/// zero. Returns the adjusted job and the thread count.
 pub fn spread_for_gpu(mut job: SelfPlayJob, cores: usize) -> (SelfPlayJob, usize) {
-    const THREADS_MIN: usize = 3;
-    const GAMES_PER_THREAD: usize = 8;
-    let games = usize::try_from(job.settings.games).unwrap_or(usize::MAX);
-    let threads = games
-        .div_ceil(GAMES_PER_THREAD)
-        .clamp(THREADS_MIN, cores.max(THREADS_MIN))
-        .min(games.max(1));
-    let most = games_per_gpu_thread(job.settings.play.simulations());
-    job.settings.concurrent = games.div_ceil(threads).clamp(1, most);
+    /// One batch is computed, one is uploaded, and the threads prepare the third. More games would only take longer.
+    const BATCHES: usize = 3;
+    let (board, play) = (job.configuration.board(), job.settings.play);
+    let wanted = BATCHES * BatchSizes::of(Frame::of(board)).full / leaves_per_game(play);
+    let games = job.settings.games.min(wanted as u64) as usize;
+    let threads;
+    (threads, job.settings.concurrent) =
+        game_threads::spread(games, cores, board, play.simulations());
     (job, threads)
 }
 
-/// Returns the number of concurrent games per thread that feeds a GPU. A tree on the largest board takes about 40 kB
-/// per simulation, so 16 threads stay below 6 GB.
-pub fn games_per_gpu_thread(simulations: u32) -> usize {
-    const SIMULATIONS: u32 = 8_192;
-    (SIMULATIONS / simulations.max(1)).clamp(8, 128) as usize
+/// Returns a low estimate of the positions that a game adds to each request. Gumbel search asks for one under each move
+/// that it still considers.
+fn leaves_per_game(play: Play) -> usize {
+    let is_gumbel = match play {
+        Play::Search(search) => matches!(search.algorithm, Algorithm::Gumbel(_)),
+        Play::Mix { engines, .. } => engines.sole() == Some(Engine::Gumbel),
+    };
+    match is_gumbel {
+        true => (play.simulations() as usize / 8).clamp(1, 3),
+        false => 1,
+    }
 }
 
 /// Everything that determines the games of a self-play job.
@@ -171,7 +176,7 @@ pub fn play_remaining(
     if tally.failure.is_none() {
         play_numbers(
             job,
-            left,
+            &mut left.into_iter(),
             evaluator,
             &mut |event| tally.handle(0, event),
             stop,
@@ -180,8 +185,8 @@ pub fn play_remaining(
     tally.result()
 }
 
-/// Like [`play_remaining`], but splits the games across threads, each with its own evaluator. The games are the same as
-/// on one thread, and are passed to `finished` in order of completion.
+/// Like [`play_remaining`], but on threads that each have their own evaluator, and take the next game when they have
+/// room. The games are the same as on one thread, and are passed to `finished` in order of completion.
 ///
 /// # Errors
 /// Returns any error from `finished`.
@@ -199,32 +204,17 @@ pub fn play_on_threads<E: CountingEvaluator>(
     if tally.failure.is_some() {
         return tally.result();
     }
-    let (sender, receiver) = sync_channel(EVENTS_MAX);
-    std::thread::scope(|scope| {
-        for thread in 0..threads {
-            let (sender, evaluator) = (sender.clone(), &evaluator);
-            let own = left.iter().copied().skip(thread).step_by(threads).collect();
-            scope.spawn(move || {
-                let mut emit = |event| match sender.send((thread, event)) {
-                    Ok(()) => ControlFlow::Continue(()),
-                    // The receiver is gone: the job has ended.
-                    Err(_) => ControlFlow::Break(()),
-                };
-                play_numbers(job, own, &mut evaluator(), &mut emit, stop);
-            });
-        }
-        drop(sender);
-        for (thread, event) in receiver {
-            if tally.handle(thread, event).is_break() {
-                break;
-            }
-        }
-    });
+    let next = AtomicUsize::new(0);
+    game_threads::run(
+        threads,
+        |emit| {
+            let take = || left.get(next.fetch_add(1, Ordering::Relaxed)).copied();
+            play_numbers(job, &mut from_fn(take), &mut evaluator(), emit, stop);
+        },
+        |thread, event| tally.handle(thread, event),
+    );
     tally.result()
 }
-
-/// The capacity of the event channel.
-const EVENTS_MAX: usize = 64;
 
 /// An event from a self-play thread.
 enum PlayEvent {
@@ -241,20 +231,22 @@ enum PlayEvent {
 /// Plays the games with these `numbers` until all are over, `stop` is set or `emit` returns `Break`.
 fn play_numbers(
     job: &SelfPlayJob,
-    numbers: Vec<u64>,
+    numbers: &mut dyn Iterator<Item = u64>,
     evaluator: &mut dyn CountingEvaluator,
     emit: &mut dyn FnMut(PlayEvent) -> ControlFlow<()>,
     stop: &AtomicBool,
 ) {
-    let mut left = numbers.into_iter();
     let mut running: Vec<RunningGame> = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let free = job.settings.concurrent.max(1) - running.len();
         running.extend(
-            left.by_ref()
+            numbers
                 .take(free)
                 .map(|number| RunningGame::new(job, number)),
         );
+        if running.is_empty() {
+            return;
+        }
         let decisions = running.iter_mut().map(|game| game.advance(job)).sum();
         for game in running.extract_if(.., |game| game.is_over()) {
             if emit(PlayEvent::Game(game.into_record())).is_break() {
@@ -267,7 +259,7 @@ fn play_numbers(
             decisions,
             evaluator,
         };
-        if emit(event).is_break() || running.is_empty() && left.len() == 0 {
+        if emit(event).is_break() {
             return;
         }
     }
@@ -362,7 +354,7 @@ pub fn play_single_game(
         }
         ControlFlow::Continue(())
     };
-    play_numbers(job, vec![number], evaluator, &mut emit, stop);
+    play_numbers(job, &mut once(number), evaluator, &mut emit, stop);
     played
 }
 
@@ -370,27 +362,40 @@ pub fn play_single_game(
 mod tests {
     use super::*;
 
+    fn spread(configuration: &str, games: u64, play: Play, cores: usize) -> (usize, usize) {
+        let job = SelfPlayJob {
+            configuration: configuration.parse().unwrap(),
+            job: JobId(1),
+            seed: Seed(1),
+            model: None,
+            settings: SelfPlaySettings {
+                games,
+                play,
+                ..SelfPlaySettings::default()
+            },
+        };
+        let (job, threads) = spread_for_gpu(job, cores);
+        (threads, job.settings.concurrent)
+    }
+
     /// The learning loop's jobs of 32 games need several threads. With one thread, CPU and GPU would wait for each
     /// other.
     #[test]
     fn small_gpu_job_uses_several_threads() {
-        let spread = |games, cores| {
-            let job = SelfPlayJob {
-                configuration: "hex8_2p".parse().unwrap(),
-                job: JobId(1),
-                seed: Seed(1),
-                model: None,
-                settings: SelfPlaySettings {
-                    games,
-                    ..SelfPlaySettings::default()
-                },
-            };
-            let (job, threads) = spread_for_gpu(job, cores);
-            (threads, job.settings.concurrent)
-        };
+        let spread =
+            |games, cores| spread("hex8_2p", games, SearchSettings::gumbel(16).into(), cores);
         assert_eq!(spread(32, 16), (4, 8));
         assert_eq!(spread(32, 1), (3, 11));
-        assert_eq!(spread(1_000_000, 16), (16, 128));
         assert_eq!((spread(2, 16), spread(0, 16)), ((2, 1), (1, 1)));
+    }
+
+    #[test]
+    fn large_gpu_job_fills_three_batches_unless_memory_forbids_it() {
+        let (gumbel, puct) = (SearchSettings::gumbel(64), SearchSettings::puct(64));
+        assert_eq!(spread("hex8_2p", 10_000, gumbel.into(), 16), (16, 32));
+        assert_eq!(spread("hex8_2p", 10_000, puct.into(), 2), (3, 512));
+        assert_eq!(spread("square19_2p", 10_000, gumbel.into(), 4), (4, 32));
+        let deep = SearchSettings::puct(512);
+        assert_eq!(spread("hexagonal_2p", 10_000, deep.into(), 4), (4, 16));
     }
 }

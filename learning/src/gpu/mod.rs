@@ -1,6 +1,12 @@
 //! What the rest of the crate needs from a GPU, whichever kind it is.
 
+pub(crate) mod batcher;
+pub(crate) mod networks;
+mod positions;
+mod queue;
 pub(crate) mod simulated;
+#[cfg(test)]
+mod tests;
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -12,6 +18,8 @@ use crate::frame::Frame;
 use crate::infer::{NetEvaluation, PositionInput};
 use crate::trainer::{Trainer, TrainerState};
 use crate::weights::Weights;
+
+pub use batcher::{catch_fault, fault_of, load_of};
 
 /// The folder that [`crate::device::keep_kernels_in`] named.
 pub(crate) static KERNEL_FOLDER: OnceLock<PathBuf> = OnceLock::new();
@@ -56,7 +64,8 @@ pub(crate) trait GpuRuntime: Sync {
     /// Returns the number of devices.
     fn devices(&self) -> usize;
 
-    /// True if the first device is a real GPU, and not a driver that computes on the CPU.
+    /// True if the first device is a real GPU, and not a driver that computes on the CPU. Only then are batches
+    /// large.
     fn has_hardware(&self) -> bool;
 
     /// Returns the PCI address of a device, if the driver reports it.
@@ -83,23 +92,4 @@ pub(crate) trait GpuRuntime: Sync {
         state: TrainerState,
         frame: &Frame,
     ) -> Result<Box<dyn Trainer>, DeviceFault>;
-}
-
-/// Sends each batch to a GPU as it comes.
-pub(crate) struct Unbatched(Result<Box<dyn GpuNet>, DeviceFault>);
-
-impl Unbatched {
-    pub(crate) fn new(gpu: Gpu, weights: &Weights, frame: &Frame) -> Self {
-        Self(gpu.runtime().network(gpu, weights, frame))
-    }
-}
-
-impl crate::infer::Inference for Unbatched {
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
-        let net = self.0.as_mut().map_err(|fault| fault.clone());
-        match net.and_then(|net| net.compute(batch, batch.len().next_power_of_two())) {
-            Ok(computed) => computed.evaluations,
-            Err(fault) => panic!("{fault}"),
-        }
-    }
 }

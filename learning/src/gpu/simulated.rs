@@ -1,15 +1,41 @@
-//! A stand-in for a GPU that computes on the CPU. Everything above [`GpuRuntime`] treats it as a real one.
+//! A stand-in for a GPU. Everything above [`GpuRuntime`] treats it as a real one.
+//!
+//! It computes on the CPU, unless [`BATCH_TIME`] turns it into a model of a device's timing. [`FAULT`] makes it fail.
 
-use std::time::Instant;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::SplitMix64;
+use riftmesh_base::duration::parse_duration;
 
 use super::{ComputedBatch, DeviceFault, GpuNet, GpuRuntime, Products};
 use crate::cpu::CpuNet;
 use crate::device::Gpu;
 use crate::frame::Frame;
-use crate::infer::{Inference, PositionInput};
+use crate::infer::{Inference, NetEvaluation, PositionInput, softmax_present};
+use crate::loss::{HeadLosses, LossWeights};
 use crate::matmul;
+use crate::optimizer::OptimizerSettings;
+use crate::rows::TrainingRow;
 use crate::trainer::{CpuTrainer, Trainer, TrainerState};
-use crate::weights::Weights;
+use crate::weights::{SEATS, Weights};
+
+/// A duration. Each device is then one queue on which every batch takes that long, whatever its size, and networks
+/// return pseudo-random numbers. Training still computes on the CPU.
+const BATCH_TIME: &str = "RIFTMESH_SIMULATED_BATCH_TIME";
+/// `N` or `N:FILE`. After a process's first `N` batches and training steps, all others fail. With `FILE` they fail only
+/// while it exists, so that a test can repair the device of a running node.
+const FAULT: &str = "RIFTMESH_SIMULATED_FAULT";
+
+static SIMULATION: LazyLock<Result<Arc<GpuSimulation>, DeviceFault>> = LazyLock::new(|| {
+    let variable = |name| std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());
+    GpuSimulation::parse(variable(BATCH_TIME).as_deref(), variable(FAULT).as_deref())
+});
 
 pub(crate) struct SimulatedGpus;
 
@@ -18,8 +44,10 @@ impl GpuRuntime for SimulatedGpus {
         usize::from(u16::MAX)
     }
 
+    /// With a fixed time per batch, padding is as cheap as on hardware.
     fn has_hardware(&self) -> bool {
-        false
+        let simulation = SIMULATION.as_ref();
+        simulation.is_ok_and(|simulation| simulation.batch_time.is_some())
     }
 
     fn pci_address(&self, _gpu: Gpu) -> Option<String> {
@@ -27,7 +55,7 @@ impl GpuRuntime for SimulatedGpus {
     }
 
     fn self_test(&self, _gpu: Gpu) -> Result<(), DeviceFault> {
-        Ok(())
+        SIMULATION.clone().map(drop)
     }
 
     fn products(&self, _gpu: Gpu, side: usize, length: usize) -> Result<Products, DeviceFault> {
@@ -36,11 +64,11 @@ impl GpuRuntime for SimulatedGpus {
 
     fn network(
         &self,
-        _gpu: Gpu,
+        gpu: Gpu,
         weights: &Weights,
         frame: &Frame,
     ) -> Result<Box<dyn GpuNet>, DeviceFault> {
-        Ok(Box::new(SimulatedNet(CpuNet::new(weights, frame))))
+        Ok(SIMULATION.clone()?.network(gpu.number, weights, frame))
     }
 
     fn trainer(
@@ -49,22 +77,217 @@ impl GpuRuntime for SimulatedGpus {
         state: TrainerState,
         frame: &Frame,
     ) -> Result<Box<dyn Trainer>, DeviceFault> {
-        Ok(Box::new(CpuTrainer::new(state, frame)))
+        Ok(Box::new(SimulatedTrainer {
+            simulation: SIMULATION.clone()?,
+            trainer: CpuTrainer::new(state, frame),
+        }))
     }
 }
 
-struct SimulatedNet(CpuNet);
+/// The settings and the state of a process's simulated GPUs.
+struct GpuSimulation {
+    batch_time: Option<Duration>,
+    fault: Option<(u64, Option<PathBuf>)>,
+    /// The number of batches and steps so far.
+    calls: AtomicU64,
+    /// For each device, the time at which its queue will be empty.
+    free_at: Mutex<BTreeMap<u16, Instant>>,
+}
 
-impl GpuNet for SimulatedNet {
+impl GpuSimulation {
+    fn parse(batch_time: Option<&str>, fault: Option<&str>) -> Result<Arc<Self>, DeviceFault> {
+        let wrong = |name: &str, problem: &str| DeviceFault {
+            reason: format!("{name}: {problem}"),
+        };
+        let parse_fault = |text: &str| {
+            let (count, file) = match text.split_once(':') {
+                Some((count, file)) if !file.is_empty() => (count, Some(file.into())),
+                _ => (text, None),
+            };
+            let expected = "expected a number of batches and steps, with an optional :FILE";
+            Ok((count.parse().map_err(|_| wrong(FAULT, expected))?, file))
+        };
+        let batch_time = batch_time.map(parse_duration).transpose();
+        Ok(Arc::new(Self {
+            batch_time: batch_time.map_err(|problem| wrong(BATCH_TIME, &problem))?,
+            fault: fault.map(parse_fault).transpose()?,
+            calls: AtomicU64::new(0),
+            free_at: Mutex::default(),
+        }))
+    }
+
+    fn network(self: Arc<Self>, device: u16, weights: &Weights, frame: &Frame) -> Box<dyn GpuNet> {
+        match self.batch_time {
+            Some(time) => Box::new(TimedNet {
+                simulation: self,
+                device,
+                time,
+            }),
+            None => Box::new(ComputingNet {
+                simulation: self,
+                net: CpuNet::new(weights, frame),
+            }),
+        }
+    }
+
+    /// Counts a batch or a step, and fails if [`FAULT`] says so.
+    fn count_call(&self) -> Result<(), DeviceFault> {
+        let before = self.calls.fetch_add(1, Ordering::Relaxed);
+        match &self.fault {
+            Some((count, file)) if before >= *count && file.iter().all(|file| file.exists()) => {
+                Err(DeviceFault {
+                    reason: format!("{FAULT} injected a fault after {count} batches and steps"),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the first period of `time` in which `device` is free, and occupies it.
+    fn reserve(&self, device: u16, now: Instant, time: Duration) -> Range<Instant> {
+        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let free_at = free_at.entry(device).or_insert(now);
+        let start = now.max(*free_at);
+        *free_at = start + time;
+        start..*free_at
+    }
+}
+
+struct ComputingNet {
+    simulation: Arc<GpuSimulation>,
+    net: CpuNet,
+}
+
+impl GpuNet for ComputingNet {
     fn compute(
         &mut self,
         batch: &[PositionInput<'_>],
         _size: usize,
     ) -> Result<ComputedBatch, DeviceFault> {
+        self.simulation.count_call()?;
         let begin = Instant::now();
         Ok(ComputedBatch {
-            evaluations: self.0.infer(batch),
+            evaluations: self.net.infer(batch),
             busy: begin..Instant::now(),
         })
+    }
+}
+
+struct TimedNet {
+    simulation: Arc<GpuSimulation>,
+    device: u16,
+    time: Duration,
+}
+
+impl GpuNet for TimedNet {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the passing of time is what is simulated"
+    )]
+    fn compute(
+        &mut self,
+        batch: &[PositionInput<'_>],
+        _size: usize,
+    ) -> Result<ComputedBatch, DeviceFault> {
+        self.simulation.count_call()?;
+        let busy = (self.simulation).reserve(self.device, Instant::now(), self.time);
+        let evaluations = batch.iter().map(pseudo_random).collect();
+        std::thread::sleep(busy.end.saturating_duration_since(Instant::now()));
+        Ok(ComputedBatch { evaluations, busy })
+    }
+}
+
+/// Returns an evaluation that depends only on `position`.
+fn pseudo_random(position: &PositionInput<'_>) -> NetEvaluation {
+    let squares = position.squares.iter();
+    let words = squares.map(|square| square.0.iter().fold(0, |all, word| all ^ word));
+    let words = words.chain(position.globals.iter().map(|global| global.to_bits()));
+    let seed = words.fold(0_u64, |seed, word| seed.rotate_left(5) ^ u64::from(word));
+    let mut rng = SplitMix64::seed_from_u64(seed);
+    let values: [f32; SEATS] = std::array::from_fn(|_| rng.random());
+    NetEvaluation {
+        logits: position.actions.iter().map(|_| rng.random()).collect(),
+        values: softmax_present(&values, position.players),
+    }
+}
+
+struct SimulatedTrainer {
+    simulation: Arc<GpuSimulation>,
+    trainer: CpuTrainer,
+}
+
+impl Trainer for SimulatedTrainer {
+    fn step(
+        &mut self,
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+        settings: &OptimizerSettings,
+    ) -> Result<(), DeviceFault> {
+        self.simulation.count_call()?;
+        self.trainer.step(rows, loss, settings)
+    }
+
+    fn take_losses(&mut self) -> Result<Vec<HeadLosses>, DeviceFault> {
+        self.trainer.take_losses()
+    }
+
+    fn validate(
+        &mut self,
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+    ) -> Result<HeadLosses, DeviceFault> {
+        self.trainer.validate(rows, loss)
+    }
+
+    fn keep_best(&mut self) {
+        self.trainer.keep_best();
+    }
+
+    fn restore_best(&mut self) {
+        self.trainer.restore_best();
+    }
+
+    fn state(&mut self) -> Result<TrainerState, DeviceFault> {
+        self.trainer.state()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_values_name_their_variable() {
+        let reason = |time, fault| GpuSimulation::parse(time, fault).err().unwrap().reason;
+        for time in ["", "fast", "0ms", "-1"] {
+            assert!(reason(Some(time), None).starts_with(BATCH_TIME), "{time}");
+        }
+        for fault in ["", "soon", "-1", "3:", ":file"] {
+            assert!(reason(None, Some(fault)).starts_with(FAULT), "{fault}");
+        }
+    }
+
+    #[test]
+    fn batches_queue_on_their_own_device() {
+        let simulation = GpuSimulation::parse(Some("20ms"), None).unwrap();
+        let (begin, time) = (Instant::now(), simulation.batch_time.unwrap());
+        let at = |millis| begin + Duration::from_millis(millis);
+        assert_eq!(simulation.reserve(0, at(0), time), at(0)..at(20));
+        assert_eq!(simulation.reserve(0, at(5), time), at(20)..at(40));
+        assert_eq!(simulation.reserve(1, at(5), time), at(5)..at(25));
+        assert_eq!(simulation.reserve(0, at(50), time), at(50)..at(70));
+    }
+
+    #[test]
+    fn the_fault_comes_after_its_count_and_while_its_file_exists() {
+        let passes = |simulation: &GpuSimulation| [(); 3].map(|()| simulation.count_call().is_ok());
+        let always = GpuSimulation::parse(None, Some("2")).unwrap();
+        assert_eq!(passes(&always), [true, true, false]);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let setting = format!("1:{}", file.path().display());
+        let repairable = GpuSimulation::parse(None, Some(&setting)).unwrap();
+        assert_eq!(passes(&repairable), [true, false, false]);
+        drop(file);
+        assert_eq!(passes(&repairable), [true; 3]);
     }
 }

@@ -7,11 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{Engine, EngineMix, Seed};
-use riftmesh_learning::arena::{MatchPlayer, MatchSettings, Seating, play_match};
+use riftmesh_learning::arena::{
+    MatchEntrant, MatchPlayer, MatchSettings, Seating, play_match, play_match_on,
+};
+use riftmesh_learning::device::{Gpu, GpuKind};
 use riftmesh_learning::engine::Play;
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::frame::Frame;
 use riftmesh_learning::game_validation::GameValidator;
+use riftmesh_learning::gpu::load_of;
 use riftmesh_learning::infer;
 use riftmesh_learning::load::LoadMeter;
 use riftmesh_learning::record::GameRecord;
@@ -20,7 +24,6 @@ use riftmesh_learning::rows::rows;
 use riftmesh_learning::selfplay::{
     SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
 };
-use riftmesh_learning::shared::share;
 use riftmesh_learning::window::{RowStream, WindowGame};
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, RuleOptions};
@@ -46,36 +49,70 @@ fn self_play_is_reproducible_to_the_bit() {
     assert_eq!(again(&AtomicBool::new(true)), None);
 }
 
-/// Threads that share a network play the games that one thread would have played.
+/// Each test has its own device, because a device's totals belong to the process.
+fn simulated(number: u16) -> Gpu {
+    Gpu {
+        number,
+        ..Gpu::first(GpuKind::Simulated)
+    }
+}
+
+/// Threads that share a GPU play the games that one thread would have played. A job counts its own evaluations.
 #[test]
 fn threaded_self_play_matches_single_thread() {
-    let spec = job(hex8(), 7, 2, 8);
+    let mut spec = job(hex8(), 7, 2, 8);
+    spec.settings.concurrent = 1;
     let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
-    let load = || infer::load(&weights, Frame::of(Board::Hex8), Backend::Cpu);
+    let backend = Backend::Gpu(simulated(1));
+    let load = || infer::load(&weights, Frame::of(Board::Hex8), backend);
     let earlier = games(&spec).split_off(6);
     let (mut played, mut last) = (Vec::new(), SelfPlayProgress::default());
-    let meter = LoadMeter::default();
-    let done = share(3, &meter, load, |net| {
-        play_on_threads(
-            &spec,
-            earlier,
-            3,
-            || NetEvaluator::with_inference(Box::new(net.clone()), hex8()),
-            &mut |game| {
-                played.push(game);
-                Ok(())
-            },
-            &mut |done| last = done,
-            &AtomicBool::new(false),
-        )
-        .unwrap()
-    });
+    let (meter, other_job) = (LoadMeter::start(backend), LoadMeter::start(backend));
+    let done = play_on_threads(
+        &spec,
+        earlier,
+        3,
+        || NetEvaluator::with_inference(meter.on(load()), hex8()),
+        &mut |game| {
+            played.push(game);
+            Ok(())
+        },
+        &mut |done| last = done,
+        &AtomicBool::new(false),
+    )
+    .unwrap();
     played.sort_by_key(|game| game.number);
     let mut alone = games(&spec);
     alone.sort_by_key(|game| game.number);
     assert_eq!(played, alone);
     assert_eq!((done, done.games), (last, 7));
-    assert_eq!(meter.load().positions, done.evaluator.evaluations);
+    let (own, other) = (meter.figures(), other_job.figures());
+    assert_eq!(own.evaluations, done.evaluator.evaluations);
+    assert_eq!(own.evaluations, load_of(simulated(1)).positions);
+    assert_eq!((other.evaluations, other.batch), (0, own.batch));
+    assert!(other.busy > 0.0);
+    assert_eq!(LoadMeter::start(backend).figures().batch, 0.0);
+}
+
+/// A match on the threads of a GPU has the result that it has on one thread of the CPU.
+#[test]
+fn threaded_match_matches_single_thread() {
+    let entrants = [1, 2].map(|seed| MatchEntrant::Network {
+        weights: Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(seed)),
+        play: SearchSettings::gumbel(2).into(),
+    });
+    let settings = MatchSettings {
+        games: 8,
+        concurrent: 3,
+        ..MatchSettings::default()
+    };
+    let stop = AtomicBool::new(false);
+    let play =
+        |backend| play_match_on(backend, 1, hex8(), &entrants, &settings, &mut |_| {}, &stop);
+    let result = play(Backend::Gpu(simulated(2)));
+    assert_eq!(result, play(Backend::Cpu));
+    assert_eq!((result.complete, result.score.games()), (true, 8));
+    assert!(load_of(simulated(2)).positions > result.decisions);
 }
 
 /// Every engine plays complete, valid games. Decisions without a search produce no rows.

@@ -1,7 +1,6 @@
 //! Runs self-play jobs.
 
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
 
 use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
@@ -10,7 +9,7 @@ use riftmesh_learning::device::Backend;
 use riftmesh_learning::evaluator::{CountingEvaluator, NetEvaluator, check_compatible};
 use riftmesh_learning::frame::Frame;
 use riftmesh_learning::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::infer::{self, Inference};
+use riftmesh_learning::infer;
 use riftmesh_learning::load::{EvaluatorStats, LoadMeter};
 use riftmesh_learning::record::GameRecord;
 use riftmesh_learning::segment::{Segment, SegmentError, SegmentWriter};
@@ -18,7 +17,6 @@ use riftmesh_learning::selfplay::{
     SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_remaining,
     spread_for_gpu,
 };
-use riftmesh_learning::shared::{requests_per_batch, share};
 
 use super::replay_check::{ReplayCheck, Sample};
 use super::run::{
@@ -27,9 +25,6 @@ use super::run::{
 };
 use super::wire::{Assignment, JobOutput};
 use riftmesh_api::payload::InitialPlayer;
-
-/// The maximum number of pending evaluations per search: one for each action that the root still considers.
-const LEAVES_MAX: usize = 16;
 
 /// A job's finished games, and the callbacks for new games.
 struct Games<'a> {
@@ -67,8 +62,8 @@ impl JobContext<'_> {
         let (before, mut sample) = (earlier.len(), Sample::new(&earlier));
         let file = self.assignment.out.join("games.segment");
         let mut writer = SegmentWriter::create(&file, &job.header()).context("segment")?;
-        let (stop, meter, begin) = (progress.stop, LoadMeter::default(), Instant::now());
-        let figures = || player.map(|_| meter.load().figures(begin.elapsed()));
+        let (stop, meter) = (progress.stop, LoadMeter::start(self.backend));
+        let figures = || player.map(|_| meter.figures());
         let games = Games {
             earlier,
             finished: &mut |game| {
@@ -113,13 +108,22 @@ impl JobContext<'_> {
             return games.play(job, &mut HeuristicEvaluator::default());
         };
         let (configuration, backend) = (self.configuration, self.backend);
-        let load = || infer::load(&player.weights, Frame::of(configuration.board()), backend);
+        let evaluator = || {
+            let net = infer::load(&player.weights, Frame::of(configuration.board()), backend);
+            NetEvaluator::with_inference(meter.on(net), configuration)
+        };
         match backend {
-            Backend::Cpu => {
-                let net = meter.on(load());
-                games.play(job, &mut NetEvaluator::with_inference(net, configuration))
+            Backend::Cpu => games.play(job, &mut evaluator()),
+            Backend::Gpu(_) => {
+                let (job, threads) = spread_for_gpu(job.clone(), 0);
+                let Games {
+                    earlier,
+                    finished,
+                    report,
+                    stop,
+                } = games;
+                play_on_threads(&job, earlier, threads, evaluator, finished, report, stop)
             }
-            Backend::Gpu(_) => games.play_together(job.clone(), meter, load),
         }
     }
 
@@ -216,92 +220,5 @@ impl Games<'_> {
     ) -> Result<SelfPlayProgress, SegmentError> {
         let (finished, report) = (self.finished, self.report);
         play_remaining(job, self.earlier, evaluator, finished, report, self.stop)
-    }
-
-    /// Plays the games on several threads that share the network returned by `load`.
-    fn play_together(
-        self,
-        job: SelfPlayJob,
-        meter: &LoadMeter,
-        load: impl FnOnce() -> Box<dyn Inference> + Send,
-    ) -> Result<SelfPlayProgress, SegmentError> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let (job, threads) = spread_for_gpu(job, cores);
-        let batch = requests_per_batch(threads) * job.settings.concurrent * LEAVES_MAX;
-        let load = || {
-            let mut net = load();
-            net.warm_up(batch);
-            net
-        };
-        let (earlier, finished, report, stop) =
-            (self.earlier, self.finished, self.report, self.stop);
-        share(threads, meter, load, |net| {
-            let player = || NetEvaluator::with_inference(Box::new(net.clone()), job.configuration);
-            play_on_threads(&job, earlier, threads, player, finished, report, stop)
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use riftmesh_base::JobId;
-    use riftmesh_learning::evaluator::dims_of;
-    use riftmesh_learning::{NetShape, Weights};
-    use riftmesh_search::SearchSettings;
-
-    use super::*;
-
-    /// Runs the multi-threaded GPU path on the CPU. It must play the same games, and never batch all pending requests
-    /// together.
-    #[test]
-    fn threads_that_share_a_device_play_the_jobs_games() {
-        let job = SelfPlayJob {
-            configuration: "hex8_2p".parse().unwrap(),
-            job: JobId(1),
-            seed: Seed(1),
-            model: None,
-            settings: SelfPlaySettings {
-                games: 12,
-                concurrent: 12,
-                play: SearchSettings::gumbel(2).into(),
-                ..SelfPlaySettings::default()
-            },
-        };
-        let weights = Weights::fresh(dims_of(NetShape::Tiny, job.configuration), Seed(1));
-        let load = || {
-            let frame = Frame::of(job.configuration.board());
-            infer::load(&weights, frame, Backend::Cpu)
-        };
-        let play = |together: bool| {
-            let (meter, mut played) = (LoadMeter::default(), Vec::new());
-            let games = Games {
-                earlier: Vec::new(),
-                finished: &mut |game| {
-                    played.push(game);
-                    Ok(())
-                },
-                report: &mut |_| {},
-                stop: &AtomicBool::new(false),
-            };
-            let done = match together {
-                true => games.play_together(job.clone(), &meter, load),
-                false => {
-                    let net = meter.on(load());
-                    games.play(
-                        &job,
-                        &mut NetEvaluator::with_inference(net, job.configuration),
-                    )
-                }
-            };
-            assert_eq!(done.unwrap().games, 12);
-            played.sort_by_key(|game| game.number);
-            (played, meter.load())
-        };
-        let ((alone, one), (together, many)) = (play(false), play(true));
-        assert_eq!(alone, together);
-        assert_eq!(one.requests, one.batches);
-        // There are three threads, and each batch serves one of them.
-        assert_eq!(many.requests, many.batches);
-        assert!(many.batches > one.batches, "{many:?} {one:?}");
     }
 }

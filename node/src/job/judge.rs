@@ -3,11 +3,10 @@
 use std::cmp::min;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
-use riftmesh_learning::arena::{MatchPlayer, MatchSettings, Seating, play_match, seatings};
+use riftmesh_learning::arena::{MatchEntrant, MatchSettings, Seating, play_match_on, seatings};
 use riftmesh_learning::engine::Play;
-use riftmesh_learning::evaluator::NetEvaluator;
+use riftmesh_learning::evaluator::check_compatible;
 use riftmesh_learning::stats::MatchScore;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
@@ -118,12 +117,15 @@ impl JobContext<'_> {
         stop: &AtomicBool,
     ) -> Result<MatchScore, JobError> {
         let draw = settings.seed.0;
-        let mut first = self.player_net(pairing.candidate, pairing, draw)?;
-        let mut second = self.player_net(pairing.opponent, pairing, draw)?;
-        let result = play_match(
+        let entrants = [
+            self.entrant(pairing.candidate, pairing, draw)?,
+            self.entrant(pairing.opponent, pairing, draw)?,
+        ];
+        let result = play_match_on(
+            self.backend,
+            0,
             self.configuration,
-            match_player(pairing.candidate, first.as_mut())?,
-            match_player(pairing.opponent, second.as_mut())?,
+            &entrants,
             settings,
             report,
             stop,
@@ -131,50 +133,39 @@ impl JobContext<'_> {
         Ok(result.score)
     }
 
-    /// The network behind a player, if there is one.
-    fn player_net(
+    /// Finds the network and the search behind a player.
+    fn entrant(
         &self,
         player: &Player,
         pairing: &Pairing<'_>,
         draw: u64,
-    ) -> Result<Option<NetEvaluator>, JobError> {
-        let checkpoint = match player {
-            Player::Random | Player::Heuristic => return Ok(None),
-            Player::Untrained { .. } | Player::Engine { model: None, .. } => {
-                self.untrained(pairing.shape, pairing.run_seed, draw)
-            }
-            Player::Model { model, .. }
-            | Player::Engine {
-                model: Some(model), ..
-            } => self.checkpoint(model)?,
+    ) -> Result<MatchEntrant, JobError> {
+        let gumbel = |simulations| Play::from(SearchSettings::gumbel(simulations));
+        let (model, play) = match *player {
+            Player::Random => return Ok(MatchEntrant::Random),
+            Player::Heuristic => return Ok(MatchEntrant::Heuristic),
+            Player::Untrained { simulations } => (None, gumbel(simulations)),
+            Player::Model { model, simulations } => (Some(model), gumbel(simulations)),
+            Player::Engine {
+                engines,
+                model,
+                simulations,
+            } => (
+                model,
+                Play::Mix {
+                    engines,
+                    simulations,
+                },
+            ),
         };
-        self.evaluator(&checkpoint).map(Some)
+        let checkpoint = match model {
+            None => self.untrained(pairing.shape, pairing.run_seed, draw),
+            Some(model) => self.checkpoint(&model)?,
+        };
+        check_compatible(&checkpoint, self.configuration).map_err(permanent)?;
+        let weights = checkpoint.weights;
+        Ok(MatchEntrant::Network { weights, play })
     }
-}
-
-fn match_player<'a>(
-    player: &Player,
-    evaluator: Option<&'a mut NetEvaluator>,
-) -> Result<MatchPlayer<'a>, JobError> {
-    let play: Play = match player {
-        Player::Random => return Ok(MatchPlayer::Random),
-        Player::Heuristic => return Ok(MatchPlayer::Heuristic),
-        Player::Untrained { simulations } | Player::Model { simulations, .. } => {
-            SearchSettings::gumbel(*simulations).into()
-        }
-        Player::Engine {
-            engines,
-            simulations,
-            ..
-        } => Play::Mix {
-            engines: *engines,
-            simulations: *simulations,
-        },
-    };
-    let evaluator = evaluator
-        .context("a player has no network")
-        .map_err(permanent)?;
-    Ok(MatchPlayer::Network { evaluator, play })
 }
 
 #[cfg(test)]
