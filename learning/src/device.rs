@@ -310,8 +310,11 @@ pub fn keep_kernels_in(folder: &Path) {
     crate::gpu::KERNEL_FOLDER.get_or_init(|| folder.to_owned());
 }
 
-/// The message of a panic.
+/// The message of a panic, or of the fault with which a GPU unwound its caller.
 pub fn panic_text(panic: &(dyn Any + Send)) -> String {
+    if let Some(fault) = panic.downcast_ref::<crate::gpu::DeviceFault>() {
+        return fault.to_string();
+    }
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("a panic without a message").to_owned()
