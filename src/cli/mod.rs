@@ -41,6 +41,7 @@ mod token;
 mod up;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use riftmesh_learning::gpu::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
 use self::common::query::AskArgs;
@@ -202,7 +203,7 @@ fn parse_and_run() -> Exit {
         Ok(cli) => cli,
         Err(error) => return help::explain(&error),
     };
-    match run(cli.command) {
+    match catch_fault(|| run(cli.command)).unwrap_or_else(|fault| Err(fault.into())) {
         Ok(exit) => exit,
         Err(error) => {
             eprint_line(&format!("error: {}", format_error_chain(&error)));

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use riftmesh_base::Scope;
+use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_node::http::connections;
 use riftmesh_node::http::guard::Guard;
@@ -39,6 +40,8 @@ use crate::serve::state::ServeState;
 const CHAMPION: &str = "champion";
 /// The time for the last answers to be written before the process ends.
 const FLUSH_TIME: Duration = Duration::from_millis(250);
+/// The interval between checks of a GPU.
+const FAULT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options of `serve`.
 #[derive(Debug, Args)]
@@ -102,7 +105,7 @@ struct Listeners {
     api_url: Option<String>,
 }
 
-/// Runs `serve` until it is interrupted.
+/// Runs `serve` until it is interrupted or its GPU fails.
 pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
     LogSettings::from_environment()?.start();
     if args.node_child {
@@ -120,10 +123,27 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
     let state = start(args, threads)?;
     let listeners = runtime.block_on(listen(args, &state))?;
     announce(args, &state, &listeners);
-    interrupts.recv()?;
+    let fault = wait_for_end(state.pool.backend, &interrupts);
     let is_drained = drain(&state, &interrupts);
     runtime.shutdown_background();
-    Ok(Exit::of(is_drained))
+    match fault {
+        None => Ok(Exit::of(is_drained)),
+        Some(fault) => {
+            Err(fault).context("the server has stopped; check the GPU and start it again")
+        }
+    }
+}
+
+/// Waits for an interrupt or a fault. Only a new process can use a GPU after a fault, so the server must end.
+fn wait_for_end(backend: Backend, interrupts: &Receiver<()>) -> Option<DeviceFault> {
+    while interrupts.recv_timeout(FAULT_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        if let Backend::Gpu(gpu) = backend
+            && let Some(fault) = fault_of(gpu)
+        {
+            return Some(fault);
+        }
+    }
+    None
 }
 
 /// Checks that `count` more threads can run at once. The runtime panics and then hangs if one of its own cannot start.

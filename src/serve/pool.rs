@@ -36,6 +36,8 @@ pub struct SearchPool {
     threads: Vec<ThreadHandle>,
     places: Arc<Semaphore>,
     capacity: u32,
+    /// The device that evaluates positions.
+    pub backend: Backend,
     /// The work done so far.
     pub counters: Arc<PoolCounters>,
 }
@@ -91,6 +93,7 @@ impl SearchPool {
             threads,
             places: Arc::new(Semaphore::new(capacity as usize)),
             capacity,
+            backend,
             counters,
         })
     }

@@ -3,6 +3,7 @@
 mod champions;
 mod engines;
 mod game_server;
+mod gpu_fault;
 mod resources;
 mod ringrift;
 mod server;
