@@ -11,7 +11,6 @@ use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::checkpoint::Checkpoint;
 use riftmesh_learning::device::{Backend, DeviceChoice};
 use riftmesh_learning::engine::Play;
-use riftmesh_learning::evaluator::NetEvaluator;
 use riftmesh_learning::resume::TrainResumeState;
 use riftmesh_learning::selfplay::{SelfPlaySettings, opening_temperature};
 use riftmesh_learning::train::untrained;
@@ -271,11 +270,6 @@ pub fn run_tuned(
 }
 
 impl JobContext<'_> {
-    pub(super) fn evaluator(&self, checkpoint: &Checkpoint) -> Result<NetEvaluator, JobError> {
-        NetEvaluator::from_checkpoint(checkpoint, self.configuration, self.backend)
-            .map_err(permanent)
-    }
-
     /// One of a run's untrained networks.
     pub(super) fn untrained(&self, shape: NetShape, run_seed: Seed, draw: u64) -> Checkpoint {
         untrained(
