@@ -26,7 +26,6 @@ use crate::optimizer::{OptimizerSettings, OptimizerState};
 use crate::reference::ReferenceNet;
 use crate::rows::{ABSENT, TrainingRow};
 use crate::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads};
-use crate::shared::share;
 use crate::weights::{Layout, NetShape, SEATS, Weights};
 use crate::{CpuGradient, CpuNet};
 
@@ -195,37 +194,30 @@ impl NetBenchmark {
         let stop = AtomicBool::new(false);
         let (mut ended, mut lengths) = (0_u64, 0_u64);
         let mut last = SelfPlayProgress::default();
-        let meter = LoadMeter::default();
-        share(
+        let (meter, begin) = (LoadMeter::start(self.backend), Instant::now());
+        let net = || meter.on(load(&self.weights, self.frame, self.backend));
+        let played = play_on_threads(
+            &job,
+            Vec::new(),
             threads,
-            &meter,
-            || load(&self.weights, self.frame, self.backend),
-            |net| {
-                let begin = Instant::now();
-                let played = play_on_threads(
-                    &job,
-                    Vec::new(),
-                    threads,
-                    || NetEvaluator::with_inference(Box::new(net.clone()), self.configuration),
-                    &mut |game| {
-                        (ended, lengths) = (ended + 1, lengths + game.decisions.len() as u64);
-                        Ok(())
-                    },
-                    &mut |progress| {
-                        last = progress;
-                        stop.store(begin.elapsed() >= time, Ordering::Relaxed);
-                    },
-                    &stop,
-                );
-                debug_assert!(played.is_ok(), "the games are only counted");
-                let decisions = last.decisions as f64 / begin.elapsed().as_secs_f64();
-                SelfPlayRate {
-                    decisions,
-                    games: (ended > 0).then(|| decisions * ended as f64 / lengths as f64),
-                    evaluator: meter.load().figures(begin.elapsed()),
-                }
+            || NetEvaluator::with_inference(net(), self.configuration),
+            &mut |game| {
+                (ended, lengths) = (ended + 1, lengths + game.decisions.len() as u64);
+                Ok(())
             },
-        )
+            &mut |progress| {
+                last = progress;
+                stop.store(begin.elapsed() >= time, Ordering::Relaxed);
+            },
+            &stop,
+        );
+        debug_assert!(played.is_ok(), "the games are only counted");
+        let decisions = last.decisions as f64 / begin.elapsed().as_secs_f64();
+        SelfPlayRate {
+            decisions,
+            games: (ended > 0).then(|| decisions * ended as f64 / lengths as f64),
+            evaluator: meter.figures(),
+        }
     }
 
     fn inputs(&self, count: usize) -> Vec<PositionInput<'_>> {
