@@ -78,6 +78,7 @@ impl<const WORDS: usize> BitSet<WORDS> {
     }
 
     /// Converts the set to a [`CellSet`].
+    #[inline]
     pub fn widen(&self) -> CellSet {
         let mut words = [0; 8];
         words[..WORDS].copy_from_slice(&self.0);
@@ -106,6 +107,17 @@ impl<const WORDS: usize> Iterator for CellIter<WORDS> {
             self.word += 1;
         }
         None
+    }
+
+    #[inline]
+    fn fold<B, F: FnMut(B, Cell) -> B>(self, mut folded: B, mut step: F) -> B {
+        for (word, mut bits) in self.words.into_iter().enumerate() {
+            while bits != 0 {
+                folded = step(folded, (word * 64) as Cell + bits.trailing_zeros() as Cell);
+                bits &= bits - 1;
+            }
+        }
+        folded
     }
 }
 

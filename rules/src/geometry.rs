@@ -42,6 +42,8 @@ pub struct Geometry {
     coordinates: Vec<(i8, i8)>,
     rows: Vec<Row>,
     steps: &'static [(i32, i32)],
+    /// The direction and the distance of each offset that lies on a ray, by its [`offset_index`].
+    bearings: Vec<Option<(u8, u8)>>,
     axes: &'static [usize],
     /// All rays one after another, by cell and then by direction.
     ray_cells: Vec<Cell>,
@@ -97,6 +99,7 @@ impl Geometry {
             coordinates: coordinates(board),
             rows,
             steps,
+            bearings: bearings(steps),
             axes,
             ray_cells: Vec::new(),
             ray_starts: vec![0],
@@ -154,6 +157,7 @@ impl Geometry {
     }
 
     /// Coordinates `(x, y)` of `cell`: from 0 on squares, axial around the centre on hexagons.
+    #[inline]
     pub fn coordinates(&self, cell: Cell) -> (i32, i32) {
         let (x, y) = self.coordinates[usize::from(cell)];
         (i32::from(x), i32::from(y))
@@ -219,16 +223,11 @@ impl Geometry {
     }
 
     /// The direction and distance (in steps) from one cell to another on a common ray.
+    #[inline]
     pub fn direction_and_distance(&self, from: Cell, to: Cell) -> Option<(usize, usize)> {
         let ((x, y), (tx, ty)) = (self.coordinates(from), self.coordinates(to));
-        let (dx, dy) = (tx - x, ty - y);
-        if dx != 0 && dy != 0 && dx.abs() != dy.abs() {
-            return None;
-        }
-        let step = (dx.signum(), dy.signum());
-        let direction = self.steps.iter().position(|&s| s == step)?;
-        let distance = dx.abs().max(dy.abs());
-        Some((direction, distance as usize))
+        let (direction, distance) = self.bearings[offset_index(tx - x, ty - y)]?;
+        Some((direction.into(), distance.into()))
     }
 
     /// Number of line axes: 4 or 3.
@@ -271,6 +270,26 @@ impl Geometry {
     pub fn closure_adjacent(&self, cell: Cell) -> &[Cell] {
         self.closure.of(cell)
     }
+}
+
+/// The greatest difference between two coordinates on any board.
+const SPAN_MAX: i32 = 24;
+
+/// Numbers the offsets from one cell to another.
+#[inline]
+fn offset_index(dx: i32, dy: i32) -> usize {
+    ((dy + SPAN_MAX) * (2 * SPAN_MAX + 1) + dx + SPAN_MAX) as usize
+}
+
+fn bearings(steps: &[(i32, i32)]) -> Vec<Option<(u8, u8)>> {
+    let mut bearings = vec![None; offset_index(SPAN_MAX, SPAN_MAX) + 1];
+    for (direction, (dx, dy)) in (0..).zip(steps) {
+        for distance in 1..=SPAN_MAX {
+            bearings[offset_index(dx * distance, dy * distance)] =
+                Some((direction, distance as u8));
+        }
+    }
+    bearings
 }
 
 /// Radius of a hexagonal board.

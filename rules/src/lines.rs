@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use crate::configuration::Seat;
+use crate::rows::Rows;
 use crate::state::State;
 use crate::{Action, Cell};
 
@@ -27,7 +28,10 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     ) -> ControlFlow<B> {
         let needed = self.configuration.eligible_length();
         let markers = self.pieces.markers_of(seat);
-        if markers.len() < needed {
+        // Fast path: there is hardly ever a line.
+        if markers.len() < needed
+            || !Rows::without(&!*markers, self.geometry).has_run(self.geometry, needed)
+        {
             return Continue(());
         }
         for low in markers.iter() {

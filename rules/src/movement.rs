@@ -150,7 +150,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         let (stacks, collapsed) = (self.pieces.all_stacks(), self.pieces.all_collapsed());
         let passable = Rows::without(&(stacks | collapsed), self.geometry);
         let free = Rows::without(&(self.pieces.all_markers() | collapsed), self.geometry);
-        let clear = passable.clear_paths(self.geometry)[usize::from(most) - 1];
+        let clear = passable.clear_paths(self.geometry, usize::from(most));
         for (number, row) in self.geometry.rows().iter().enumerate() {
             // The common case: empty cells from which even the tallest placeable stack has a plain move.
             let simple = passable.row(number) & clear.row(number);

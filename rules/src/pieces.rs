@@ -33,7 +33,7 @@ impl Stack {
 }
 
 /// The nodes of all rings. Free nodes are linked through `below` too.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 struct Pool<const RINGS: usize> {
     colour: [u8; RINGS],
     below: [u16; RINGS],
@@ -92,7 +92,7 @@ impl Iterator for Rings<'_> {
 }
 
 /// The board's content. `WORDS` is the size of a cell set in words; `CELLS` and `RINGS` are capacities.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Pieces<const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     content: [Content; CELLS],
     stacks: [Stack; CELLS],
@@ -170,11 +170,13 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
     }
 
     /// The stack on `cell`, if there is one.
+    #[inline]
     pub(crate) fn stack_on(&self, cell: Cell) -> Option<Stack> {
         self.content(cell).is_stack().then(|| self.stack(cell))
     }
 
     /// The rings on `cell`, top first.
+    #[inline]
     pub(crate) fn rings(&self, cell: Cell) -> Rings<'_> {
         let node = self.stack_on(cell).map_or(NIL, |stack| stack.top);
         Rings {

@@ -31,8 +31,23 @@ const _: () = assert!(
 /// The complete state of a game. Its size is fixed: about 1 KiB on small boards and 7 KiB (boxed) on large boards.
 ///
 /// Equality compares the state, not the moves that led to it.
-#[derive(Clone)]
 pub struct Position(Inner);
+
+impl Clone for Position {
+    #[inline]
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+
+    /// Copies the state in place, without allocating on large boards.
+    fn clone_from(&mut self, source: &Self) {
+        match (&mut self.0, &source.0) {
+            (Inner::Small(state), Inner::Small(source)) => *state = *source,
+            (Inner::Large(state), Inner::Large(source)) => **state = **source,
+            (inner, source) => *inner = source.clone(),
+        }
+    }
+}
 
 #[derive(Clone)]
 #[expect(
@@ -119,6 +134,7 @@ impl Position {
     }
 
     /// The rounds after which the only player with real actions wins.
+    #[inline]
     pub fn last_standing_rounds(&self) -> u16 {
         on_state!(&self.0, state => u16::from(state.last_standing_rounds))
     }
@@ -193,6 +209,7 @@ impl Position {
     }
 
     /// Board and number of players.
+    #[inline]
     pub fn configuration(&self) -> Configuration {
         on_state!(&self.0, state => state.configuration)
     }
@@ -203,36 +220,43 @@ impl Position {
     }
 
     /// The player who decides next; `None` when the game is over.
+    #[inline]
     pub fn to_move(&self) -> Option<Seat> {
         on_state!(&self.0, state => (state.phase != Phase::Over).then_some(state.mover))
     }
 
     /// The result, once the game is over.
+    #[inline]
     pub fn outcome(&self) -> Option<&Outcome> {
         on_state!(&self.0, state => state.outcome.as_ref())
     }
 
     /// The phase of the turn.
+    #[inline]
     pub fn phase(&self) -> Phase {
         on_state!(&self.0, state => state.phase)
     }
 
     /// The stack that must move, may capture or must go on capturing, depending on the phase.
+    #[inline]
     pub fn anchor(&self) -> Option<Cell> {
         on_state!(&self.0, state => (state.anchor != NO_CELL).then_some(state.anchor))
     }
 
     /// Returns the flags of the current turn: actions taken and prices due.
+    #[inline]
     pub fn flags(&self) -> Flags {
         on_state!(&self.0, state => state.flags)
     }
 
     /// The last-player-standing tracker.
+    #[inline]
     pub fn tracker(&self) -> Tracker {
         on_state!(&self.0, state => state.tracker)
     }
 
     /// True if player 2 can still use the pie rule, now or at its first turn.
+    #[inline]
     pub fn swap_open(&self) -> bool {
         on_state!(&self.0, state => state.swap_open)
     }
@@ -243,11 +267,13 @@ impl Position {
     }
 
     /// Hand, eliminated rings and territory of `seat`.
+    #[inline]
     pub fn score(&self, seat: Seat) -> Score {
         on_state!(&self.0, state => *state.score(seat))
     }
 
     /// Rings of this colour on the board, buried ones included.
+    #[inline]
     pub fn rings_on_board(&self, seat: Seat) -> u16 {
         on_state!(&self.0, state => state.pieces.rings_of(seat))
     }
@@ -258,31 +284,37 @@ impl Position {
     }
 
     /// Number of rings on `cell`.
+    #[inline]
     pub fn height(&self, cell: Cell) -> u16 {
         on_state!(&self.0, state => state.pieces.stack_on(cell).map_or(0, |stack| stack.height))
     }
 
     /// Returns the cap height on `cell`: the number of consecutive rings of one colour at the top of the stack.
+    #[inline]
     pub fn cap(&self, cell: Cell) -> u16 {
         on_state!(&self.0, state => state.pieces.stack_on(cell).map_or(0, |stack| stack.cap))
     }
 
     /// The colours of the rings on `cell`, top first.
+    #[inline]
     pub fn rings(&self, cell: Cell) -> Rings<'_> {
         on_state!(&self.0, state => state.pieces.rings(cell))
     }
 
     /// Cells with stacks that `seat` controls.
+    #[inline]
     pub fn stacks_of(&self, seat: Seat) -> CellSet {
         on_state!(&self.0, state => state.pieces.stacks_of(seat).widen())
     }
 
     /// Cells with markers of `seat`.
+    #[inline]
     pub fn markers_of(&self, seat: Seat) -> CellSet {
         on_state!(&self.0, state => state.pieces.markers_of(seat).widen())
     }
 
     /// Cells that are territory of `seat`.
+    #[inline]
     pub fn territory_of(&self, seat: Seat) -> CellSet {
         on_state!(&self.0, state => state.pieces.collapsed_of(seat).widen())
     }

@@ -4,10 +4,10 @@
 use crate::Geometry;
 use crate::cells::BitSet;
 
-/// The number of rows of the largest board.
-const ROWS_MAX: usize = 25;
-/// The number of empty rows above and below the board, which avoid edge checks.
-const MARGIN: usize = 1;
+/// The 25 rows of the largest board, rounded up to whole vector registers.
+const ROWS_MAX: usize = 28;
+/// The number of empty rows above and below the board, which avoid edge checks. No path is longer.
+const MARGIN: usize = 3;
 
 /// One bit mask per row, with one bit per board column.
 #[derive(Debug, Clone, Copy)]
@@ -32,36 +32,42 @@ impl Rows {
         self.0[MARGIN + number]
     }
 
-    /// Returns, for 1, 2 and 3 steps, the cells that have a straight path of that length through cells of this set.
-    pub(crate) fn clear_paths(&self, geometry: &Geometry) -> [Self; 3] {
-        let board = MARGIN..MARGIN + geometry.size();
-        let mut paths = [Self::EMPTY; 3];
+    /// Returns the squares from which a straight path of `steps` steps, at most 3, leads through cells of this set.
+    pub(crate) fn clear_paths(&self, geometry: &Geometry, steps: usize) -> Self {
+        let mut starts = Self::EMPTY;
         for direction in 0..geometry.directions() {
-            let mut onward = *self;
-            for path in &mut paths {
-                // A path one step longer is a path from the neighbour, which must also be in the set.
-                onward = onward.shifted(geometry.step(direction), geometry.size());
-                for i in board.clone() {
-                    path.0[i] |= onward.0[i];
-                    onward.0[i] &= self.0[i];
-                }
+            let along = self.paths_along(geometry.step(direction), steps);
+            for (starts, along) in starts.0[MARGIN..].iter_mut().zip(along) {
+                *starts |= along;
             }
         }
-        paths
+        starts
     }
 
-    /// Returns the squares, possibly off the board, whose neighbour at offset `(dx, dy)` is in this set of `height`
-    /// rows.
-    #[inline]
-    fn shifted(&self, (dx, dy): (i32, i32), height: usize) -> Self {
-        let (left, right) = (u32::from(dx < 0), u32::from(dx > 0));
-        let first = MARGIN.wrapping_add_signed(dy as isize);
-        let mut seen = Self::EMPTY;
-        let rows = seen.0[MARGIN..MARGIN + height].iter_mut();
-        for (seen, neighbours) in rows.zip(&self.0[first..first + height]) {
-            *seen = neighbours << left >> right;
+    /// True if the set has `length` cells in a straight line. `length` is at most 4.
+    pub(crate) fn has_run(&self, geometry: &Geometry, length: usize) -> bool {
+        let mut starts = 0;
+        for axis in 0..geometry.axes() {
+            let along = self.paths_along(geometry.step(geometry.axis_direction(axis)), length - 1);
+            for (columns, along) in self.0[MARGIN..].iter().zip(along) {
+                starts |= columns & along;
+            }
         }
-        seen
+        starts != 0
+    }
+
+    /// Returns, row by row, the squares from which `steps` steps of `(dx, dy)` all land in this set.
+    #[inline]
+    fn paths_along(&self, (dx, dy): (i32, i32), steps: usize) -> [u32; ROWS_MAX] {
+        let mut starts = [u32::MAX; ROWS_MAX];
+        for step in 1..steps as i32 + 1 {
+            let (left, right) = ((-dx * step).max(0), (dx * step).max(0));
+            let first = MARGIN.wrapping_add_signed((dy * step) as isize);
+            for (starts, landings) in starts.iter_mut().zip(&self.0[first..][..ROWS_MAX]) {
+                *starts &= landings << left >> right;
+            }
+        }
+        starts
     }
 
     /// True if the set is connected under territory adjacency (six neighbours on hexagons, four on squares).
@@ -82,7 +88,11 @@ impl Rows {
                 let above = flooded.0[i - 1];
                 added |= flooded.spread(i, self.0[i], above | above >> hex);
             }
+            // The sweep down has usually filled nearly every row.
             for i in (first..end - 1).rev() {
+                if flooded.0[i] == self.0[i] {
+                    continue;
+                }
                 let below = flooded.0[i + 1];
                 added |= flooded.spread(i, self.0[i], below | below << hex);
             }
@@ -181,8 +191,8 @@ mod tests {
     #[test]
     fn clear_paths_match_the_rays() {
         for (geometry, closed) in samples().step_by(10) {
-            let paths = Rows::without(&closed, geometry).clear_paths(geometry);
-            for (steps, path) in (1..).zip(paths) {
+            for steps in 1..=3 {
+                let path = Rows::without(&closed, geometry).clear_paths(geometry, steps);
                 for cell in 0..geometry.cells() as Cell {
                     let mut rays = geometry.rays(cell);
                     let clear = rays.any(|ray| {
@@ -192,6 +202,26 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn runs_match_the_rays() {
+        let mut found = 0;
+        for (geometry, set) in samples().step_by(7) {
+            for length in 3..=4 {
+                let run = |ray: &[Cell]| {
+                    ray.iter().take_while(|&&on| set.contains(on)).count() + 1 >= length
+                };
+                let expected = set.iter().any(|cell| geometry.rays(cell).any(run));
+                assert_eq!(
+                    Rows::without(&!set, geometry).has_run(geometry, length),
+                    expected,
+                    "{set:?}"
+                );
+                found += usize::from(expected);
+            }
+        }
+        assert!((500..2_000).contains(&found), "{found} samples have a run");
     }
 
     impl Rows {

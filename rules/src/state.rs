@@ -11,7 +11,7 @@ use crate::{Cell, Geometry};
 /// The value of `anchor` when there is no anchor stack.
 pub(crate) const NO_CELL: Cell = Cell::MAX;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct State<const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     pub(crate) configuration: Configuration,
     pub(crate) geometry: &'static Geometry,
@@ -142,7 +142,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         Self {
             pieces: self.pieces.mapped(self.geometry, map),
             anchor,
-            ..self.clone()
+            ..*self
         }
     }
 }
