@@ -109,12 +109,19 @@ impl Codec {
     /// Overwrites `indices` with the indices of all choices, in order.
     pub fn encode_all(&self, decision: &Decision, indices: &mut Vec<u32>) {
         indices.clear();
-        indices.extend(
-            decision
-                .choices()
-                .iter()
-                .map(|choice| self.encode(decision, *choice)),
-        );
+        self.append(decision, decision.choices(), indices);
+    }
+
+    /// Appends the indices of some of the decision's `choices` to `indices`.
+    pub fn append(&self, decision: &Decision, choices: &[Choice], indices: &mut Vec<u32>) {
+        indices.extend(choices.iter().map(|&choice| match choice {
+            // Nearly all choices are placements, which are not worth a call.
+            Choice::Act(Action::Place {
+                to,
+                count: count @ 1..=3,
+            }) => self.at(usize::from(count) - 1, to) as u32,
+            _ => self.encode(decision, choice),
+        }));
     }
 
     /// Returns the choice with this `index`, or `None` if the decision has no such choice.
@@ -164,6 +171,7 @@ impl Codec {
         }
     }
 
+    #[inline]
     fn at(&self, plane: usize, cell: Cell) -> usize {
         plane * self.cells + usize::from(cell)
     }
@@ -172,6 +180,7 @@ impl Codec {
         self.planes * self.cells + number
     }
 
+    #[inline]
     fn ray(&self, from: Cell, to: Cell) -> Option<usize> {
         let (direction, distance) = self.geometry.direction_and_distance(from, to)?;
         Some(self.at(

@@ -1,7 +1,7 @@
 //! The zero-padded grid of the CPU kernels. Each position of a chunk is stored as its frame plus an empty border, so a
 //! 3x3 window needs no edge checks.
 
-use crate::encode::{PLANES, PackedSquare};
+use crate::encode::PackedSquare;
 use crate::frame::Frame;
 use crate::kernels::Windows;
 
@@ -83,10 +83,7 @@ impl Grid {
         output: &mut [f32],
     ) {
         for (&square, &centre) in self.frame.squares().iter().zip(self.of(slot)) {
-            let square = squares[usize::from(square)];
-            for (plane, value) in output[centre * stride..][..PLANES].iter_mut().enumerate() {
-                *value = square.value(plane);
-            }
+            squares[usize::from(square)].expand(&mut output[centre * stride..]);
         }
     }
 }

@@ -75,6 +75,8 @@ static ENCODERS: LazyLock<[Encoder; 4]> = LazyLock::new(|| Board::ALL.map(Encode
 #[derive(Debug)]
 pub struct Encoder {
     frame: &'static Frame,
+    /// The squares of the empty board.
+    empty: Vec<PackedSquare>,
 }
 
 impl Encoder {
@@ -84,9 +86,12 @@ impl Encoder {
     }
 
     fn new(board: Board) -> Self {
-        Self {
-            frame: Frame::of(board),
+        let frame = Frame::of(board);
+        let mut empty = vec![PackedSquare::default(); frame.area()];
+        for &square in frame.squares() {
+            empty[usize::from(square)].set(ON_BOARD, 1);
         }
+        Self { frame, empty }
     }
 
     /// Returns the number of squares per decision: `side * side`.
@@ -119,14 +124,16 @@ impl Encoder {
         let view = View {
             position: decision.position(),
             decider,
+            players: decision.position().configuration().players(),
         };
         let mut writer = PlaneWriter {
             frame: self.frame,
             squares,
         };
-        writer.squares.fill(PackedSquare::default());
+        writer.squares.copy_from_slice(&self.empty);
         writer.write_cells(view);
         writer.write_marks(decision);
+        globals.fill(0.0);
         let mut row = GlobalRow {
             values: globals,
             next: 0,
@@ -143,21 +150,47 @@ impl Encoder {
 struct View<'a> {
     position: &'a Position,
     decider: Seat,
+    players: usize,
 }
 
 impl View<'_> {
-    fn players(self) -> usize {
-        self.position.configuration().players()
-    }
-
     fn slot(self, seat: Seat) -> usize {
-        (seat.index() + self.players() - self.decider.index()) % self.players()
+        let (seat, decider) = (seat.index(), self.decider.index());
+        seat + if seat < decider { self.players } else { 0 } - decider
     }
 
     /// Returns the occupied seats in slot order.
     fn seats(self) -> impl Iterator<Item = Seat> {
-        let players = self.players();
-        (0..players).map(move |slot| Seat(((slot + self.decider.index()) % players) as u8))
+        let (decider, players) = (self.decider.0, self.players as u8);
+        (decider..decider + players)
+            .map(move |seat| Seat(if seat < players { seat } else { seat - players }))
+    }
+
+    /// Returns the planes of the stack on `cell`, which the player in `slot` controls.
+    fn stack(self, cell: Cell, slot: usize) -> PackedSquare {
+        let (height, cap) = (self.position.height(cell), self.position.cap(cell));
+        let mut square = PackedSquare::default();
+        square.set(CONTROLLER + slot, 1);
+        square.set(HEIGHT + usize::from(height).min(HEIGHT_CLASSES) - 1, 1);
+        square.set(HEIGHT_SCALED, height.into());
+        square.set(CAP + usize::from(cap).min(CAP_CLASSES) - 1, 1);
+        square.set(CAP_SCALED, cap.into());
+        if height == cap {
+            square.set(BURIED + slot, u32::from(cap) - 1);
+            return square;
+        }
+        let mut buried = [0; PLAYERS_MAX];
+        for (depth, colour) in (1..).zip(self.position.rings(cell).skip(1)) {
+            let slot = self.slot(colour);
+            buried[slot] += 1;
+            if depth == cap {
+                square.set(UNDER_CAP + slot, 1);
+            }
+        }
+        for (slot, rings) in buried.into_iter().enumerate() {
+            square.set(BURIED + slot, rings);
+        }
+        square
     }
 }
 
@@ -168,60 +201,37 @@ struct PlaneWriter<'a> {
 }
 
 impl PlaneWriter<'_> {
-    fn set(&mut self, plane: usize, cell: Cell, count: u16) {
+    fn add(&mut self, cell: Cell, planes: PackedSquare) {
         let square = usize::from(self.frame.squares()[usize::from(cell)]);
-        self.squares[square].set(plane, count.into());
+        self.squares[square] |= planes;
+    }
+
+    fn set(&mut self, plane: usize, cell: Cell) {
+        self.add(cell, PackedSquare::flag(plane));
     }
 
     fn set_all(&mut self, plane: usize, cells: CellSet) {
-        cells.iter().for_each(|cell| self.set(plane, cell, 1));
+        let flag = PackedSquare::flag(plane);
+        cells.iter().for_each(|cell| self.add(cell, flag));
     }
 
     fn write_cells(&mut self, view: View<'_>) {
-        (0..self.frame.cells() as Cell).for_each(|cell| self.set(ON_BOARD, cell, 1));
         for (slot, seat) in view.seats().enumerate() {
             self.set_all(MARKER + slot, view.position.markers_of(seat));
             self.set_all(TERRITORY + slot, view.position.territory_of(seat));
-            for cell in view.position.stacks_of(seat).iter() {
-                self.set(CONTROLLER + slot, cell, 1);
-                self.write_stack(view, cell);
-            }
-        }
-    }
-
-    fn write_stack(&mut self, view: View<'_>, cell: Cell) {
-        let (height, cap) = (view.position.height(cell), view.position.cap(cell));
-        self.set(
-            HEIGHT + usize::from(height).min(HEIGHT_CLASSES) - 1,
-            cell,
-            1,
-        );
-        self.set(HEIGHT_SCALED, cell, height);
-        self.set(CAP + usize::from(cap).min(CAP_CLASSES) - 1, cell, 1);
-        self.set(CAP_SCALED, cell, cap);
-        let mut buried = [0; PLAYERS_MAX];
-        for (depth, colour) in (0u16..).zip(view.position.rings(cell)) {
-            let slot = view.slot(colour);
-            if depth > 0 {
-                buried[slot] += 1;
-            }
-            if depth == cap {
-                self.set(UNDER_CAP + slot, cell, 1);
-            }
-        }
-        for (slot, rings) in buried.into_iter().enumerate() {
-            self.set(BURIED + slot, cell, rings);
+            let stacks = view.position.stacks_of(seat).iter();
+            stacks.for_each(|cell| self.add(cell, view.stack(cell, slot)));
         }
     }
 
     fn write_marks(&mut self, decision: &Decision) {
         let position = decision.position();
         if let Some(anchor) = position.anchor() {
-            self.set(ACTOR, anchor, 1);
+            self.set(ACTOR, anchor);
         }
         if let Some(prefix) = decision.prefix() {
-            self.set(ACTOR, prefix.from, 1);
-            self.set(PREFIX, prefix.to, 1);
+            self.set(ACTOR, prefix.from);
+            self.set(PREFIX, prefix.to);
         }
         if position.phase() == Phase::Territory && !position.flags().territory_due {
             for region in position.processable_regions() {
@@ -231,13 +241,13 @@ impl PlaneWriter<'_> {
         if position.phase() == Phase::Lines && !position.flags().line_due {
             for line in position.own_lines() {
                 let cells = position.cells_along(line.axis, line.low, line.length);
-                cells.for_each(|cell| self.set(LINES, cell, 1));
+                cells.for_each(|cell| self.set(LINES, cell));
             }
         }
     }
 }
 
-/// The globals of one decision, written from left to right.
+/// The globals of one decision, written from left to right over zeros.
 struct GlobalRow<'a> {
     values: &'a mut [f32],
     next: usize,
@@ -258,7 +268,10 @@ impl GlobalRow<'_> {
     }
 
     fn push_one_of(&mut self, classes: usize, class: Option<usize>) {
-        (0..classes).for_each(|i| self.push_flag(class == Some(i)));
+        if let Some(class) = class {
+            self.values[self.next..][..classes][class] = 1.0;
+        }
+        self.next += classes;
     }
 
     fn write_turn(&mut self, decision: &Decision) {
@@ -301,8 +314,7 @@ impl GlobalRow<'_> {
             self.push_flag(had_action == Some(false));
         }
         const NUMBERS_PER_SLOT: usize = 8;
-        let absent = PLAYERS_MAX - view.players();
-        (0..absent * NUMBERS_PER_SLOT).for_each(|_| self.push(0.0));
+        self.next += (PLAYERS_MAX - view.players) * NUMBERS_PER_SLOT;
     }
 
     fn write_rounds(&mut self, view: View<'_>) {

@@ -1,5 +1,7 @@
-//! The input planes of one square in twelve bytes. Positions travel in this form, and each network expands them where it
-//! computes.
+//! The input planes of one square in twelve bytes. Positions travel in this form, and each network expands them where
+//! it computes.
+
+use std::ops::BitOrAssign;
 
 use super::{BURIED, CAP_SCALED, HEIGHT_SCALED, PLANES};
 
@@ -61,12 +63,43 @@ const fn plane_fields() -> [PlaneField; PLANES] {
     fields
 }
 
+/// The plane of each bit of the first word, which holds all planes that are 0 or 1.
+const FLAG_PLANES: [usize; 32] = {
+    let (mut planes, mut plane) = ([0; 32], 0);
+    while plane < PLANES {
+        if PLANE_FIELDS[plane].word == 0 {
+            planes[PLANE_FIELDS[plane].shift as usize] = plane;
+        }
+        plane += 1;
+    }
+    planes
+};
+
+impl BitOrAssign for PackedSquare {
+    #[inline]
+    fn bitor_assign(&mut self, other: Self) {
+        self.0 = std::array::from_fn(|word| self.0[word] | other.0[word]);
+    }
+}
+
 impl PackedSquare {
+    /// Returns a square with a count of 1 in `plane` and nothing else.
+    #[inline]
+    pub fn flag(plane: usize) -> Self {
+        let mut square = Self::default();
+        square.set(plane, 1);
+        square
+    }
+
     /// Stores `count` in a plane that is zero or has that count already.
     #[inline]
     pub fn set(&mut self, plane: usize, count: u32) {
         let field = &PLANE_FIELDS[plane];
-        self.0[field.word] |= count.min(field.mask) << field.shift;
+        let bits = count.min(field.mask) << field.shift;
+        // Indexing by `field.word` would keep the square out of registers.
+        *self |= Self(std::array::from_fn(|word| {
+            if word == field.word { bits } else { 0 }
+        }));
     }
 
     /// Returns the value that the network sees in `plane`.
@@ -77,6 +110,33 @@ impl PackedSquare {
         match field.is_logarithmic && count > 0.0 {
             true => (1.0 + count).log2() * field.scale,
             false => count * field.scale,
+        }
+    }
+
+    /// Writes the [`value`](Self::value) of every plane to `values`. Most are zero, so only the others are computed.
+    ///
+    /// # Panics
+    /// Panics if `values` is shorter than [`PLANES`].
+    #[inline(always)]
+    pub fn expand(self, values: &mut [f32]) {
+        let values = &mut values[..PLANES];
+        values.fill(0.0);
+        let [mut flags, heights, buried] = self.0;
+        while flags != 0 {
+            values[FLAG_PLANES[flags.trailing_zeros() as usize]] = 1.0;
+            flags &= flags - 1;
+        }
+        if heights | buried != 0 {
+            for plane in [
+                HEIGHT_SCALED,
+                CAP_SCALED,
+                BURIED,
+                BURIED + 1,
+                BURIED + 2,
+                BURIED + 3,
+            ] {
+                values[plane] = self.value(plane);
+            }
         }
     }
 }
@@ -100,4 +160,72 @@ pub fn squares_of(planes: &[f32]) -> Vec<PackedSquare> {
         squares[square].set(plane, count.round() as u32);
     }
     squares
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_rules::{Board, PLAYERS_MAX};
+
+    use super::*;
+
+    /// The value of a count in a plane, as the table in the parent module gives it.
+    fn documented(plane: usize, count: u32) -> f32 {
+        match plane {
+            18 | 23 => (1.0 + count as f32).log2() / 4.0,
+            24..=27 => count as f32 / 4.0,
+            _ => count as f32,
+        }
+    }
+
+    fn expanded(square: PackedSquare) -> [f32; PLANES] {
+        let mut values = [f32::NAN; PLANES];
+        square.expand(&mut values);
+        values
+    }
+
+    #[test]
+    fn fields_do_not_overlap_or_use_the_top_bit() {
+        let mut used = [1u64 << 31; WORDS];
+        for field in PLANE_FIELDS {
+            let bits = u64::from(field.mask) << field.shift;
+            assert!(used[field.word] & bits == 0 && bits >> 32 == 0, "{field:?}");
+            used[field.word] |= bits;
+        }
+    }
+
+    #[test]
+    fn every_count_has_its_documented_value() {
+        for (plane, field) in PLANE_FIELDS.iter().enumerate() {
+            for count in 0..=field.mask {
+                let mut square = PackedSquare::default();
+                square.set(plane, count);
+                let mut expected = [0.0; PLANES];
+                expected[plane] = documented(plane, count);
+                assert_eq!(planes_of(&[square]), expected, "{count} in {plane}");
+                assert_eq!(expanded(square), expected, "{count} in {plane}");
+                assert_eq!(squares_of(&expected), [square], "{count} in {plane}");
+            }
+        }
+    }
+
+    #[test]
+    fn largest_counts_fit_together() {
+        let rings = Board::ALL
+            .map(Board::rings_per_player)
+            .into_iter()
+            .max()
+            .unwrap();
+        let counts: [u32; PLANES] = std::array::from_fn(|plane| match plane {
+            HEIGHT_SCALED => (rings * PLAYERS_MAX) as u32,
+            CAP_SCALED => rings as u32,
+            _ if (BURIED..BURIED + PLAYERS_MAX).contains(&plane) => rings as u32,
+            _ => 1,
+        });
+        let mut square = PackedSquare::default();
+        for (plane, count) in counts.into_iter().enumerate() {
+            square.set(plane, count);
+        }
+        let expected = std::array::from_fn(|plane| documented(plane, counts[plane]));
+        assert_eq!(expanded(square), expected);
+    }
 }
