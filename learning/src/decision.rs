@@ -1,6 +1,8 @@
 //! A game reduced to its decisions: positions in which a player has two or more legal actions. Search and network see
 //! only these.
 
+use std::cell::RefCell;
+
 use rand::Rng;
 use riftmesh_rules::{Action, Cell, Configuration, Position, RuleOptions, Seat};
 use riftmesh_search::{Game, SeatValues, heuristic_action};
@@ -41,6 +43,12 @@ impl SlidePrefix {
             _ => None,
         }
     }
+}
+
+thread_local! {
+    /// The legal actions of the position that is being settled. A new list for every position of a search would cost
+    /// more than finding the actions.
+    static LEGAL: RefCell<Vec<Action>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A position with two or more choices, or a finished game. Forced actions are played automatically.
@@ -86,20 +94,35 @@ impl Decision {
 
     /// Plays forced actions until there is a choice, and lists the options.
     fn settle(&mut self, played: &mut impl FnMut(Action)) {
-        let mut legal = Vec::new();
+        self.choices.clear();
         loop {
-            self.position.legal(&mut legal);
-            self.list_choices(&legal);
-            match self.choices[..] {
-                [Choice::Act(only)] => self.act(only, played),
-                [Choice::Slide { from, to }] => self.prefix = Some(SlidePrefix { from, to }),
-                _ => return,
+            let only = LEGAL.with_borrow_mut(|legal| {
+                self.position.legal(legal);
+                self.list_choices(legal)
+            });
+            match only {
+                Some(Choice::Act(only)) => self.act(only, played),
+                Some(Choice::Slide { from, to }) => self.prefix = Some(SlidePrefix { from, to }),
+                None => return,
             }
         }
     }
 
-    fn list_choices(&mut self, legal: &[Action]) {
-        self.choices.clear();
+    /// Returns the only choice, or else fills the empty list of choices.
+    fn list_choices(&mut self, legal: &[Action]) -> Option<Choice> {
+        match legal {
+            [only] => return Some(Choice::Act(*only)),
+            // A player who may recover may also skip it, which is the last action.
+            [.., Action::SkipRecovery] => self.list_recoveries(legal),
+            _ => self.choices.extend(legal.iter().copied().map(Choice::Act)),
+        }
+        match self.choices[..] {
+            [_] => self.choices.pop(),
+            _ => None,
+        }
+    }
+
+    fn list_recoveries(&mut self, legal: &[Action]) {
         let prefix = self.prefix;
         if prefix.is_some() {
             let completing = legal
@@ -193,15 +216,17 @@ impl Game for Decision {
             })
     }
 
-    fn actions(&self, actions: &mut Vec<Choice>) {
-        actions.extend_from_slice(&self.choices);
+    fn actions(&self) -> &[Choice] {
+        &self.choices
     }
 
     fn exchanges_seats(&self, action: Choice) -> bool {
         action == Choice::Act(Action::Swap)
     }
 
-    fn play(&mut self, action: Choice) {
+    fn follow(&mut self, parent: &Self, action: Choice) {
+        self.position.clone_from(&parent.position);
+        self.prefix = parent.prefix;
         self.choose(action, &mut |_| {});
     }
 }

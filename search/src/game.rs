@@ -20,9 +20,9 @@ pub trait Game: Clone {
     /// Returns the exact result. Called only when the game is over.
     fn terminal_values(&self) -> SeatValues;
 
-    /// Appends the legal moves to `actions`, always in the same order for the same position. At least one unless
-    /// the game is over.
-    fn actions(&self, actions: &mut Vec<Self::Action>);
+    /// Returns the legal moves, always in the same order for the same position. There are none if the game is over,
+    /// and otherwise at least one.
+    fn actions(&self) -> &[Self::Action];
 
     /// True if `action` swaps the players in seats 0 and 1 (pie rule). Their values are swapped when backed up through
     /// such a move.
@@ -31,7 +31,7 @@ pub trait Game: Clone {
         false
     }
 
-    /// Plays `action`, which is one of [`actions`](Self::actions). Anything else is a bug of the caller and may
-    /// panic.
-    fn play(&mut self, action: Self::Action);
+    /// Overwrites this position with the one after `action` in `parent`, reusing its memory where possible. `action` is
+    /// one of the parent's [`actions`](Self::actions). Anything else is a bug of the caller and may panic.
+    fn follow(&mut self, parent: &Self, action: Self::Action);
 }

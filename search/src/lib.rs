@@ -14,6 +14,7 @@ mod minimax;
 pub mod noise;
 pub mod search;
 pub mod settings;
+mod shortlist;
 pub mod temperature;
 pub mod transform;
 mod tree;

@@ -4,7 +4,7 @@
 //! Both searches evaluate the children of a position together, which gives few, large batches.
 
 use crate::game::Game;
-use crate::transform::{TreeNodeView, argmax};
+use crate::transform::{TreeNodeView, argmax, highest};
 use crate::tree::{NodeIndex, ROOT, Tree};
 
 /// The nodes to expand next, and the maximum number of children for each.
@@ -22,7 +22,7 @@ pub(crate) fn next_layer<G: Game>(tree: &Tree<G>, depth: u32, left: usize) -> Op
     // A layer is expanded all at once, so the unexpanded nodes are the last layer.
     let indices = 0..tree.len() as NodeIndex;
     let nodes: Vec<NodeIndex> = indices
-        .filter(|index| tree.node(*index).visits == 1 && tree.node(*index).mover.is_some())
+        .filter(|index| tree.visits(*index) == 1 && tree.node(*index).mover.is_some())
         .collect();
     let reached = tree.path(*nodes.first()?).len() as u32;
     let layers = depth.saturating_sub(reached);
@@ -49,7 +49,7 @@ fn widest(positions: usize, layers: u32) -> usize {
 pub(crate) fn principal_leaf<G: Game>(tree: &Tree<G>) -> Option<NodeIndex> {
     let mut at = ROOT;
     while !tree.node(at).closed {
-        if tree.node(at).visits == 1 {
+        if tree.visits(at) == 1 {
             return Some(at);
         }
         at = best_open_child(tree, at)?;
@@ -58,14 +58,12 @@ pub(crate) fn principal_leaf<G: Game>(tree: &Tree<G>) -> Option<NodeIndex> {
 }
 
 fn best_open_child<G: Game>(tree: &Tree<G>, index: NodeIndex) -> Option<NodeIndex> {
-    let node = tree.node(index);
-    let mover = node.mover?;
     let mut best: Option<(f64, NodeIndex)> = None;
-    for edge in 0..node.actions.len() {
-        let Some(child) = tree.child(index, edge).filter(|c| !tree.node(*c).closed) else {
-            continue;
-        };
-        let worth = tree.edge_values(index, edge)?[mover];
+    for (child, branch) in tree
+        .children(index)
+        .filter(|(child, _)| !tree.node(*child).closed)
+    {
+        let worth = branch.q;
         if best.is_none_or(|(most, _)| worth > most) {
             best = Some((worth, child));
         }
@@ -75,10 +73,7 @@ fn best_open_child<G: Game>(tree: &Tree<G>, index: NodeIndex) -> Option<NodeInde
 
 /// The moves with the greatest logits, at most `width` of them, the likeliest first.
 pub(crate) fn likeliest(logits: &[f64], width: usize) -> Vec<usize> {
-    let mut ranked: Vec<usize> = (0..logits.len()).collect();
-    ranked.sort_by(|a, b| logits[*b].total_cmp(&logits[*a]));
-    ranked.truncate(width);
-    ranked
+    highest(logits, (0..logits.len()).collect(), width)
 }
 
 /// Returns the visited move with the highest value. The prior decides ties, and decides if no move was visited.

@@ -8,8 +8,9 @@ use crate::halving::considered_visits;
 use crate::minimax::{self, Expansion};
 use crate::noise;
 use crate::settings::{Algorithm, GumbelSettings, PuctSettings, RootBatching, SearchSettings};
-use crate::transform::{TreeNodeView, ValueTransform, argmax, puct_scores, softmax};
-use crate::tree::{NodeIndex, ROOT, Tree};
+use crate::shortlist::Shortlist;
+use crate::transform::{TreeNodeView, ValueTransform, argmax, highest, puct_scores, softmax};
+use crate::tree::{EdgeStatistics, NodeIndex, ROOT, Tree};
 use crate::values::SeatValues;
 
 /// The result of [`Search::step`].
@@ -27,11 +28,13 @@ pub enum Step {
 /// [`leaves`](Self::leaves) in any way and at any time and calls [`resume`](Self::resume). Between the two calls
 /// the driver may do anything else, such as stepping other searches into the same batch.
 ///
-/// Memory: at most `simulations + 1` positions with their legal moves.
+/// Memory: at most `simulations + 1` positions with their legal moves. After a [`restart`](Self::restart), the largest
+/// budget so far counts.
 #[derive(Debug, Clone)]
 pub struct Search<G: Game> {
     simulations: u32,
     algorithm: Algorithm,
+    players: usize,
     tree: Tree<G>,
     /// The root noise: one Gumbel sample per move, or PUCT's Dirichlet sample (empty if disabled). Unused by minimax.
     noise: Vec<f64>,
@@ -78,16 +81,29 @@ impl<G: Game> Search<G> {
     /// # Panics
     /// Panics if `root` is a finished game.
     pub fn new(root: G, settings: SearchSettings, rng: &mut impl Rng) -> Self {
-        let mut search = Self::with_noise(root, settings, Vec::new());
-        let moves = search.tree.node(ROOT).actions.len();
-        search.noise = match settings.algorithm {
+        let noise = Self::draw_noise(&root, settings, rng);
+        Self::with_noise(root, settings, noise)
+    }
+
+    /// Like [`new`](Self::new), but reuses the memory of this search, which saves most allocations.
+    ///
+    /// # Panics
+    /// Panics if `root` is a finished game.
+    #[must_use]
+    pub fn restart(self, root: G, settings: SearchSettings, rng: &mut impl Rng) -> Self {
+        let noise = Self::draw_noise(&root, settings, rng);
+        Self::start(self.tree, root, settings, noise)
+    }
+
+    fn draw_noise(root: &G, settings: SearchSettings, rng: &mut impl Rng) -> Vec<f64> {
+        let moves = root.actions().len();
+        match settings.algorithm {
             Algorithm::Gumbel(gumbel) => noise::gumbel(moves, gumbel.noise_scale, rng),
             Algorithm::Puct(puct) if puct.dirichlet_weight > 0.0 => {
                 noise::dirichlet(moves, puct.dirichlet_total, rng)
             }
             Algorithm::Puct(_) | Algorithm::FixedDepth(_) | Algorithm::BestFirst(_) => Vec::new(),
-        };
-        search
+        }
     }
 
     /// Starts a search with explicit root noise, or without noise if `noise` is empty. Gumbel adds it to the root
@@ -96,8 +112,12 @@ impl<G: Game> Search<G> {
     /// # Panics
     /// Panics if `root` is a finished game, or if `noise` is neither empty nor one number per legal move.
     pub fn with_noise(root: G, settings: SearchSettings, noise: Vec<f64>) -> Self {
-        let tree = Tree::new(root, settings.simulations as usize + 1);
-        let moves = tree.node(ROOT).actions.len();
+        Self::start(Tree::new(), root, settings, noise)
+    }
+
+    fn start(mut tree: Tree<G>, root: G, settings: SearchSettings, noise: Vec<f64>) -> Self {
+        tree.restart(root, settings.simulations as usize + 1);
+        let moves = tree.game(ROOT).actions().len();
         assert!(moves > 0, "a search needs a decision, not a finished game");
         assert!(
             noise.is_empty() || noise.len() == moves,
@@ -118,6 +138,7 @@ impl<G: Game> Search<G> {
         Self {
             simulations: settings.simulations,
             algorithm: settings.algorithm,
+            players: tree.game(ROOT).players(),
             tree,
             noise,
             schedule,
@@ -140,20 +161,29 @@ impl<G: Game> Search<G> {
 
     /// Begins the next simulations, at most `left`. False when there is nothing to search.
     fn start_simulations(&mut self, left: usize) -> bool {
+        let mut room = EdgeStatistics::default();
         let expansion = match self.algorithm {
             Algorithm::Gumbel(settings) => {
-                let choose =
-                    |view: TreeNodeView<'_>| argmax(&settings.transform.interior_scores(view));
-                for edge in self.gumbel_root_edges(&settings) {
-                    self.simulate(edge, choose);
+                let mut list = Shortlist::new();
+                for edge in self.gumbel_root_edges(&settings, &mut list) {
+                    self.simulate(edge, |tree, at| {
+                        tree.shortlist(at, &mut list);
+                        list.interior_choice(&settings.transform, tree.logits(at))
+                            .unwrap_or_else(|| {
+                                argmax(
+                                    &settings.transform.interior_scores(tree.view(at, &mut room)),
+                                )
+                            })
+                    });
                 }
                 return true;
             }
             Algorithm::Puct(settings) => {
-                let choose = |view: TreeNodeView<'_>| {
+                let edge = self.puct_root_edge(&settings, &mut room);
+                self.simulate(edge, |tree, at| {
+                    let view = tree.view(at, &mut room);
                     argmax(&puct_scores(&settings, view, &softmax(view.logits)))
-                };
-                self.simulate(self.puct_root_edge(&settings), choose);
+                });
                 return true;
             }
             Algorithm::FixedDepth(settings) => {
@@ -176,10 +206,10 @@ impl<G: Game> Search<G> {
     /// The positions whose evaluations are awaited, each with its legal moves.
     pub fn leaves(&self) -> impl ExactSizeIterator<Item = Leaf<'_, G>> {
         self.pending.iter().map(|index| {
-            let node = self.tree.node(*index);
+            let game = self.tree.game(*index);
             Leaf {
-                game: &node.game,
-                actions: &node.actions,
+                game,
+                actions: game.actions(),
             }
         })
     }
@@ -190,16 +220,17 @@ impl<G: Game> Search<G> {
     /// Panics if the number of evaluations or logits is wrong or a value is not finite, because a broken evaluator
     /// would corrupt the search.
     pub fn resume(&mut self, evaluations: impl IntoIterator<Item = Evaluation>) {
-        let pending = std::mem::take(&mut self.pending);
+        let mut pending = std::mem::take(&mut self.pending);
         let mut evaluations = evaluations.into_iter();
-        for index in pending {
+        for index in pending.drain(..) {
             let Some(evaluation) = evaluations.next() else {
                 panic!("fewer evaluations than leaves")
             };
             self.check_evaluation(index, &evaluation);
-            self.tree.set_evaluation(index, evaluation);
+            self.tree.set_evaluation(index, &evaluation);
             self.back_up(index);
         }
+        self.pending = pending;
         assert!(evaluations.next().is_none(), "more evaluations than leaves");
     }
 
@@ -209,9 +240,12 @@ impl<G: Game> Search<G> {
     /// The root was not evaluated yet.
     pub fn outcome(&self) -> SearchOutcome<G::Action> {
         let root = self.tree.node(ROOT);
-        assert!(root.visits > 0, "the root has not been evaluated");
-        let (visits, q) = self.tree.edge_statistics(ROOT);
-        let view = self.view(ROOT, &visits, &q);
+        assert!(
+            self.tree.visits(ROOT) > 0,
+            "the root has not been evaluated"
+        );
+        let mut room = EdgeStatistics::default();
+        let view = self.tree.view(ROOT, &mut room);
         let (chosen, policy) = match self.algorithm {
             Algorithm::Gumbel(settings) => self.gumbel_result(&settings, view),
             Algorithm::Puct(_) => puct_result(view),
@@ -227,14 +261,16 @@ impl<G: Game> Search<G> {
                 )
             }
         };
+        let mut move_values = vec![None; view.visits.len()];
+        for (child, branch) in self.tree.children(ROOT) {
+            move_values[branch.edge as usize] = self.tree.edge_values(child);
+        }
         SearchOutcome {
-            actions: root.actions.clone(),
+            actions: self.tree.game(ROOT).actions().to_vec(),
             chosen,
             policy,
-            move_values: (0..visits.len())
-                .map(|edge| self.tree.edge_values(ROOT, edge))
-                .collect(),
-            visits,
+            move_values,
+            visits: view.visits.to_vec(),
             values: root.value,
             raw_values: root.raw,
             nodes: self.tree.len(),
@@ -249,37 +285,34 @@ impl<G: Game> Search<G> {
 
     /// Returns the expected line of play: the root's move with index `first`, then the most visited moves.
     pub fn principal_variation(&self, first: usize) -> Vec<G::Action> {
-        let mut line = vec![self.tree.node(ROOT).actions[first]];
+        let mut line = vec![self.tree.game(ROOT).actions()[first]];
+        let mut room = EdgeStatistics::default();
         let mut next = self.tree.child(ROOT, first);
         while let Some(at) = next {
-            let node = self.tree.node(at);
-            let (visits, _) = self.tree.edge_statistics(at);
+            let node = self.tree.view(at, &mut room);
             // Finished games and positions that await their evaluation have no logits.
             let best = (0..node.logits.len()).max_by(|a, b| {
-                visits[*a]
-                    .cmp(&visits[*b])
+                node.visits[*a]
+                    .cmp(&node.visits[*b])
                     .then(node.logits[*a].total_cmp(&node.logits[*b]))
             });
-            line.extend(best.map(|edge| node.actions[edge]));
+            line.extend(best.map(|edge| self.tree.game(at).actions()[edge]));
             next = best.and_then(|edge| self.tree.child(at, edge));
         }
         line
     }
 
     fn check_evaluation(&self, index: NodeIndex, evaluation: &Evaluation) {
-        let node = self.tree.node(index);
-        let moves = node.actions.len();
+        let moves = self.tree.node(index).moves;
         assert_eq!(
             evaluation.logits.len(),
             moves,
             "an evaluation has one logit per legal move"
         );
-        let values = evaluation.values.seats(node.game.players());
-        let finite = evaluation
-            .logits
-            .iter()
-            .chain(values)
-            .all(|number| number.is_finite());
+        let values = evaluation.values.seats(self.players);
+        // Unlike `all`, this does not stop early, and so it compiles to vector instructions.
+        let numbers = evaluation.logits.iter().chain(values);
+        let finite = numbers.fold(true, |finite, number| finite & (number.abs() <= f64::MAX));
         assert!(
             finite,
             "an evaluation has a number that is not finite: {values:?}, {:?}",
@@ -289,26 +322,31 @@ impl<G: Game> Search<G> {
 
     /// Returns the best root moves that have the scheduled visit count: one move, or the rest of the pass when
     /// batching.
-    fn gumbel_root_edges(&self, settings: &GumbelSettings) -> Vec<usize> {
-        let (visits, q) = self.tree.edge_statistics(ROOT);
-        let view = self.view(ROOT, &visits, &q);
+    fn gumbel_root_edges(&self, settings: &GumbelSettings, list: &mut Shortlist) -> Vec<usize> {
         let rest = &self.schedule[self.leaves.len()..];
-        let scores = settings.transform.root_scores(view, &self.noise, rest[0]);
-        match settings.batching {
-            RootBatching::Single => vec![argmax(&scores)],
-            RootBatching::Round => {
-                let pass = rest
-                    .iter()
-                    .take_while(|required| **required == rest[0])
-                    .count();
-                let mut ranked: Vec<usize> = (0..scores.len())
-                    .filter(|i| view.visits[*i] == rest[0])
-                    .collect();
-                ranked.sort_by(|a, b| scores[*b].total_cmp(&scores[*a]));
-                ranked.truncate(pass);
-                ranked
-            }
+        let count = match settings.batching {
+            RootBatching::Single => 1,
+            RootBatching::Round => rest
+                .iter()
+                .take_while(|required| **required == rest[0])
+                .count(),
+        };
+        let best = |view: TreeNodeView<'_>, noise: &[f64]| {
+            let scores = settings.transform.root_scores(view, noise, rest[0]);
+            let mut due = Vec::with_capacity(scores.len());
+            due.extend((0..scores.len()).filter(|i| view.visits[*i] == rest[0]));
+            highest(&scores, due, count)
+        };
+        if rest[0] == 0 {
+            return best(
+                self.tree.view(ROOT, &mut EdgeStatistics::default()),
+                &self.noise,
+            );
         }
+        self.tree.shortlist(ROOT, list);
+        let noise: Vec<f64> = list.edges().iter().map(|edge| self.noise[*edge]).collect();
+        let places = best(list.view(), &noise).into_iter();
+        places.map(|place| list.edges()[place]).collect()
     }
 
     fn gumbel_result(
@@ -321,14 +359,13 @@ impl<G: Game> Search<G> {
         (argmax(&scores), settings.transform.improved_policy(view))
     }
 
-    fn puct_root_edge(&self, settings: &PuctSettings) -> usize {
-        let (visits, q) = self.tree.edge_statistics(ROOT);
-        let view = self.view(ROOT, &visits, &q);
+    fn puct_root_edge(&self, settings: &PuctSettings, room: &mut EdgeStatistics) -> usize {
+        let view = self.tree.view(ROOT, room);
         argmax(&puct_scores(settings, view, &self.root_priors(settings)))
     }
 
     fn root_priors(&self, settings: &PuctSettings) -> Vec<f64> {
-        let mut priors = softmax(&self.tree.node(ROOT).logits);
+        let mut priors = softmax(self.tree.logits(ROOT));
         for (prior, noise) in priors.iter_mut().zip(&self.noise) {
             *prior += settings.dirichlet_weight * (noise - *prior);
         }
@@ -337,7 +374,7 @@ impl<G: Game> Search<G> {
 
     /// Descends from the root through `edge` to a new position, which is queued for evaluation, or to a finished game,
     /// which is backed up immediately. `choose` selects the moves below the root.
-    fn simulate(&mut self, edge: usize, choose: impl Fn(TreeNodeView<'_>) -> usize) {
+    fn simulate(&mut self, edge: usize, mut choose: impl FnMut(&Tree<G>, NodeIndex) -> usize) {
         let (mut at, mut edge) = (ROOT, edge);
         let leaf = loop {
             match self.tree.child(at, edge) {
@@ -345,15 +382,14 @@ impl<G: Game> Search<G> {
                 Some(child) if self.tree.node(child).mover.is_none() => break child,
                 Some(child) => at = child,
             }
-            let (visits, q) = self.tree.edge_statistics(at);
-            edge = choose(self.view(at, &visits, &q));
+            edge = choose(&self.tree, at);
         };
         self.reach(leaf);
     }
 
     /// Adds children for up to `width` moves with the highest priors.
     fn expand(&mut self, index: NodeIndex, width: usize) {
-        for edge in minimax::likeliest(&self.tree.node(index).logits, width) {
+        for edge in minimax::likeliest(self.tree.logits(index), width) {
             let child = self.tree.add_child(index, edge);
             self.reach(child);
         }
@@ -373,17 +409,6 @@ impl<G: Game> Search<G> {
         match self.algorithm {
             Algorithm::Gumbel(_) | Algorithm::Puct(_) => self.tree.back_up_mean(index),
             Algorithm::FixedDepth(_) | Algorithm::BestFirst(_) => self.tree.back_up_best(index),
-        }
-    }
-
-    fn view<'a>(&'a self, index: NodeIndex, visits: &'a [u32], q: &'a [f64]) -> TreeNodeView<'a> {
-        let node = self.tree.node(index);
-        let raw = node.mover.map_or(0.0, |mover| node.raw[mover]);
-        TreeNodeView {
-            logits: &node.logits,
-            visits,
-            q,
-            raw,
         }
     }
 }

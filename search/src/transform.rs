@@ -75,33 +75,51 @@ impl ValueTransform {
 
     /// The value of each move: its mean where visited, else [`mixed_value`](Self::mixed_value).
     pub fn completed_q(&self, node: TreeNodeView<'_>) -> Vec<f64> {
+        let mut q = Vec::new();
+        self.write_completed_q(node, &mut q);
+        q
+    }
+
+    fn write_completed_q(&self, node: TreeNodeView<'_>, completed: &mut Vec<f64>) {
         let mixed = self.mixed_value(node);
-        let complete = |(q, visits): (&f64, &u32)| if *visits > 0 { *q } else { mixed };
-        node.q.iter().zip(node.visits).map(complete).collect()
+        let complete = |(&q, &visits): (&f64, &u32)| if visits > 0 { q } else { mixed };
+        completed.clear();
+        completed.extend(node.q.iter().zip(node.visits).map(complete));
     }
 
     /// Returns the logit offsets: completed values, optionally rescaled, times `(visits_offset + max visits) * scale`.
     pub fn scaled_q(&self, node: TreeNodeView<'_>) -> Vec<f64> {
-        let mut q = self.completed_q(node);
+        let mut q = Vec::new();
+        self.write_scaled_q(node, &mut q);
+        q
+    }
+
+    fn write_scaled_q(&self, node: TreeNodeView<'_>, q: &mut Vec<f64>) {
+        self.write_completed_q(node, q);
         if self.rescale {
-            rescale(&mut q);
+            rescale(q);
         }
-        let visits_max = node.visits.iter().copied().max().unwrap_or(0);
+        let visits_max = node.visits.iter().copied().fold(0, u32::max);
         let factor = (self.visits_offset + f64::from(visits_max)) * self.scale;
         q.iter_mut().for_each(|value| *value *= factor);
-        q
     }
 
     /// softmax(logits + scaled values): better than the evaluator's policy wherever the values are right. At the
     /// root it is the training target.
     pub fn improved_policy(&self, node: TreeNodeView<'_>) -> Vec<f64> {
-        let mut scores = self.scaled_q(node);
+        let mut scores = Vec::new();
+        self.write_improved_logits(node, &mut scores);
+        softmax_in_place(&mut scores);
+        scores
+    }
+
+    /// Overwrites `scores` with the logits of the [`improved_policy`](Self::improved_policy).
+    pub(crate) fn write_improved_logits(&self, node: TreeNodeView<'_>, scores: &mut Vec<f64>) {
+        self.write_scaled_q(node, scores);
         scores
             .iter_mut()
             .zip(node.logits)
             .for_each(|(score, logit)| *score += logit);
-        softmax_in_place(&mut scores);
-        scores
     }
 
     /// Scores below the root: the improved policy minus the share of visits each move already has.
@@ -116,7 +134,7 @@ impl ValueTransform {
     }
 
     /// Scores at the root: noise + logit (relative to the largest) + scaled value, and minus infinity for moves
-    /// that do not have `required` visits.
+    /// that do not have `required` visits, whose noise is not read.
     pub fn root_scores(&self, node: TreeNodeView<'_>, noise: &[f64], required: u32) -> Vec<f64> {
         let max = maximum(node.logits);
         let mut scores = self.scaled_q(node);
@@ -166,13 +184,24 @@ pub fn softmax(logits: &[f64]) -> Vec<f64> {
 /// # Panics
 /// `scores` is empty.
 pub fn argmax(scores: &[f64]) -> usize {
-    let mut best = 0;
-    for (i, score) in scores.iter().enumerate() {
-        if *score > scores[best] {
-            best = i;
+    let (mut best, mut most) = (0, scores[0]);
+    for (i, &score) in scores.iter().enumerate() {
+        if score > most {
+            (best, most) = (i, score);
         }
     }
     best
+}
+
+/// Returns the `count` of the `moves` with the greatest `scores`, the best first and the lower index first on ties.
+pub(crate) fn highest(scores: &[f64], mut moves: Vec<usize>, count: usize) -> Vec<usize> {
+    let order = |a: &usize, b: &usize| scores[*b].total_cmp(&scores[*a]).then(a.cmp(b));
+    if count < moves.len() {
+        moves.select_nth_unstable_by(count, order);
+        moves.truncate(count);
+    }
+    moves.sort_unstable_by(order);
+    moves
 }
 
 fn softmax_in_place(scores: &mut [f64]) {
@@ -193,6 +222,38 @@ fn rescale(values: &mut [f64]) {
         .for_each(|value| *value = (*value - min) / span);
 }
 
-fn maximum(values: &[f64]) -> f64 {
-    values.iter().copied().fold(f64::NEG_INFINITY, f64::max)
+/// Returns the greatest value. Keeps several running maxima, so that the loop compiles to vector instructions.
+#[inline]
+pub(crate) fn maximum(values: &[f64]) -> f64 {
+    const LANES: usize = 4;
+    let larger = |most: f64, value: &f64| if *value > most { *value } else { most };
+    let (chunks, rest) = values.as_chunks::<LANES>();
+    let mut lanes = [f64::NEG_INFINITY; LANES];
+    for chunk in chunks {
+        lanes = std::array::from_fn(|i| larger(lanes[i], &chunk[i]));
+    }
+    lanes.iter().chain(rest).fold(f64::NEG_INFINITY, larger)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn highest_agrees_with_a_stable_sort(
+            scores in prop::collection::vec((-5..5).prop_map(f64::from), 0..60),
+            count in 0..70usize,
+        ) {
+            let mut sorted: Vec<usize> = (0..scores.len()).collect();
+            let found = highest(&scores, sorted.clone(), count);
+            sorted.sort_by(|a, b| scores[*b].total_cmp(&scores[*a]));
+            sorted.truncate(count);
+            prop_assert_eq!(found, sorted);
+        }
+    }
 }

@@ -1,7 +1,14 @@
 //! The search tree. Nodes are stored in one vector, and children are created on their first visit.
+//!
+//! Self-play keeps so many trees that they do not fit the processor's caches. So what a descent reads of each child is
+//! stored apart from the rest, and children form a list, because few of up to thousands of moves are ever visited.
+
+use std::ops::Range;
 
 use crate::evaluator::Evaluation;
 use crate::game::Game;
+use crate::shortlist::Shortlist;
+use crate::transform::TreeNodeView;
 use crate::values::SeatValues;
 
 /// An index into the tree's nodes.
@@ -9,89 +16,182 @@ pub(crate) type NodeIndex = u32;
 
 pub(crate) const ROOT: NodeIndex = 0;
 
-/// The root is never a child, so its index can mark a move without a child.
+/// The root is never a child, so its index can mark the end of a list of children.
 const NO_CHILD: NodeIndex = ROOT;
 
 /// A position that was reached.
 #[derive(Debug, Clone)]
-pub(crate) struct Node<G: Game> {
-    pub game: G,
+pub(crate) struct Node {
     /// The seat to move, or `None` if the game is over.
     pub mover: Option<usize>,
-    /// Legal moves; empty when the game is over.
-    pub actions: Vec<G::Action>,
-    /// The evaluator's logits, one per move; empty until evaluated.
-    pub logits: Vec<f64>,
+    /// The number of legal moves.
+    pub moves: usize,
+    /// Its part of [`Tree::logits`], one per move; empty until evaluated.
+    logits: Range<usize>,
     /// The evaluator's values, or the exact result.
     pub raw: SeatValues,
     /// The backed-up value, in this position's seating. Meaningless before the first visit.
     pub value: SeatValues,
-    /// Visits, the first being the node's own evaluation.
-    pub visits: u32,
     /// True if nothing is left to expand: the game is over, or all visited children are closed. Maintained only by
     /// [`Tree::back_up_best`].
     pub closed: bool,
     /// The sum of the values of all visits.
     sum: SeatValues,
     parent: NodeIndex,
-    /// The parent's move that leads here, by its index.
-    pub edge: u32,
     /// True if the move from the parent swapped seats 0 and 1.
     exchanged: bool,
-    children: Vec<NodeIndex>,
+    first_child: NodeIndex,
+}
+
+/// The move that leads to a node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Branch {
+    /// The index of the move among the parent's moves.
+    pub edge: u32,
+    /// The visits of the node, the first being its own evaluation.
+    pub visits: u32,
+    /// The node's value for the parent's mover, or 0 before the first visit.
+    pub q: f64,
+    /// The seat that has the parent's mover's value in the node.
+    seat: u8,
+    /// The parent's child with the next higher `edge`.
+    next_sibling: NodeIndex,
+}
+
+/// Room for the statistics of all moves of a node.
+#[derive(Debug, Default)]
+pub(crate) struct EdgeStatistics {
+    visits: Vec<u32>,
+    q: Vec<f64>,
 }
 
 /// All nodes of one search. At most one is added per simulation.
 #[derive(Debug, Clone)]
 pub(crate) struct Tree<G: Game> {
-    nodes: Vec<Node<G>>,
+    nodes: Vec<Node>,
+    /// The move to each node. The root has one for its visits.
+    branches: Vec<Branch>,
+    /// The position of each node, followed by spare positions from earlier searches, whose memory new nodes reuse.
+    games: Vec<G>,
+    /// The evaluator's logits of all nodes.
+    logits: Vec<f64>,
 }
 
 impl<G: Game> Tree<G> {
-    pub fn new(game: G, nodes_max: usize) -> Self {
-        let mut nodes = Vec::with_capacity(nodes_max);
-        nodes.push(Node::new(game, ROOT, 0, false));
-        Self { nodes }
+    /// Creates a tree without a root.
+    pub fn new() -> Self {
+        Self {
+            nodes: Vec::new(),
+            branches: Vec::new(),
+            games: Vec::new(),
+            logits: Vec::new(),
+        }
+    }
+
+    /// Replaces all nodes by a root, and makes room for `nodes_max` nodes.
+    pub fn restart(&mut self, root: G, nodes_max: usize) {
+        self.nodes.clear();
+        self.nodes.reserve(nodes_max);
+        self.nodes.push(Node::new(&root, ROOT, false));
+        self.branches.clear();
+        self.branches.reserve(nodes_max);
+        self.branches.push(Branch::default());
+        self.logits.clear();
+        self.games
+            .reserve_exact(nodes_max.saturating_sub(self.games.len()));
+        match self.games.first_mut() {
+            Some(first) => *first = root,
+            None => self.games.push(root),
+        }
     }
 
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    pub fn node(&self, index: NodeIndex) -> &Node<G> {
+    pub fn node(&self, index: NodeIndex) -> &Node {
         &self.nodes[index as usize]
     }
 
-    fn node_mut(&mut self, index: NodeIndex) -> &mut Node<G> {
+    fn node_mut(&mut self, index: NodeIndex) -> &mut Node {
         &mut self.nodes[index as usize]
+    }
+
+    pub fn game(&self, index: NodeIndex) -> &G {
+        &self.games[index as usize]
+    }
+
+    pub fn logits(&self, index: NodeIndex) -> &[f64] {
+        &self.logits[self.node(index).logits.clone()]
+    }
+
+    pub fn visits(&self, index: NodeIndex) -> u32 {
+        self.branches[index as usize].visits
+    }
+
+    /// Returns the children of a node in the order of their moves.
+    pub fn children(&self, index: NodeIndex) -> impl Iterator<Item = (NodeIndex, &Branch)> {
+        let link =
+            |child: NodeIndex| (child != NO_CHILD).then(|| (child, &self.branches[child as usize]));
+        let first = link(self.node(index).first_child);
+        std::iter::successors(first, move |(_, branch)| link(branch.next_sibling))
     }
 
     /// Returns the child for a move, if it exists.
     pub fn child(&self, index: NodeIndex, edge: usize) -> Option<NodeIndex> {
-        match self.node(index).children[edge] {
-            NO_CHILD => None,
-            child => Some(child),
-        }
+        let mut children = self.children(index);
+        let (child, branch) = children.find(|(_, branch)| branch.edge as usize >= edge)?;
+        (branch.edge as usize == edge).then_some(child)
     }
 
     /// Plays a move that was not played before and adds the position it leads to.
     pub fn add_child(&mut self, index: NodeIndex, edge: usize) -> NodeIndex {
-        let parent = self.node(index);
-        let action = parent.actions[edge];
-        let exchanged = parent.game.exchanges_seats(action);
-        let mut game = parent.game.clone();
-        game.play(action);
         let child = self.nodes.len() as NodeIndex;
+        if self.games.len() == self.nodes.len() {
+            self.games.push(self.game(index).clone());
+        }
+        let (used, spare) = self.games.split_at_mut(child as usize);
+        let parent = &used[index as usize];
+        let action = parent.actions()[edge];
+        let exchanged = parent.exchanges_seats(action);
+        spare[0].follow(parent, action);
         self.nodes
-            .push(Node::new(game, index, edge as u32, exchanged));
-        self.node_mut(index).children[edge] = child;
+            .push(Node::new(self.game(child), index, exchanged));
+        let seat = match self.node(index).mover.unwrap_or(0) {
+            mover @ (0 | 1) if exchanged => 1 - mover,
+            mover => mover,
+        };
+        let earlier = self
+            .children(index)
+            .take_while(|(_, sibling)| (sibling.edge as usize) < edge);
+        let link = match earlier.last() {
+            Some((sibling, _)) => &mut self.branches[sibling as usize].next_sibling,
+            None => &mut self.node_mut(index).first_child,
+        };
+        let next_sibling = std::mem::replace(link, child);
+        self.branches.push(Branch {
+            edge: edge as u32,
+            seat: seat as u8,
+            next_sibling,
+            ..Branch::default()
+        });
         child
     }
 
+    /// Counts a visit of a node, after which it has `value`.
+    fn visit(&mut self, index: NodeIndex, value: SeatValues) {
+        self.node_mut(index).value = value;
+        let branch = &mut self.branches[index as usize];
+        branch.visits += 1;
+        branch.q = value[usize::from(branch.seat)];
+    }
+
     /// Stores an evaluation. The caller has checked its length.
-    pub fn set_evaluation(&mut self, index: NodeIndex, evaluation: Evaluation) {
+    pub fn set_evaluation(&mut self, index: NodeIndex, evaluation: &Evaluation) {
+        let start = self.logits.len();
+        self.logits.extend_from_slice(&evaluation.logits);
         let node = self.node_mut(index);
-        node.logits = evaluation.logits;
+        node.logits = start..start + evaluation.logits.len();
         node.raw = evaluation.values;
     }
 
@@ -100,10 +200,13 @@ impl<G: Game> Tree<G> {
         let mut values = self.node(index).raw;
         let mut at = index;
         loop {
-            let node = self.node_mut(at);
-            node.sum += values;
-            node.visits += 1;
-            node.value = node.sum.scaled(1.0 / f64::from(node.visits));
+            self.node_mut(at).sum += values;
+            let mean = self
+                .node(at)
+                .sum
+                .scaled(1.0 / f64::from(self.visits(at) + 1));
+            self.visit(at, mean);
+            let node = self.node(at);
             if at == ROOT {
                 return;
             }
@@ -114,18 +217,15 @@ impl<G: Game> Tree<G> {
 
     /// Backs up a newly evaluated node by minimax: each ancestor gets the value of its mover's best visited move.
     pub fn back_up_best(&mut self, index: NodeIndex) {
+        self.visit(index, self.node(index).raw);
         let node = self.node_mut(index);
-        node.value = node.raw;
-        node.visits = 1;
         node.closed = node.mover.is_none();
         let mut at = index;
         while at != ROOT {
             at = self.node(at).parent;
             let (value, closed) = self.best_child(at);
-            let node = self.node_mut(at);
-            node.value = value;
-            node.closed = closed;
-            node.visits += 1;
+            self.visit(at, value);
+            self.node_mut(at).closed = closed;
         }
     }
 
@@ -133,10 +233,8 @@ impl<G: Game> Tree<G> {
     fn best_child(&self, index: NodeIndex) -> (SeatValues, bool) {
         let node = self.node(index);
         let (mut best, mut closed) = (None::<SeatValues>, true);
-        for edge in 0..node.actions.len() {
-            let (Some(values), Some(child)) =
-                (self.edge_values(index, edge), self.child(index, edge))
-            else {
+        for (child, _) in self.children(index) {
+            let Some(values) = self.edge_values(child) else {
                 continue;
             };
             closed &= self.node(child).closed;
@@ -152,37 +250,51 @@ impl<G: Game> Tree<G> {
     /// True if a position's value is exact: the game is over, or every move leads to an exact position. A closed node
     /// may still have unexpanded moves.
     pub fn is_solved(&self, index: NodeIndex) -> bool {
-        let node = self.node(index);
-        let solved = |edge| {
-            let child = self.child(index, edge);
-            child.is_some_and(|child| self.is_solved(child))
-        };
-        node.mover.is_none() || (0..node.actions.len()).all(solved)
+        let solved = self
+            .children(index)
+            .take_while(|(child, _)| self.is_solved(*child));
+        self.node(index).mover.is_none() || solved.count() == self.node(index).moves
     }
 
-    /// Returns the value of a move in the parent's seating, or `None` if it is unvisited.
-    pub fn edge_values(&self, index: NodeIndex, edge: usize) -> Option<SeatValues> {
-        let child = self.node(self.child(index, edge)?);
-        (child.visits > 0).then(|| child.value.seats_exchanged(child.exchanged))
+    /// Returns the value of the move to `child` in the parent's seating, or `None` if it is unvisited.
+    pub fn edge_values(&self, child: NodeIndex) -> Option<SeatValues> {
+        let node = self.node(child);
+        (self.visits(child) > 0).then(|| node.value.seats_exchanged(node.exchanged))
     }
 
-    /// Returns each move's visit count and its value for the mover, which is 0 if unvisited.
-    pub fn edge_statistics(&self, index: NodeIndex) -> (Vec<u32>, Vec<f64>) {
+    /// Returns a node as its mover sees it, with the statistics of its moves written to `room`. A node that has no
+    /// evaluation shows no moves.
+    pub fn view<'a>(&'a self, index: NodeIndex, room: &'a mut EdgeStatistics) -> TreeNodeView<'a> {
         let node = self.node(index);
-        let mut visits = vec![0; node.actions.len()];
-        let mut q = vec![0.0; node.actions.len()];
-        let Some(mover) = node.mover else {
-            return (visits, q);
-        };
-        for edge in 0..node.actions.len() {
-            if let Some(child) = self.child(index, edge) {
-                visits[edge] = self.node(child).visits;
-                q[edge] = self
-                    .edge_values(index, edge)
-                    .map_or(0.0, |values| values[mover]);
-            }
+        let mover = node.mover.unwrap_or(0);
+        room.visits.clear();
+        room.visits.resize(node.logits.len(), 0);
+        room.q.clear();
+        room.q.resize(node.logits.len(), 0.0);
+        for (_, branch) in self.children(index) {
+            room.visits[branch.edge as usize] = branch.visits;
+            room.q[branch.edge as usize] = branch.q;
         }
-        (visits, q)
+        TreeNodeView {
+            logits: self.logits(index),
+            visits: &room.visits,
+            q: &room.q,
+            raw: node.raw[mover],
+        }
+    }
+
+    /// Overwrites `list` with the shortlist of an evaluated node.
+    pub fn shortlist(&self, index: NodeIndex, list: &mut Shortlist) {
+        let node = self.node(index);
+        let children = self.children(index).map(|(_, branch)| branch);
+        let visited = children
+            .filter(|branch| branch.visits > 0)
+            .map(|branch| (branch.edge as usize, branch.visits, branch.q));
+        list.fill(
+            self.logits(index),
+            node.raw[node.mover.unwrap_or(0)],
+            visited,
+        );
     }
 
     /// The moves from the root to a node.
@@ -190,39 +302,32 @@ impl<G: Game> Tree<G> {
         let mut path = Vec::new();
         let mut at = index;
         while at != ROOT {
-            let node = self.node(at);
-            path.push(node.edge);
-            at = node.parent;
+            path.push(self.branches[at as usize].edge);
+            at = self.node(at).parent;
         }
         path.reverse();
         path
     }
 }
 
-impl<G: Game> Node<G> {
-    fn new(game: G, parent: NodeIndex, edge: u32, exchanged: bool) -> Self {
+impl Node {
+    fn new(game: &impl Game, parent: NodeIndex, exchanged: bool) -> Self {
         let mover = game.mover();
-        let mut actions = Vec::new();
-        let mut raw = SeatValues::default();
-        match mover {
-            Some(_) => game.actions(&mut actions),
-            None => raw = game.terminal_values(),
-        }
-        let children = vec![NO_CHILD; actions.len()];
+        let raw = match mover {
+            Some(_) => SeatValues::default(),
+            None => game.terminal_values(),
+        };
         Self {
-            game,
             mover,
-            actions,
-            logits: Vec::new(),
+            moves: game.actions().len(),
+            logits: 0..0,
             raw,
             value: SeatValues::default(),
-            visits: 0,
             closed: false,
             sum: SeatValues::default(),
             parent,
-            edge,
             exchanged,
-            children,
+            first_child: NO_CHILD,
         }
     }
 }

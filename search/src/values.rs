@@ -35,16 +35,19 @@ impl SeatValues {
     }
 
     /// The components of the first `players` seats.
+    #[inline]
     pub fn seats(&self, players: usize) -> &[f64] {
         &self.0[..players]
     }
 
     /// Every component multiplied by `factor`.
+    #[inline]
     pub fn scaled(self, factor: f64) -> Self {
         Self(self.0.map(|value| value * factor))
     }
 
     /// Swaps the values of seats 0 and 1 if `exchanged` (pie rule).
+    #[inline]
     pub fn seats_exchanged(mut self, exchanged: bool) -> Self {
         if exchanged {
             self.0.swap(0, 1);
@@ -55,18 +58,21 @@ impl SeatValues {
 
 impl Index<usize> for SeatValues {
     type Output = f64;
+    #[inline]
     fn index(&self, seat: usize) -> &f64 {
         &self.0[seat]
     }
 }
 
 impl IndexMut<usize> for SeatValues {
+    #[inline]
     fn index_mut(&mut self, seat: usize) -> &mut f64 {
         &mut self.0[seat]
     }
 }
 
 impl AddAssign for SeatValues {
+    #[inline]
     fn add_assign(&mut self, other: Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0) {
             *mine += theirs;

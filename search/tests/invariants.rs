@@ -4,9 +4,11 @@ mod common;
 #[path = "common/graphs.rs"]
 mod graphs;
 
-use common::{GraphGame, State};
+use common::{GraphEvaluator, GraphGame, State};
 use graphs::{graphs, rotated, search};
 use proptest::prelude::*;
+use rand_xoshiro::Xoshiro256PlusPlus;
+use rand_xoshiro::rand_core::SeedableRng;
 use riftmesh_search::{
     Algorithm, Evaluation, GumbelSettings, Leaf, PuctSettings, RootBatching, ScriptedEvaluator,
     Search, SearchSettings, SeatValues, UniformEvaluator, run,
@@ -31,6 +33,22 @@ fn algorithms() -> impl Strategy<Value = Algorithm> {
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
+
+    /// A search that reuses the memory of another is not affected by it.
+    #[test]
+    fn restarted_search_equals_a_new_one(
+        earlier in graphs(), (players, states) in graphs(), algorithm in algorithms(),
+        simulations in (0u32..80, 0u32..80), seed: u64,
+    ) {
+        let rng = || Xoshiro256PlusPlus::seed_from_u64(seed);
+        let settings = |simulations| SearchSettings { simulations, algorithm };
+        let mut spent = Search::new(GraphGame::new(earlier.1, earlier.0), settings(simulations.0), &mut rng());
+        run(&mut spent, &mut GraphEvaluator);
+        let game = GraphGame::new(states, players);
+        let mut restarted = spent.restart(game.clone(), settings(simulations.1), &mut rng());
+        let outcome = run(&mut restarted, &mut GraphEvaluator);
+        prop_assert_eq!((outcome, restarted.paths().collect()), search(game, settings(simulations.1), seed));
+    }
 
     /// The budget is spent exactly, the target is a distribution, values are shares, the tree is bounded, and
     /// the same seed grows the same tree.

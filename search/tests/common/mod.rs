@@ -27,6 +27,8 @@ pub struct State {
 #[derive(Debug, Clone)]
 pub struct GraphGame {
     states: Arc<Vec<State>>,
+    /// The numbers from 0, enough for the moves of any state.
+    moves: Arc<Vec<usize>>,
     players: usize,
     at: usize,
 }
@@ -34,8 +36,10 @@ pub struct GraphGame {
 impl GraphGame {
     /// The game that starts at state 0.
     pub fn new(states: Vec<State>, players: usize) -> Self {
+        let most = states.iter().map(|state| state.children.len()).max();
         Self {
             states: Arc::new(states),
+            moves: Arc::new((0..most.unwrap_or(0)).collect()),
             players,
             at: 0,
         }
@@ -61,16 +65,17 @@ impl Game for GraphGame {
         SeatValues::new(&self.state().value)
     }
 
-    fn actions(&self, actions: &mut Vec<usize>) {
-        actions.extend(0..self.state().children.len());
+    fn actions(&self) -> &[usize] {
+        &self.moves[..self.state().children.len()]
     }
 
     fn exchanges_seats(&self, action: usize) -> bool {
         self.state().exchange == Some(action)
     }
 
-    fn play(&mut self, action: usize) {
-        self.at = self.state().children[action];
+    fn follow(&mut self, parent: &Self, action: usize) {
+        self.clone_from(parent);
+        self.at = parent.state().children[action];
     }
 }
 
