@@ -1,17 +1,18 @@
 //! Uses a network as the search's evaluator: encodes decisions, batches them and caches the results.
 
-use std::collections::HashMap;
 use std::fmt::Display;
 use std::iter::Sum;
+use std::ops::Range;
 
 use riftmesh_rules::Configuration;
-use riftmesh_search::{Evaluation, Evaluator, Leaf, SEATS_MAX, SeatValues};
+use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
 
 use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::codec::{CODEC_VERSION, Codec, SPECIALS};
 use crate::decision::Decision;
 use crate::device::Backend;
 use crate::encode::{ENCODER_VERSION, Encoder, GLOBALS, PLANES, PackedSquare};
+use crate::evaluation_cache::EvaluationCache;
 use crate::frame::Frame;
 use crate::infer::{Inference, NetEvaluation, PositionInput, load};
 use crate::weights::{NetDims, NetShape, SEATS, Weights};
@@ -49,14 +50,32 @@ impl Sum for EvaluatorCounts {
     }
 }
 
-/// An evaluator that counts its work.
+/// The evaluations of a batch, in the order in which its leaves were queued.
+pub type BatchAnswers = Box<dyn Iterator<Item = Evaluation>>;
+
+/// The evaluator of self-play: it counts its work, and takes a batch leaf by leaf.
+///
+/// The searches of a batch do not fit the processor's caches together. So a leaf is queued right after its search has
+/// made it, and an answer is built when its search takes it.
 pub trait CountingEvaluator: Evaluator<Decision> {
+    /// Adds a leaf to the next batch. The caller must [`flush`](Self::flush) before it uses the evaluator otherwise.
+    fn queue(&mut self, leaf: Leaf<'_, Decision>);
+
+    /// Evaluates the queued leaves.
+    fn flush(&mut self) -> BatchAnswers;
+
     /// Counters since the evaluator was made.
     fn counts(&self) -> EvaluatorCounts;
 }
 
-/// The capacity of each of the two cache maps. When `young` is full, it replaces `old`.
-const CACHE_POSITIONS: usize = 8_192;
+/// A queued leaf that the cache could not answer.
+struct CacheMiss {
+    /// Its index in [`NetEvaluator::answers`].
+    leaf: usize,
+    key: u64,
+    /// Its part of [`NetEvaluator::actions`].
+    actions: Range<usize>,
+}
 
 /// A network that plays one configuration.
 pub struct NetEvaluator {
@@ -64,8 +83,10 @@ pub struct NetEvaluator {
     encoder: &'static Encoder,
     codec: &'static Codec,
     counts: EvaluatorCounts,
-    young: HashMap<u64, Evaluation>,
-    old: HashMap<u64, Evaluation>,
+    cache: EvaluationCache,
+    /// One per queued leaf. Those of `misses` are still empty.
+    answers: Vec<(DeciderSeat, NetEvaluation)>,
+    misses: Vec<CacheMiss>,
     squares: Vec<PackedSquare>,
     globals: Vec<f32>,
     actions: Vec<u32>,
@@ -87,8 +108,9 @@ impl NetEvaluator {
             encoder: Encoder::of(configuration.board()),
             codec: Codec::of(configuration.board()),
             counts: EvaluatorCounts::default(),
-            young: HashMap::new(),
-            old: HashMap::new(),
+            cache: EvaluationCache::default(),
+            answers: Vec::new(),
+            misses: Vec::new(),
             squares: Vec::new(),
             globals: Vec::new(),
             actions: Vec::new(),
@@ -108,91 +130,88 @@ impl NetEvaluator {
         Ok(Self::new(&checkpoint.weights, configuration, backend))
     }
 
-    fn cached(&self, key: u64) -> Option<&Evaluation> {
-        self.young.get(&key).or_else(|| self.old.get(&key))
-    }
-
-    fn insert_cached(&mut self, key: u64, evaluation: Evaluation) {
-        if self.young.len() >= CACHE_POSITIONS {
-            self.old = std::mem::take(&mut self.young);
+    /// Encodes a leaf as the next position of the batch, and returns its part of `actions`.
+    fn encode(&mut self, leaf: Leaf<'_, Decision>) -> Range<usize> {
+        let (slot, area) = (self.misses.len(), self.encoder.area());
+        if self.globals.len() == slot * GLOBALS {
+            self.squares
+                .resize((slot + 1) * area, PackedSquare::default());
+            self.globals.resize((slot + 1) * GLOBALS, 0.0);
         }
-        self.young.insert(key, evaluation);
+        self.encoder.encode_into(
+            leaf.game,
+            &mut self.squares[slot * area..][..area],
+            &mut self.globals[slot * GLOBALS..][..GLOBALS],
+        );
+        let start = self.misses.last().map_or(0, |miss| miss.actions.end);
+        self.actions.truncate(start);
+        self.codec
+            .append(leaf.game, leaf.actions, &mut self.actions);
+        start..self.actions.len()
     }
 
-    /// Evaluates the cache misses with the network.
-    fn compute(&mut self, leaves: &[&Leaf<'_, Decision>]) -> Vec<Evaluation> {
+    /// Evaluates `misses` with the network, and fills in their `answers`.
+    fn compute(&mut self, misses: &[CacheMiss], answers: &mut [(DeciderSeat, NetEvaluation)]) {
         let area = self.encoder.area();
-        self.squares
-            .resize(leaves.len() * area, PackedSquare::default());
-        self.globals.resize(leaves.len() * GLOBALS, 0.0);
-        self.actions.clear();
-        let mut ends = Vec::with_capacity(leaves.len());
-        let slots = self
-            .squares
-            .chunks_exact_mut(area)
-            .zip(self.globals.chunks_exact_mut(GLOBALS));
-        for (leaf, (squares, globals)) in leaves.iter().zip(slots) {
-            self.encoder.encode_into(leaf.game, squares, globals);
-            let indices = leaf
-                .actions
-                .iter()
-                .map(|action| self.codec.encode(leaf.game, *action));
-            self.actions.extend(indices);
-            ends.push(self.actions.len());
-        }
-        let inputs: Vec<_> = (0..leaves.len())
-            .map(|slot| PositionInput {
-                squares: &self.squares[slot * area..][..area],
-                globals: &self.globals[slot * GLOBALS..][..GLOBALS],
-                actions: &self.actions
-                    [slot.checked_sub(1).map_or(0, |last| ends[last])..ends[slot]],
-                players: leaves[slot].game.position().configuration().players(),
-            })
-            .collect();
+        let input = |(slot, miss): (usize, &CacheMiss)| PositionInput {
+            squares: &self.squares[slot * area..][..area],
+            globals: &self.globals[slot * GLOBALS..][..GLOBALS],
+            actions: &self.actions[miss.actions.clone()],
+            players: answers[miss.leaf].0.players,
+        };
+        let inputs: Vec<_> = misses.iter().enumerate().map(input).collect();
         self.counts.evaluations += inputs.len() as u64;
         self.counts.batches += 1;
         let results = self.inference.infer(&inputs);
-        leaves
-            .iter()
-            .zip(results)
-            .map(|(leaf, result)| by_seat(leaf.game, &result))
-            .collect()
+        assert_eq!(
+            results.len(),
+            inputs.len(),
+            "a network answers every position"
+        );
+        for (miss, result) in misses.iter().zip(results) {
+            self.cache.insert(miss.key, &result);
+            answers[miss.leaf].1 = result;
+        }
     }
 }
 
 impl Evaluator<Decision> for NetEvaluator {
     fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
-        let mut answers: Vec<Option<Evaluation>> = leaves
-            .iter()
-            .map(|leaf| self.cached(leaf.game.key()).cloned())
-            .collect();
-        let missing: Vec<&Leaf<'_, Decision>> = leaves
-            .iter()
-            .zip(&answers)
-            .filter(|(_, answer)| answer.is_none())
-            .map(|(leaf, _)| leaf)
-            .collect();
-        self.counts.cache_hits += (leaves.len() - missing.len()) as u64;
-        if missing.is_empty() {
-            return answers.into_iter().flatten().collect();
-        }
-        let keys: Vec<u64> = missing.iter().map(|leaf| leaf.game.key()).collect();
-        let mut computed = self.compute(&missing).into_iter();
-        for (answer, key) in answers
-            .iter_mut()
-            .filter(|answer| answer.is_none())
-            .zip(keys)
-        {
-            *answer = computed.next();
-            if let Some(evaluation) = answer {
-                self.insert_cached(key, evaluation.clone());
-            }
-        }
-        answers.into_iter().flatten().collect()
+        leaves.iter().for_each(|leaf| self.queue(*leaf));
+        self.flush().collect()
     }
 }
 
 impl CountingEvaluator for NetEvaluator {
+    fn queue(&mut self, leaf: Leaf<'_, Decision>) {
+        let key = leaf.game.key();
+        let cached = self.cache.get(key);
+        self.counts.cache_hits += u64::from(cached.is_some());
+        let answer = cached.unwrap_or_else(|| {
+            let (actions, leaf) = (self.encode(leaf), self.answers.len());
+            self.misses.push(CacheMiss { leaf, key, actions });
+            NetEvaluation {
+                logits: Vec::new(),
+                values: [0.0; SEATS],
+            }
+        });
+        self.answers.push((DeciderSeat::of(leaf.game), answer));
+    }
+
+    fn flush(&mut self) -> BatchAnswers {
+        // Taking both first leaves an empty queue behind if the network unwinds.
+        let misses = std::mem::take(&mut self.misses);
+        let mut answers = std::mem::take(&mut self.answers);
+        if !misses.is_empty() {
+            self.compute(&misses, &mut answers);
+        }
+        Box::new(
+            answers
+                .into_iter()
+                .map(|(seat, answer)| seat.by_seat(&answer)),
+        )
+    }
+
     fn counts(&self) -> EvaluatorCounts {
         self.counts
     }
@@ -225,21 +244,32 @@ pub fn check_compatible(
     }
 }
 
-/// Turns values relative to the decider into values by seat.
-fn by_seat(decision: &Decision, result: &NetEvaluation) -> Evaluation {
-    let players = decision.position().configuration().players();
-    let decider = decision.decider().map_or(0, |seat| seat.index());
-    let mut values = SeatValues::default();
-    const { assert!(SEATS == SEATS_MAX) };
-    for (slot, value) in result.values[..players].iter().enumerate() {
-        values[(decider + slot) % players] = f64::from(*value);
+/// Where the decider sits among the players.
+#[derive(Clone, Copy)]
+struct DeciderSeat {
+    decider: usize,
+    players: usize,
+}
+
+impl DeciderSeat {
+    fn of(decision: &Decision) -> Self {
+        Self {
+            decider: decision.mover().unwrap_or(0),
+            players: decision.players(),
+        }
     }
-    Evaluation {
-        logits: result
-            .logits
-            .iter()
-            .map(|logit| f64::from(*logit))
-            .collect(),
-        values,
+
+    /// Turns a network's answer, whose values are relative to the decider, into an evaluation with values by seat.
+    fn by_seat(self, answer: &NetEvaluation) -> Evaluation {
+        const { assert!(SEATS == SEATS_MAX) };
+        let mut values = SeatValues::default();
+        let seats = (self.decider..self.players).chain(0..self.decider);
+        for (seat, value) in seats.zip(answer.values) {
+            values[seat] = f64::from(value);
+        }
+        Evaluation {
+            logits: answer.logits.iter().copied().map(f64::from).collect(),
+            values,
+        }
     }
 }

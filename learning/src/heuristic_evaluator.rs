@@ -8,7 +8,7 @@ use riftmesh_rules::{Action, Seat};
 use riftmesh_search::{Evaluation, Evaluator, Leaf, heuristic_values};
 
 use crate::decision::{Choice, Decision};
-use crate::evaluator::{CountingEvaluator, EvaluatorCounts};
+use crate::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
 
 /// The softmax temperature that converts heuristic scores to win probabilities.
 const TEMPERATURE: f64 = 3.0;
@@ -21,17 +21,28 @@ const LOG_ODDS_MAX: f64 = 6.0;
 #[derive(Debug, Clone, Default)]
 pub struct HeuristicEvaluator {
     counts: EvaluatorCounts,
+    /// The evaluations of the queued leaves.
+    answers: Vec<Evaluation>,
 }
 
 impl Evaluator<Decision> for HeuristicEvaluator {
     fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
-        self.counts.batches += 1;
-        self.counts.evaluations += leaves.len() as u64;
-        leaves.iter().map(|leaf| evaluate_leaf(leaf)).collect()
+        leaves.iter().for_each(|leaf| self.queue(*leaf));
+        self.flush().collect()
     }
 }
 
 impl CountingEvaluator for HeuristicEvaluator {
+    fn queue(&mut self, leaf: Leaf<'_, Decision>) {
+        self.answers.push(evaluate_leaf(&leaf));
+    }
+
+    fn flush(&mut self) -> BatchAnswers {
+        self.counts.batches += u64::from(!self.answers.is_empty());
+        self.counts.evaluations += self.answers.len() as u64;
+        Box::new(std::mem::take(&mut self.answers).into_iter())
+    }
+
     fn counts(&self) -> EvaluatorCounts {
         self.counts
     }

@@ -13,6 +13,7 @@ pub mod decision;
 pub mod device;
 pub mod encode;
 pub mod engine;
+mod evaluation_cache;
 pub mod evaluator;
 pub mod export;
 pub mod frame;
