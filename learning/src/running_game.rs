@@ -4,32 +4,39 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, RuleOptions};
 use riftmesh_search::temperature::{relative_entropy, sample};
-use riftmesh_search::{Evaluation, Leaf, Search, SearchOutcome, Step, TemperatureContext};
+use riftmesh_search::{Search, SearchOutcome, Step, TemperatureContext};
 
 use crate::codec::Codec;
 use crate::decision::{Choice, Decision};
 use crate::engine::{Turn, without_noise};
-use crate::evaluator::CountingEvaluator;
+use crate::evaluator::{BatchAnswers, CountingEvaluator};
 use crate::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
 use crate::selfplay::{SelfPlayJob, SelfPlaySettings};
 use crate::weights::SEATS;
 
-/// Evaluates the pending leaves of all searches in one batch.
-pub(crate) fn evaluate(running: &mut [RunningGame], evaluator: &mut dyn CountingEvaluator) {
-    let leaves: Vec<Leaf<'_, Decision>> = running
-        .iter()
-        .filter_map(|game| game.search.as_ref())
-        .flat_map(Search::leaves)
-        .collect();
-    if leaves.is_empty() {
-        return;
+/// Gives the games the `answers` to the last batch, plays on until each waits again or is over, and replaces `answers`
+/// by those to the new batch. Returns the number of decisions made.
+///
+/// Between two calls, the games that wait must keep their order.
+pub(crate) fn play_batch(
+    running: &mut [RunningGame],
+    job: &SelfPlayJob,
+    answers: &mut BatchAnswers,
+    evaluator: &mut dyn CountingEvaluator,
+) -> u64 {
+    let mut decisions = 0;
+    for game in running {
+        if let Some(search) = &mut game.search {
+            let count = search.leaves().len();
+            search.resume(answers.take(count));
+        }
+        decisions += game.advance(job);
+        if let Some(search) = &game.search {
+            search.leaves().for_each(|leaf| evaluator.queue(leaf));
+        }
     }
-    let mut evaluations = evaluator.evaluate(&leaves).into_iter();
-    for search in running.iter_mut().filter_map(|game| game.search.as_mut()) {
-        let count = search.leaves().len();
-        let own: Vec<Evaluation> = evaluations.by_ref().take(count).collect();
-        search.resume(own);
-    }
+    *answers = evaluator.flush();
+    decisions
 }
 
 pub(crate) struct RunningGame {
@@ -37,7 +44,9 @@ pub(crate) struct RunningGame {
     decision: Decision,
     /// The search for the next decision, once it has begun.
     search: Option<Search<Decision>>,
-    /// True if that search has the full number of simulations.
+    /// The last finished search, whose memory the next one reuses.
+    spent: Option<Search<Decision>>,
+    /// True if the running search has the full number of simulations.
     full: bool,
     moves: Vec<Action>,
     records: Vec<DecisionRecord>,
@@ -56,6 +65,7 @@ impl RunningGame {
             number,
             decision,
             search: None,
+            spent: None,
             full: false,
             moves,
             records: Vec::new(),
@@ -68,7 +78,7 @@ impl RunningGame {
     }
 
     /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
-    pub(crate) fn advance(&mut self, job: &SelfPlayJob) -> u64 {
+    fn advance(&mut self, job: &SelfPlayJob) -> u64 {
         let mut decisions = 0;
         while !self.is_over() {
             match &mut self.search {
@@ -77,7 +87,7 @@ impl RunningGame {
                     Step::Evaluate => break,
                     Step::Done => {
                         let outcome = search.outcome();
-                        self.search = None;
+                        self.spent = self.search.take();
                         self.decide(job, &outcome);
                         decisions += 1;
                     }
@@ -104,7 +114,11 @@ impl RunningGame {
             search = without_noise(search);
             search.simulations = search.simulations.div_ceil(4);
         }
-        self.search = Some(Search::new(self.decision.clone(), search, &mut self.rng));
+        let root = self.decision.clone();
+        self.search = Some(match self.spent.take() {
+            Some(spent) => spent.restart(root, search, &mut self.rng),
+            None => Search::new(root, search, &mut self.rng),
+        });
         false
     }
 

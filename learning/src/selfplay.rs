@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 use crate::codec::CODEC_VERSION;
 use crate::encode::ENCODER_VERSION;
 use crate::engine::Play;
-use crate::evaluator::{CountingEvaluator, EvaluatorCounts};
+use crate::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
 use crate::frame::Frame;
 use crate::game_threads;
 use crate::gpu::networks::BatchSizes;
 use crate::record::{GameRecord, RULES_VERSION, SegmentHeader};
-use crate::running_game::{RunningGame, evaluate};
+use crate::running_game::{RunningGame, play_batch};
 use crate::segment::SegmentError;
 
 /// Settings of self-play.
@@ -237,6 +237,7 @@ fn play_numbers(
     stop: &AtomicBool,
 ) {
     let mut running: Vec<RunningGame> = Vec::new();
+    let mut answers: BatchAnswers = Box::new(std::iter::empty());
     while !stop.load(Ordering::Relaxed) {
         let free = job.settings.concurrent.max(1) - running.len();
         running.extend(
@@ -247,13 +248,12 @@ fn play_numbers(
         if running.is_empty() {
             return;
         }
-        let decisions = running.iter_mut().map(|game| game.advance(job)).sum();
+        let decisions = play_batch(&mut running, job, &mut answers, evaluator);
         for game in running.extract_if(.., |game| game.is_over()) {
             if emit(PlayEvent::Game(game.into_record())).is_break() {
                 return;
             }
         }
-        evaluate(&mut running, evaluator);
         let evaluator = evaluator.counts();
         let event = PlayEvent::Batch {
             decisions,
