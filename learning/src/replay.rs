@@ -4,7 +4,7 @@ use riftmesh_rules::{Configuration, Outcome, Position, RuleOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::Codec;
-use crate::decision::Decision;
+use crate::decision::{Decision, SlidePrefix};
 use crate::record::{DecisionRecord, GameRecord};
 
 /// The reason that a game or segment is excluded from training.
@@ -70,9 +70,9 @@ impl std::error::Error for GameDefect {}
 
 /// The result of replaying a game.
 #[derive(Debug, Clone)]
-pub struct ReplayedGame {
-    /// The position of each recorded decision.
-    pub decisions: Vec<Decision>,
+pub struct ReplayedGame<T = Decision> {
+    /// The position of each recorded decision, or in a [`GameOutline`] the place of each training row.
+    pub decisions: Vec<T>,
     /// The final position.
     pub end: Position,
     /// The result of the game.
@@ -80,6 +80,20 @@ pub struct ReplayedGame {
     /// The number of decisions up to and including a seat swap (pie rule), or 0 without a swap. Their targets follow
     /// the player to the new seat.
     pub before_swap: usize,
+}
+
+/// A checked game without its positions, which take far more memory than its record.
+pub type GameOutline = ReplayedGame<RowPlace>;
+
+/// Where a training row lies in its game. The moves alone lead there, without listing the choices on the way.
+#[derive(Debug, Clone, Copy)]
+pub struct RowPlace {
+    /// The index of the decision.
+    pub(crate) decision: usize,
+    /// The number of moves before it, forced ones included.
+    pub(crate) moves: usize,
+    /// The slide that the decision completes.
+    pub(crate) prefix: Option<SlidePrefix>,
 }
 
 /// The tolerance on the sum of a policy target.
@@ -94,20 +108,49 @@ pub fn replay(
     options: RuleOptions,
     game: &GameRecord,
 ) -> Result<ReplayedGame, GameDefect> {
+    replay_keeping(configuration, options, game, |decision, _| {
+        Some(decision.clone())
+    })
+}
+
+/// Checks a game as [`replay`] does, and keeps only what is needed to build its training rows.
+///
+/// # Errors
+/// Returns the first mismatch.
+pub fn outline(
+    configuration: Configuration,
+    options: RuleOptions,
+    game: &GameRecord,
+) -> Result<GameOutline, GameDefect> {
+    replay_keeping(configuration, options, game, |_, place| {
+        game.decisions[place.decision].is_row().then_some(place)
+    })
+}
+
+fn replay_keeping<T>(
+    configuration: Configuration,
+    options: RuleOptions,
+    game: &GameRecord,
+    keep: impl Fn(&Decision, RowPlace) -> Option<T>,
+) -> Result<ReplayedGame<T>, GameDefect> {
     let codec = Codec::of(configuration.board());
     let mut moves = Vec::with_capacity(game.moves.len());
     let start = Position::start(configuration, options);
     let mut decision = Decision::after(start, &mut |action| moves.push(action));
-    let mut decisions = Vec::with_capacity(game.decisions.len());
+    let mut decisions = Vec::new();
     let mut before_swap = 0;
-    let mut legal = Vec::new();
+    let mut legal = LegalIndices::new(codec);
     for (number, record) in game.decisions.iter().enumerate() {
         let choice = codec
             .decode(&decision, record.chosen)
             .ok_or(GameDefect::IllegalMove)?;
-        codec.encode_all(&decision, &mut legal);
-        check_decision(record, &mut legal)?;
-        decisions.push(decision.clone());
+        check_decision(record, &decision, &mut legal)?;
+        let place = RowPlace {
+            decision: number,
+            moves: moves.len(),
+            prefix: decision.prefix(),
+        };
+        decisions.extend(keep(&decision, place));
         if riftmesh_search::Game::exchanges_seats(&decision, choice) {
             before_swap = number + 1;
         }
@@ -132,7 +175,44 @@ pub fn replay(
     })
 }
 
-fn check_decision(record: &DecisionRecord, legal: &mut [u32]) -> Result<(), GameDefect> {
+/// Buffers for testing whether policy indices are legal, in a time that is linear in the number of choices.
+struct LegalIndices {
+    codec: &'static Codec,
+    listed: Vec<u32>,
+    /// True at the indices in `listed`.
+    marked: Vec<bool>,
+}
+
+impl LegalIndices {
+    fn new(codec: &'static Codec) -> Self {
+        Self {
+            codec,
+            listed: Vec::new(),
+            marked: vec![false; codec.size()],
+        }
+    }
+
+    /// True if every action of `policy` is a choice of `decision`.
+    fn cover(&mut self, decision: &Decision, policy: &[(u32, f32)]) -> bool {
+        self.mark(false);
+        self.codec.encode_all(decision, &mut self.listed);
+        self.mark(true);
+        let is_legal = |entry: &(u32, f32)| self.marked.get(entry.0 as usize) == Some(&true);
+        policy.iter().all(is_legal)
+    }
+
+    fn mark(&mut self, is_legal: bool) {
+        for &index in &self.listed {
+            self.marked[index as usize] = is_legal;
+        }
+    }
+}
+
+fn check_decision(
+    record: &DecisionRecord,
+    decision: &Decision,
+    legal: &mut LegalIndices,
+) -> Result<(), GameDefect> {
     let probable = |value: &f32| value.is_finite() && (-1e-3..=1.001).contains(value);
     if !record.values.iter().all(probable) {
         return Err(GameDefect::NotANumber);
@@ -140,15 +220,7 @@ fn check_decision(record: &DecisionRecord, legal: &mut [u32]) -> Result<(), Game
     if !record.is_row() {
         return Ok(());
     }
-    legal.sort_unstable();
-    if !record.policy.is_sorted_by(|a, b| a.0 < b.0) {
-        return Err(GameDefect::PolicyIllegal);
-    }
-    if record
-        .policy
-        .iter()
-        .any(|(action, _)| legal.binary_search(action).is_err())
-    {
+    if !record.policy.is_sorted_by(|a, b| a.0 < b.0) || !legal.cover(decision, &record.policy) {
         return Err(GameDefect::PolicyIllegal);
     }
     let mut sum = 0.0;
