@@ -1,12 +1,16 @@
 //! Loads and validates the games of a training run.
 
+use std::sync::Arc;
+
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rayon::prelude::*;
+use riftmesh_rules::RuleOptions;
 
 use crate::checkpoint::DataRange;
 use crate::game_validation::{GameValidationReport, GameValidator};
-use crate::replay::{GameDefect, replay};
+use crate::record::GameRecord;
+use crate::replay::{GameDefect, GameOutline, outline};
 use crate::segment::{SegmentError, SegmentIndex};
 use crate::window::WindowGame;
 
@@ -17,8 +21,8 @@ const SAMPLE_ROWS_MIN: f64 = 50_000.0;
 
 /// The games of the window, split into training and validation sets.
 pub(super) struct Data {
-    pub training: Vec<WindowGame>,
-    pub validation: Vec<WindowGame>,
+    pub training: Arc<[WindowGame]>,
+    pub validation: Arc<[WindowGame]>,
     pub range: DataRange,
     pub gate: GameValidationReport,
 }
@@ -82,12 +86,9 @@ fn read_sample(
         .collect();
     let mut games = Vec::new();
     for (segment, sample) in window.iter().zip(samples) {
-        for (game, replayed) in gate.unless_damaged(sample)?.unwrap_or_default() {
-            if gate
-                .admit_replayed(&segment.header, &game.record, replayed)
-                .is_ok()
-            {
-                games.push(game);
+        for (record, checked) in gate.unless_damaged(sample)?.unwrap_or_default() {
+            if let Ok(outline) = gate.admit_replayed(&segment.header, &record, checked) {
+                games.push(WindowGame::new(&segment.header, record, outline));
             }
         }
     }
@@ -95,7 +96,7 @@ fn read_sample(
 }
 
 /// A game with the result of replaying it.
-type CheckedGame = (WindowGame, Result<(), GameDefect>);
+type CheckedGame = (GameRecord, Result<GameOutline, GameDefect>);
 
 fn sample_segment(
     job: &TrainJob,
@@ -104,11 +105,14 @@ fn sample_segment(
     share: f64,
 ) -> Result<Vec<CheckedGame>, SegmentError> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", place as u64).0);
+    let options = RuleOptions {
+        swap: segment.header.swap,
+    };
     let mut games = Vec::new();
     for record in segment.read_games(|_| rng.random_bool(share))? {
-        let game = WindowGame::new(&segment.header, record?);
-        let replayed = replay(job.configuration, game.options, &game.record).map(drop);
-        games.push((game, replayed));
+        let record = record?;
+        let checked = outline(job.configuration, options, &record);
+        games.push((record, checked));
     }
     Ok(games)
 }
@@ -128,7 +132,7 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
     let mut range = DataRange {
         segments: used as u64,
         games: games.len() as u64,
-        rows: games.iter().map(|game| game.record.rows() as u64).sum(),
+        rows: games.iter().map(|game| game.rows() as u64).sum(),
         rows_available: sizes.iter().sum(),
     };
     if sampled < 1.0 {
@@ -139,15 +143,15 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
     let share = job.settings.validation_share;
     let (validation, training): (Vec<_>, Vec<_>) =
         games.into_iter().partition(|game| game.is_held_out(share));
-    if training.iter().all(|game| game.record.rows() == 0) {
+    if training.iter().all(|game| game.rows() == 0) {
         return Err(TrainError::NoRows {
             segments: job.segments.len(),
             rejected: gate.rejected,
         });
     }
     Ok(Data {
-        training,
-        validation,
+        training: training.into(),
+        validation: validation.into(),
         range,
         gate: gate.report(job.configuration.players()),
     })

@@ -2,10 +2,12 @@
 
 mod data;
 mod run;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_rules::Configuration;
@@ -29,6 +31,7 @@ use crate::weights::{NetShape, Weights};
 use crate::window::WindowSettings;
 use data::{load_data, planned_steps};
 use run::Run;
+pub use stream::{RowStream, RowStreamSettings};
 
 /// Settings of a training run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -125,6 +128,8 @@ pub struct TrainOutcome {
     pub training: HeadLosses,
     /// The results of checking the input games.
     pub gate: GameValidationReport,
+    /// The time for which the steps of this attempt waited for their rows.
+    pub waited_for_rows: Duration,
     /// The state to resume from, if the caller stopped the run.
     pub pause: Option<TrainResumeState>,
 }
@@ -160,8 +165,11 @@ pub enum TrainError {
     #[error("the saved state is from another run: its {0} differs")]
     ResumeMismatch(&'static str),
     /// The GPU failed; another device may succeed.
-    #[error(transparent)]
+    #[error("the trainer cannot go on")]
     Device(#[from] DeviceFault),
+    /// The system refused a thread; another worker may succeed.
+    #[error("the threads that draw training rows cannot start")]
+    Threads(#[from] rayon::ThreadPoolBuildError),
 }
 
 /// The instruction that a [`TrainObserver`] gives before each step.
@@ -243,7 +251,9 @@ pub fn train_resumable(
     }
     let data = load_data(job)?;
     let run = Run::new(job, &data, backend, pause)?;
-    run.finish(planned_steps(job, &data), &data, observer)
+    let steps = planned_steps(job, &data);
+    tracing::info!(%backend, steps, from = run.taken(), "training starts");
+    run.finish(steps, data.gate, observer)
 }
 
 /// Returns the checkpoint of a randomly initialised network.

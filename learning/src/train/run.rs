@@ -1,6 +1,7 @@
 //! The training loop: steps, validation, early stopping and the final checkpoint.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use riftmesh_base::BlobHash;
 
@@ -10,170 +11,133 @@ use crate::device::Backend;
 use crate::encode::ENCODER_VERSION;
 use crate::evaluator::dims_of;
 use crate::frame::Frame;
+use crate::game_validation::GameValidationReport;
+use crate::gpu::DeviceFault;
 use crate::loss::HeadLosses;
 use crate::optimizer::OptimizerState;
 use crate::resume::{ResumeMetadata, TrainResumeState};
 use crate::rows::TrainingRow;
 use crate::trainer::{Trainer, TrainerState, trainer};
 use crate::weights::Weights;
-use crate::window::RowStream;
+use crate::window::WindowGame;
 
 use super::data::Data;
-use super::{TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress};
+use super::stream::{RowStream, RowStreamSettings};
+use super::{
+    TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
+};
 
 /// The maximum number of warm-up steps when continuing from a trained network.
 const PARENT_WARMUP_STEPS: u64 = 50;
 
+/// The number of steps between two progress reports.
+const REPORT_EVERY: u64 = 20;
+
 pub(super) struct Run<'a> {
     job: &'a TrainJob,
-    backend: Backend,
     trainer: Box<dyn Trainer>,
-    stream: RowStream<'a>,
+    stream: RowStream,
     validation: Vec<TrainingRow>,
-    /// The optimiser's step count when the run began, and now.
-    first_step: u64,
-    steps: u64,
-    best: Option<HeadLosses>,
-    misses: u32,
-    /// Losses since the last report, without those that the trainer still holds.
-    recent: Vec<HeadLosses>,
-    /// Losses of the last report.
-    last: HeadLosses,
+    /// The counters and losses. The recent losses lack those that the trainer still holds.
+    notes: ResumeMetadata,
+    waited_for_rows: Duration,
 }
 
 impl<'a> Run<'a> {
     /// Starts a run, or continues from the `pause` of an earlier attempt of this job.
     pub fn new(
         job: &'a TrainJob,
-        data: &'a Data,
+        data: &Data,
         backend: Backend,
         pause: Option<TrainResumeState>,
     ) -> Result<Self, TrainError> {
-        let (state, notes) = match pause {
+        let (state, mut notes) = match pause {
             Some(pause) => resumed(job, data.range, pause)?,
             None => fresh(job, data.range),
         };
+        let validation = validation_rows(job, data)?;
         // The row order depends on the optimiser's step count at the start. Use the saved count, because only one of
         // two attempts may have had the parent's optimiser state.
-        let seed = job.seed.derive("train", notes.first_step);
-        let mut stream = RowStream::new(job.configuration, &data.training, seed)
-            .with_search_share(job.settings.search_share);
-        for _ in notes.first_step..notes.steps {
-            stream.draw(job.settings.batch);
+        let drawing = RowStreamSettings {
+            search_share: job.settings.search_share,
+            start: (notes.steps - notes.first_step).saturating_mul(notes.batch),
+            ..RowStreamSettings::new(job.seed.derive("train", notes.first_step))
+        };
+        let stream = RowStream::new(data.training.clone(), drawing)?;
+        let frame = Frame::of(job.configuration.board());
+        if notes.best.is_some() {
+            // The save may come from a build that drew other validation rows, or from a device with another precision.
+            // Later losses can only be compared with one that is measured like them.
+            let mut best = state.clone();
+            best.average.values.clone_from(&state.best);
+            let mut trainer = trainer(backend, best, frame)?;
+            notes.best = validate(trainer.as_mut(), &validation, &job.settings)?;
         }
-        let mut check = RowStream::new(
-            job.configuration,
-            &data.validation,
-            job.seed.derive("validation", 0),
-        );
-        let available: usize = data.validation.iter().map(|game| game.record.rows()).sum();
         Ok(Self {
             job,
-            backend,
-            trainer: trainer(backend, state, Frame::of(job.configuration.board()))?,
+            trainer: trainer(backend, state, frame)?,
             stream,
-            validation: check.draw(available.min(job.settings.validation_rows_max)),
-            first_step: notes.first_step,
-            steps: notes.steps,
-            best: notes.best,
-            misses: notes.misses,
-            recent: notes.recent,
-            last: notes.last,
+            validation,
+            notes,
+            waited_for_rows: Duration::ZERO,
         })
     }
 
     /// Steps of this run so far.
-    fn taken(&self) -> u64 {
-        self.steps - self.first_step
-    }
-
-    fn notes(&self, data: DataRange) -> ResumeMetadata {
-        let parent = self.job.parent.as_ref();
-        ResumeMetadata {
-            seed: self.job.seed,
-            parent: parent.map(|parent| parent.manifest.weights),
-            data,
-            batch: self.job.settings.batch as u64,
-            first_step: self.first_step,
-            steps: self.steps,
-            best: self.best,
-            misses: self.misses,
-            recent: self.recent.clone(),
-            last: self.last,
-        }
-    }
-
-    fn pause(&mut self, data: DataRange) -> Result<TrainResumeState, TrainError> {
-        self.collect_losses()?;
-        let state = self.trainer.state()?;
-        Ok(self.saved(state, data))
-    }
-
-    fn saved(&self, state: TrainerState, data: DataRange) -> TrainResumeState {
-        TrainResumeState {
-            average: state.average.values,
-            best: state.best,
-            optimizer: state.optimizer,
-            notes: self.notes(data),
-        }
+    pub fn taken(&self) -> u64 {
+        self.notes.steps - self.notes.first_step
     }
 
     /// Trains up to a total of `steps` steps and returns the outcome.
     pub fn finish(
         mut self,
         steps: u64,
-        data: &Data,
+        gate: GameValidationReport,
         observer: &mut dyn TrainObserver,
     ) -> Result<TrainOutcome, TrainError> {
-        let (backend, from) = (self.backend, self.taken());
-        tracing::info!(%backend, steps, from, "training starts");
-        let stopped = self.steps(steps, data.range, observer)?;
-        self.collect_losses()?;
-        let training = match mean(&self.recent) {
+        let stopped = self.take_steps(steps, observer)?;
+        let state = self.state()?;
+        let training = match mean(&self.notes.recent) {
             Some(recent) if stopped => recent,
-            _ => self.last,
+            _ => self.notes.last,
         };
         let validation = self.validate()?;
-        let state = self.trainer.state()?;
         Ok(TrainOutcome {
-            checkpoint: self.checkpoint(
-                state.average.clone(),
-                data.range,
-                &training,
-                validation.as_ref(),
-            ),
-            pause: stopped.then(|| self.saved(state.clone(), data.range)),
+            pause: stopped.then(|| self.saved(state.clone())),
+            checkpoint: self.checkpoint(state.average, &training, validation.as_ref()),
             optimizer: state.optimizer,
             steps: self.taken(),
             validation,
             training,
-            gate: data.gate.clone(),
+            gate,
+            waited_for_rows: self.waited_for_rows,
         })
     }
 
     /// Takes the remaining steps. Returns true if `observer` stopped the run.
-    fn steps(
+    fn take_steps(
         &mut self,
         steps: u64,
-        data: DataRange,
         observer: &mut dyn TrainObserver,
     ) -> Result<bool, TrainError> {
-        const REPORT_EVERY: u64 = 20;
         for step in self.taken() + 1..=steps {
             match observer.control() {
                 TrainControl::Continue => {}
-                TrainControl::Save => observer.save(self.pause(data)?),
+                TrainControl::Save => {
+                    let state = self.state()?;
+                    observer.save(self.saved(state));
+                }
                 TrainControl::Stop => return Ok(true),
             }
             self.step()?;
             if step % REPORT_EVERY == 0 || step == steps {
                 self.collect_losses()?;
-                self.last = mean(&self.recent).unwrap_or(self.last);
-                self.recent.clear();
+                self.notes.last = mean(&self.notes.recent).unwrap_or(self.notes.last);
+                self.notes.recent.clear();
                 observer.progress(TrainProgress {
                     steps: step,
                     steps_planned: steps,
-                    losses: self.last,
+                    losses: self.notes.last,
                 });
             }
             if step % self.job.settings.validate_every == 0 && self.check_early_stop()? {
@@ -183,9 +147,8 @@ impl<'a> Run<'a> {
         Ok(false)
     }
 
-    fn step(&mut self) -> Result<(), TrainError> {
+    fn step(&mut self) -> Result<(), DeviceFault> {
         let settings = &self.job.settings;
-        let rows = self.stream.draw(settings.batch);
         let parent = self.job.parent.as_ref();
         let before = parent.map_or(0, |parent| parent.manifest.steps);
         let mut schedule = settings.optimizer.at(before + self.taken() + 1);
@@ -194,60 +157,71 @@ impl<'a> Run<'a> {
             // moments, because the network is already trained.
             schedule.warmup_steps = schedule.warmup_steps.min(PARENT_WARMUP_STEPS);
         }
-        self.trainer.step(&rows, &settings.loss, &schedule)?;
-        self.steps += 1;
+        let asked = Instant::now();
+        let rows = self.stream.draw(settings.batch);
+        self.waited_for_rows += asked.elapsed();
+        self.trainer.step(rows, &settings.loss, &schedule)?;
+        self.notes.steps += 1;
         Ok(())
     }
 
     /// Fetches the losses of the newest steps. This waits for a GPU, so it is not done at every step.
     fn collect_losses(&mut self) -> Result<(), TrainError> {
         let losses = self.trainer.take_losses()?;
-        for (step, losses) in (self.steps - losses.len() as u64..).zip(losses) {
+        let first = self.notes.steps - losses.len() as u64;
+        for (step, losses) in (first..).zip(losses) {
             if !losses.total(&self.job.settings.loss).is_finite() {
                 return Err(TrainError::Diverged(step));
             }
-            self.recent.push(losses);
+            self.notes.recent.push(losses);
         }
         Ok(())
     }
 
+    /// Fetches the state. The losses come first, so that no state of a diverged run leaves it.
+    fn state(&mut self) -> Result<TrainerState, TrainError> {
+        self.collect_losses()?;
+        Ok(self.trainer.state()?)
+    }
+
+    fn saved(&self, state: TrainerState) -> TrainResumeState {
+        TrainResumeState {
+            average: state.average.values,
+            best: state.best,
+            optimizer: state.optimizer,
+            notes: self.notes.clone(),
+        }
+    }
+
     /// Measures the validation loss. After `patience` measurements without improvement, restores the best weights and
     /// returns true.
-    fn check_early_stop(&mut self) -> Result<bool, TrainError> {
+    fn check_early_stop(&mut self) -> Result<bool, DeviceFault> {
         let Some(losses) = self.validate()? else {
             return Ok(false);
         };
         let total = |losses: &HeadLosses| losses.total(&self.job.settings.loss);
-        match &self.best {
-            Some(best) if total(&losses) >= total(best) => self.misses += 1,
+        match &self.notes.best {
+            Some(best) if total(&losses) >= total(best) => self.notes.misses += 1,
             _ => {
-                self.misses = 0;
-                self.best = Some(losses);
+                self.notes.misses = 0;
+                self.notes.best = Some(losses);
                 self.trainer.keep_best();
             }
         }
-        let is_over = self.misses >= self.job.settings.patience;
+        let is_over = self.notes.misses >= self.job.settings.patience;
         if is_over {
             self.trainer.restore_best();
         }
         Ok(is_over)
     }
 
-    /// Returns the losses of the averaged weights on the validation rows.
-    fn validate(&mut self) -> Result<Option<HeadLosses>, TrainError> {
-        let mut mean = HeadLosses::default();
-        for rows in self.validation.chunks(self.job.settings.batch) {
-            let loss = &self.job.settings.loss;
-            let losses = self.trainer.validate(rows, loss)?;
-            mean.add(&losses, rows.len() as f32 / self.validation.len() as f32);
-        }
-        Ok((!self.validation.is_empty()).then_some(mean))
+    fn validate(&mut self) -> Result<Option<HeadLosses>, DeviceFault> {
+        validate(self.trainer.as_mut(), &self.validation, &self.job.settings)
     }
 
     fn checkpoint(
         &self,
         weights: Weights,
-        data: DataRange,
         training: &HeadLosses,
         validation: Option<&HeadLosses>,
     ) -> Checkpoint {
@@ -268,7 +242,7 @@ impl<'a> Run<'a> {
                 codec: CODEC_VERSION,
                 encoder: ENCODER_VERSION,
                 parent: parent.map(|parent| parent.weights),
-                data,
+                data: self.notes.data,
                 rows: rows + parent.map_or(0, |parent| parent.rows),
                 steps: steps + parent.map_or(0, |parent| parent.steps),
                 seed: self.job.seed,
@@ -280,6 +254,29 @@ impl<'a> Run<'a> {
         checkpoint.manifest.weights = BlobHash::of(&checkpoint.weights_bytes());
         checkpoint
     }
+}
+
+/// Draws the rows on which every validation of the run is measured.
+fn validation_rows(job: &TrainJob, data: &Data) -> Result<Vec<TrainingRow>, TrainError> {
+    let available: usize = data.validation.iter().map(WindowGame::rows).sum();
+    let drawing = RowStreamSettings::new(job.seed.derive("validation", 0));
+    let mut stream = RowStream::new(data.validation.clone(), drawing)?;
+    let count = available.min(job.settings.validation_rows_max);
+    Ok(stream.draw(count).to_vec())
+}
+
+/// Returns the losses of the trainer's averaged weights on `rows`, if there are any.
+fn validate(
+    trainer: &mut dyn Trainer,
+    rows: &[TrainingRow],
+    settings: &TrainSettings,
+) -> Result<Option<HeadLosses>, DeviceFault> {
+    let mut mean = HeadLosses::default();
+    for batch in rows.chunks(settings.batch) {
+        let losses = trainer.validate(batch, &settings.loss)?;
+        mean.add(&losses, batch.len() as f32 / rows.len() as f32);
+    }
+    Ok((!rows.is_empty()).then_some(mean))
 }
 
 /// Returns the state before the first step: the parent's, or that of a new network.

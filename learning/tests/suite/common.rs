@@ -1,15 +1,18 @@
 //! Small games and networks that several tests share.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::{JobId, Seed};
 use riftmesh_learning::evaluator::dims_of;
 use riftmesh_learning::record::GameRecord;
+use riftmesh_learning::replay::outline;
 use riftmesh_learning::segment::SegmentWriter;
 use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlaySettings, play};
+use riftmesh_learning::window::WindowGame;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
-use riftmesh_rules::{Board, Configuration};
+use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::SearchSettings;
 
 pub fn configuration(board: Board, players: usize) -> Configuration {
@@ -58,6 +61,18 @@ pub fn games(job: &SelfPlayJob) -> Vec<GameRecord> {
     )
     .unwrap();
     games
+}
+
+/// Validates `games` of `job` for training.
+pub fn window(job: &SelfPlayJob, games: Vec<GameRecord>) -> Arc<[WindowGame]> {
+    let options = RuleOptions {
+        swap: job.settings.swap,
+    };
+    let validated = |game| {
+        let outline = outline(job.configuration, options, &game).unwrap();
+        WindowGame::new(&job.header(), game, outline)
+    };
+    games.into_iter().map(validated).collect()
 }
 
 /// A finished segment with the games of `job`.

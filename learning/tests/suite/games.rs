@@ -1,11 +1,8 @@
 //! Tests self-play, game records, game validation and matches.
 
-use std::collections::HashSet;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rand::SeedableRng;
-use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{Engine, EngineMix, Seed};
 use riftmesh_learning::arena::{
     MatchEntrant, MatchPlayer, MatchSettings, Seating, play_match, play_match_on,
@@ -20,11 +17,9 @@ use riftmesh_learning::infer;
 use riftmesh_learning::load::LoadMeter;
 use riftmesh_learning::record::GameRecord;
 use riftmesh_learning::replay::{GameDefect, replay};
-use riftmesh_learning::rows::rows;
 use riftmesh_learning::selfplay::{
     SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
 };
-use riftmesh_learning::window::{RowStream, WindowGame};
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, RuleOptions};
 use riftmesh_search::SearchSettings;
@@ -197,27 +192,6 @@ fn recorded_games_replay() {
     }
 }
 
-/// Under any symmetry, every decision yields a row whose policy target is a distribution over the same number of
-/// actions.
-#[test]
-fn rows_are_consistent_under_symmetry() {
-    let job = job(hex8(), 1, 4, 9);
-    let game = &games(&job)[0];
-    let replayed = replay(job.configuration, RuleOptions::default(), game).unwrap();
-    for seed in 0..6 {
-        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let rows = rows(game, &replayed, 0.0, &mut rng);
-        assert_eq!(rows.len(), game.decisions.len());
-        for (row, decision) in rows.iter().zip(&replayed.decisions) {
-            assert_eq!(row.policy.len(), decision.choices().len());
-            assert!((row.policy.iter().map(|entry| entry.1).sum::<f32>() - 1.0).abs() < 1e-3);
-            assert_eq!(row.value.iter().sum::<f32>(), 1.0);
-            let distinct: HashSet<u32> = row.policy.iter().map(|entry| entry.0).collect();
-            assert_eq!(distinct.len(), row.policy.len());
-        }
-    }
-}
-
 /// Each kind of invalid record is rejected with the matching reason.
 #[test]
 fn invalid_records_get_specific_reasons() {
@@ -257,6 +231,11 @@ fn invalid_records_get_specific_reasons() {
     );
     let foreign = |game: &mut GameRecord| game.decisions[0].policy.push((illegal, 0.0));
     assert_eq!(verdict(&foreign), Some(GameDefect::PolicyIllegal));
+    let legal_earlier = |game: &mut GameRecord| {
+        let (earlier, later) = (game.decisions[0].policy[0].0, &mut game.decisions[1].policy);
+        later.insert(0, (earlier, 0.0));
+    };
+    assert_eq!(verdict(&legal_earlier), Some(GameDefect::PolicyIllegal));
     let cut = |game: &mut GameRecord| {
         let replayed = replay(job.configuration, RuleOptions::default(), game).unwrap();
         assert!(replayed.decisions.len() > 2);
@@ -294,19 +273,6 @@ fn duplicates_and_incompatible_segments_are_rejected() {
     assert_eq!(gate.rejected[&GameDefect::WrongConfiguration], 5);
     let report = gate.report(2);
     assert_eq!(report.samples[&GameDefect::Duplicate], (job.job, 0));
-}
-
-/// The order of rows depends on the seed alone.
-#[test]
-fn rows_are_drawn_reproducibly() {
-    let job = job(hex8(), 2, 4, 15);
-    let games: Vec<_> = games(&job)
-        .into_iter()
-        .map(|game| WindowGame::new(&job.header(), game))
-        .collect();
-    let draw = |seed| RowStream::new(hex8(), &games, Seed(seed)).draw(40);
-    assert_eq!(draw(1), draw(1));
-    assert_ne!(draw(1), draw(2));
 }
 
 /// A two-player match consists of pairs of games, and the same seed gives the same result.

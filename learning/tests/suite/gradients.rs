@@ -11,21 +11,18 @@ use riftmesh_learning::loss::{HeadLosses, LossWeights};
 use riftmesh_learning::optimizer::OptimizerSettings;
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::rows::TrainingRow;
+use riftmesh_learning::train::{RowStream, RowStreamSettings};
 use riftmesh_learning::trainer::{Trainer, TrainerState, first_gradient, trainer};
-use riftmesh_learning::window::{RowStream, WindowGame};
 use riftmesh_learning::{Backend, CpuGradient, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration};
 
-use crate::common::{configuration, games, hex8, job};
+use crate::common::{configuration, games, hex8, job, window};
 
 /// Rows of self-played games: all kinds of decisions, empty boards and full ones.
 fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     let job = job(configuration, 1, 2, 31);
-    let played = games(&job).into_iter();
-    let played: Vec<_> = played
-        .map(|game| WindowGame::new(&job.header(), game))
-        .collect();
-    RowStream::new(configuration, &played, Seed(3)).draw(count)
+    let stream = RowStream::new(window(&job, games(&job)), RowStreamSettings::new(Seed(3)));
+    stream.unwrap().draw(count).to_vec()
 }
 
 /// Returns weights with added noise, so that biases and near-zero layers also affect the result.

@@ -10,5 +10,6 @@ mod gradients;
 mod merged;
 mod mutations;
 mod networks;
+mod rows;
 mod training;
 mod transfer;

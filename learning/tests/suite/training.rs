@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::Seed;
 use riftmesh_learning::checkpoint::{Checkpoint, optimizer_from_bytes};
+use riftmesh_learning::gpu::DeviceFault;
 use riftmesh_learning::optimizer::OptimizerSettings;
 use riftmesh_learning::resume::TrainResumeState;
 use riftmesh_learning::train::{
@@ -131,6 +132,7 @@ fn resumed_run_matches_uninterrupted_run() {
     spec.settings.validation_share = 0.5;
     spec.settings.validate_every = 7;
     let whole = run(&spec);
+    assert!(!whole.waited_for_rows.is_zero());
 
     let stop = AtomicBool::new(false);
     let mut reports = |_| stop.store(true, Ordering::Relaxed);
@@ -170,6 +172,40 @@ fn resumed_run_matches_uninterrupted_run() {
         assert!(TrainResumeState::from_bytes(&bytes[..cut], parameters).is_err());
     }
     assert!(TrainResumeState::from_bytes(&bytes, parameters + 1).is_err());
+}
+
+/// A save from a build that drew other validation rows holds a best loss that later losses cannot be compared with.
+#[test]
+fn resuming_measures_the_best_weights_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let segments = vec![segment(&job(hex8(), 6, 2, 4), folder.path(), "s")];
+    let mut spec = training(segments, 5);
+    spec.settings.batch = 8;
+    spec.settings.validation_share = 0.5;
+    spec.settings.validate_every = 3;
+    let saved = |rows, pause: Option<TrainResumeState>| {
+        let mut spec = spec.clone();
+        spec.settings.validation_rows_max = rows;
+        let mut saving = SaveOnce {
+            after: if pause.is_some() { 0 } else { 4 },
+            asked: 0,
+            saved: None,
+        };
+        train_resumable(&spec, pause, Backend::Cpu, &mut saving).unwrap();
+        saving.saved
+    };
+    let (other, own) = (saved(4, None), saved(16, None));
+    assert!(other != own);
+    assert!(saved(16, other) == own);
+}
+
+/// A worker looks for the fault among the causes of a job's error.
+#[test]
+fn a_device_fault_is_the_source_of_its_error() {
+    let reason = "out of memory".to_owned();
+    let error = TrainError::from(DeviceFault { reason });
+    let source = std::error::Error::source(&error).unwrap();
+    assert!(source.is::<DeviceFault>());
 }
 
 /// After early stopping, the result is the network with the lowest validation loss.
