@@ -205,6 +205,7 @@ mod tests {
             out: "unused".into(),
             optimizers: "unused".into(),
             device: "cpu".to_owned(),
+            cores: 0,
             save_every: None,
         };
         let mut reports = Vec::new();

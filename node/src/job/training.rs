@@ -212,6 +212,7 @@ mod tests {
             out: out.to_owned(),
             optimizers: out.join("optimizers"),
             device: "cpu".to_owned(),
+            cores: 0,
             save_every: None,
         }
     }

@@ -43,8 +43,11 @@ pub struct Assignment {
     pub out: PathBuf,
     /// The directory in which this worker keeps optimiser states between training jobs.
     pub optimizers: PathBuf,
-    /// The device to bind to, `cpu` or `cuda:N`.
+    /// The device to bind to, such as `cpu` or `cuda:0`.
     pub device: String,
+    /// The cores that a job on a GPU may use: those of its node, divided by the GPUs. Zero means all.
+    #[serde(default)]
+    pub cores: usize,
     /// The interval between training checkpoints. `None` disables periodic checkpoints.
     #[serde(default)]
     pub save_every: Option<Millis>,

@@ -88,6 +88,7 @@ impl GrantRunner {
             out: scratch.to_owned(),
             optimizers: self.optimizers.clone(),
             device: self.device.backend().to_owned(),
+            cores: 0,
             save_every: Some(SAVE_EVERY),
         };
         Ok(PreparedJob {

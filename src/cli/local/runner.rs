@@ -200,6 +200,7 @@ impl<'a> LocalRunner<'a> {
             out: work_dir.to_owned(),
             optimizers: out.join(OPTIMIZERS),
             device: self.device.to_string(),
+            cores: 0,
             save_every: Some(SAVE_EVERY),
         };
         let outcome = run::run_tuned(&assignment, self.tuning, listener, &self.stop);
