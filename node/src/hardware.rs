@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device, Nvml};
-use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_membership::Membership;
 use sysinfo::System;
 use tokio::sync::watch;
@@ -21,8 +20,6 @@ const NVML: &str = "libnvidia-ml.so.1";
 /// The retry interval for loading NVML, because a driver may be installed while the node runs.
 const NVML_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
-/// The prefix of devices that are scheduled like GPUs but compute on the CPU.
-pub const SIMULATED_GPU: &str = "simulated";
 
 /// Measures the machine, or the part of it that the node's container may use.
 struct Gauges {
@@ -95,24 +92,6 @@ pub fn device_at(pci_address: &str) -> Option<DeviceReport> {
     found.and_then(|found| device(&found, &driver)).ok()
 }
 
-/// Returns the PCI addresses of the real devices among `names`. CUDA and NVML number the same GPUs differently.
-fn pci_addresses(names: &[String], locate: impl Fn(Backend) -> Option<String>) -> Vec<String> {
-    let found = names.iter().filter_map(|name| {
-        let Ok(DeviceChoice::Gpu(device)) = name.parse() else {
-            return None;
-        };
-        let address = locate(Backend::Gpu(device));
-        if address.is_none() {
-            tracing::warn!(
-                device = name,
-                "the driver gives no PCI address: this GPU's load is not reported"
-            );
-        }
-        address
-    });
-    found.collect()
-}
-
 fn devices(nvml: &Nvml, addresses: &[String]) -> Vec<DeviceReport> {
     let driver = nvml.sys_driver_version().unwrap_or_default();
     let read = addresses.iter().filter_map(|address| {
@@ -154,22 +133,21 @@ fn percent(value: f64) -> u8 {
     value.round().clamp(0.0, 100.0) as u8
 }
 
-/// Publishes this node's metadata, and republishes it on changes of load or cooldown until the node stops. `cuda`
-/// names the node's devices.
+/// Publishes this node's metadata, and republishes it on changes of load or cooldown until the node stops. `gpus`
+/// has the PCI addresses of the node's GPUs.
 ///
 /// # Errors
 /// Fails if the metadata exceeds a limit or the machine cannot be measured. Peers then get no more updates.
 pub async fn publish_metadata(
     membership: Membership,
     body: MetadataBody,
-    cuda: Vec<String>,
+    gpus: Vec<String>,
     cooldown_reason: impl Fn() -> Option<String>,
     mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     body.check().context("invalid node metadata")?;
     membership.publish(body.to_bytes().into()).await?;
-    let gpus = tokio::task::spawn_blocking(move || pci_addresses(&cuda, Backend::pci_address));
-    let mut gauges = Gauges::new(gpus.await?)?;
+    let mut gauges = Gauges::new(gpus)?;
     tokio::select! {
         published = publish_changes(membership, body, cooldown_reason, move || gauges.read()) => published,
         // The sender is dropped with the node.
@@ -334,19 +312,6 @@ mod tests {
         assert_eq!(
             gauges.nvml.is_ok(),
             std::path::Path::new("/dev/nvidiactl").exists()
-        );
-    }
-
-    #[test]
-    fn only_the_nodes_own_gpus_are_measured() {
-        let names = ["cuda:2:bf16", "simulated:1", "cuda:5"].map(str::to_owned);
-        let locate = |backend| match backend {
-            Backend::Gpu(device) => Some(format!("0000:0{}:00.0", device.number)),
-            Backend::Cpu => None,
-        };
-        assert_eq!(
-            pci_addresses(&names, locate),
-            ["0000:02:00.0", "0000:05:00.0"]
         );
     }
 

@@ -234,7 +234,7 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "join": config.join.as_ref().map(|_| REDACTED),
         "slots": config.slots,
         "kinds": config.kinds,
-        "cuda": config.cuda,
+        "cuda": config.gpus,
         "gpu_memory_mib": config.gpu_memory_mib,
         "labels": config.labels,
         "job_silence_ms": config.job_silence,

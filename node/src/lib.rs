@@ -65,6 +65,7 @@ pub use crate::compose::api::ApiConfig;
 pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
 use crate::hosts::HostList;
 use crate::leader::start::StartOptions;
+pub use crate::worker::JOBS_PER_GPU;
 
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
@@ -109,9 +110,9 @@ pub struct NodeConfig {
     pub slots: u16,
     /// The kinds of jobs that the node claims.
     pub kinds: Vec<JobKind>,
-    /// CUDA devices for jobs.
-    pub cuda: Vec<String>,
-    /// The memory in MiB that jobs may reserve on each CUDA device.
+    /// The GPUs for jobs, such as `cuda:0` or `wgpu:0`.
+    pub gpus: Vec<String>,
+    /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.
     pub gpu_memory_mib: u32,
     /// Labels for jobs that ask for them.
     pub labels: BTreeSet<String>,

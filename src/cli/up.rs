@@ -33,7 +33,8 @@ pub struct UpArgs {
     /// Number of workers, the nodes that run jobs [default: 1]
     #[arg(long)]
     workers: Option<u16>,
-    /// Jobs each worker runs at once [default: the machine's cores, shared between the workers]
+    /// Jobs each worker runs at once [default: the machine's cores, shared between the workers; at least 6 for a single
+    /// worker with a GPU]
     #[arg(long)]
     slots: Option<u16>,
     /// Boards and numbers of players to train, with optional weights, or `all` [default: hex8_2p]
@@ -44,7 +45,8 @@ pub struct UpArgs {
     preset: Option<Preset>,
     #[command(flatten)]
     tuning: Tuning,
-    /// Device for the workers: cpu, cuda:0, or auto to use a GPU if there is one [default: cpu]
+    /// Device for the jobs: cpu, cuda:0, wgpu:0, or auto to use a GPU if there is one. The first worker owns a GPU, and
+    /// any others use the CPU [default: cpu]
     #[arg(long)]
     device: Option<DeviceChoice>,
     /// Directory for all cluster data; created if missing, resumed otherwise

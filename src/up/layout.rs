@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::Seed;
 use riftmesh_learning::device::{Backend, DeviceChoice};
+use riftmesh_node::JOBS_PER_GPU;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::start::{StartOptions, WeightedConfigurations};
 use riftmesh_node::leader::tuning::Tuning;
@@ -124,12 +125,18 @@ pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
     std::fs::create_dir_all(&dir).with_context(|| unwritable(&dir))?;
     let lock = lock(&dir)?;
     check_disk(&dir)?;
-    let layout = merge(saved.as_ref(), options)?;
+    let mut layout = merge(saved.as_ref(), options)?;
     let device = Backend::resolve(layout.device).context("--device")?;
     ensure!(
         device != Backend::Cpu || layout.preset != Preset::Gpu,
-        "--preset gpu gives its jobs to workers with a GPU; add --device cuda:0 or choose another preset"
+        "--preset gpu gives its jobs to workers with a GPU; add --device cuda:0 or wgpu:0, or choose another preset"
     );
+    let is_new_device = saved
+        .as_ref()
+        .is_none_or(|saved| saved.device != layout.device);
+    if device != Backend::Cpu && is_new_device && options.slots.is_none() && layout.workers == 1 {
+        layout.slots = layout.slots.max(JOBS_PER_GPU);
+    }
     let nodes = places(&layout, &dir);
     ports::check(&nodes, saved.is_some())?;
     if saved.as_ref() != Some(&layout) {

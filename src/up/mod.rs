@@ -189,11 +189,17 @@ fn arguments(prepared: &Prepared, place: &NodeLayout) -> Vec<String> {
         option("bootstrap-expect", layout.voters.to_string());
     } else {
         option("slots", layout.slots.to_string());
-        if prepared.device != Backend::Cpu {
-            option("cuda", prepared.device.to_string());
+        if gpu_owner(prepared) == Some(place) {
+            option("gpu", prepared.device.to_string());
         }
     }
     args
+}
+
+/// Returns the worker that runs the GPU, if there is one. Several runners on one GPU would not share their batches.
+fn gpu_owner(prepared: &Prepared) -> Option<&NodeLayout> {
+    let first = prepared.nodes.iter().find(|place| !place.voter);
+    first.filter(|_| prepared.device != Backend::Cpu)
 }
 
 fn welcome(prepared: &Prepared) {
@@ -209,6 +215,12 @@ fn welcome(prepared: &Prepared) {
         count(layout.slots.into(), "slot"),
         layout.configuration
     ));
+    if let Some(owner) = gpu_owner(prepared) {
+        eprint_line(&format!(
+            "{} runs {}; its first start compiles kernels, which can take minutes",
+            owner.name, prepared.device
+        ));
+    }
     let first = prepared.nodes.first().map(|node| node.address);
     if let Some(first) = first {
         eprint_line(&format!(

@@ -2,6 +2,7 @@
 
 pub mod api;
 mod data_watch;
+mod gpus;
 mod monitoring;
 mod routes;
 mod voter;
@@ -118,13 +119,16 @@ pub(super) struct Parts {
 /// # Errors
 /// Fails if a directory, credential or address is unusable.
 pub async fn start(
-    config: NodeConfig,
+    mut config: NodeConfig,
     runtimes: Runtimes,
     stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<Node> {
     let Runtimes { consensus, work } = runtimes;
     let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
+    let gpus = gpus::start(config.clone(), data.path().to_owned());
+    let gpus = work.spawn(gpus).await??;
+    config.gpu_memory_mib = gpus.memory_mib;
     let api = work.spawn(api::bind(config.clone())).await??;
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
@@ -173,7 +177,7 @@ pub async fn start(
     work.spawn(Arc::clone(&keeper).run());
     let cluster = data.cluster().context("the directory has no cluster")?;
     tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
-    let devices = Arc::new(WorkerDevices::new(&config.cuda));
+    let devices = gpus.devices;
     let metrics = NodeMetrics {
         node,
         dir: data.path().to_owned(),
@@ -224,7 +228,7 @@ pub async fn start(
     let publishing = hardware::publish_metadata(
         membership.clone(),
         parts.body(),
-        parts.config.cuda.clone(),
+        gpus.pci_addresses,
         cooldown_reason,
         parts.stopping.clone(),
     );
@@ -492,7 +496,7 @@ impl Parts {
             generation: own.generation,
             slots: self.config.slots,
             kinds: self.config.kinds.clone(),
-            cuda: !self.config.cuda.is_empty(),
+            cuda: !self.config.gpus.is_empty(),
             devices: Arc::clone(&self.devices),
             gpu_memory_mib: self.config.gpu_memory_mib,
             labels: self.config.labels.clone(),

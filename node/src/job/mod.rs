@@ -1,4 +1,4 @@
-//! The job process: its protocol with the node, and the runners for each kind of job.
+//! The runner process: its protocol with the node, and the code for each kind of job.
 
 pub mod exec;
 pub mod fault;
@@ -8,4 +8,5 @@ pub mod replay_check;
 pub mod run;
 pub mod save;
 pub mod training;
+pub mod warm;
 pub mod wire;

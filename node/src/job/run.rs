@@ -2,6 +2,7 @@
 //! its result into files.
 
 use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -9,11 +10,12 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::checkpoint::Checkpoint;
-use riftmesh_learning::device::{Backend, DeviceChoice};
+use riftmesh_learning::device::{Backend, DeviceChoice, Gpu, panic_text};
 use riftmesh_learning::engine::Play;
+use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::resume::TrainResumeState;
 use riftmesh_learning::selfplay::{SelfPlaySettings, opening_temperature};
-use riftmesh_learning::train::untrained;
+use riftmesh_learning::train::{TrainError, untrained};
 use riftmesh_learning::weights::NetShape;
 use riftmesh_rules::Configuration;
 
@@ -67,14 +69,46 @@ pub(super) fn permanent(error: impl Into<anyhow::Error>) -> JobError {
     }
 }
 
-/// The device that the node has chosen for the job.
-fn device(name: &str) -> Result<Backend, JobError> {
-    let found =
-        || Ok::<_, anyhow::Error>(Backend::resolve(name.parse::<DeviceChoice>()?)?.self_test()?);
-    found().map_err(|error| JobError {
+fn no_device(error: anyhow::Error) -> JobError {
+    JobError {
         error,
         cause: FailureCause::Machine(MachineFault::NoDevice),
-    })
+    }
+}
+
+/// The device that the node has chosen for the job. The caller has run its self-test.
+fn device(name: &str) -> anyhow::Result<Backend> {
+    Ok(Backend::resolve(name.parse::<DeviceChoice>()?)?)
+}
+
+/// Describes the failure of a GPU in the words of its driver.
+pub(super) fn gpu_failure(gpu: Gpu, fault: &DeviceFault) -> String {
+    format!("{gpu} failed: {}", fault.reason)
+}
+
+/// Replaces an error with the failure of the GPU, if that is its cause.
+fn blame_gpu(error: JobError, backend: Backend) -> JobError {
+    let Backend::Gpu(gpu) = backend else {
+        return error;
+    };
+    let named = error
+        .error
+        .chain()
+        .find_map(|cause| match cause.downcast_ref() {
+            Some(TrainError::Device(fault)) => Some(fault),
+            _ => cause.downcast_ref::<DeviceFault>(),
+        });
+    match named.cloned().or_else(|| fault_of(gpu)) {
+        Some(fault) => no_device(anyhow::Error::msg(gpu_failure(gpu, &fault))),
+        None => error,
+    }
+}
+
+fn panicked(text: &str) -> JobError {
+    JobError {
+        error: anyhow::anyhow!("the job panicked: {text}"),
+        cause: MachineFault::of_panic(text).map_or(FailureCause::Unknown, FailureCause::Machine),
+    }
 }
 
 /// A progress report, in games or training steps.
@@ -189,7 +223,7 @@ pub enum ResumePoint {
 /// or finished pairs of match games.
 ///
 /// # Errors
-/// See [`JobError`]. Files may be left in the scratch directory.
+/// See [`JobError`]; a panic becomes one too. Files may be left in the scratch directory.
 pub fn run(
     assignment: &Assignment,
     listener: &mut dyn JobListener,
@@ -208,11 +242,25 @@ pub fn run_tuned(
     listener: &mut dyn JobListener,
     stop: &AtomicBool,
 ) -> Result<JobOutcome, JobError> {
+    let backend = device(&assignment.device).map_err(no_device)?;
+    let work = AssertUnwindSafe(|| run_on(backend, assignment, tuning, listener, stop));
+    catch_unwind(work)
+        .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))
+        .map_err(|error| blame_gpu(error, backend))
+}
+
+fn run_on(
+    backend: Backend,
+    assignment: &Assignment,
+    tuning: TrainTuning,
+    listener: &mut dyn JobListener,
+    stop: &AtomicBool,
+) -> Result<JobOutcome, JobError> {
     let configuration = Configuration::try_from(&assignment.configuration).map_err(permanent)?;
     let context = JobContext {
         assignment,
         configuration,
-        backend: device(&assignment.device)?,
+        backend,
         tuning,
     };
     let mut progress = Progress {
@@ -300,5 +348,30 @@ impl JobContext<'_> {
 pub(super) fn print_warning(text: &str) {
     if let Err(error) = writeln!(std::io::stderr(), "{text}") {
         tracing::debug!(%error, "stderr");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_learning::device::GpuKind;
+
+    use super::*;
+
+    #[test]
+    fn only_a_fault_of_the_gpu_is_blamed_on_it() {
+        let backend = Backend::Gpu(Gpu {
+            number: 902,
+            ..Gpu::first(GpuKind::Simulated)
+        });
+        let reason = "out of memory".to_owned();
+        let training = anyhow::Error::from(TrainError::Device(DeviceFault { reason }));
+        let blamed = blame_gpu(permanent(training.context("training")), backend);
+        assert_eq!(blamed.cause, FailureCause::Machine(MachineFault::NoDevice));
+        assert_eq!(
+            blamed.error.to_string(),
+            "simulated:902 failed: out of memory"
+        );
+        let other = blame_gpu(panicked("index out of bounds"), backend);
+        assert_eq!(other.cause, FailureCause::Unknown);
     }
 }

@@ -1,5 +1,9 @@
-//! The protocol between a node and its job process: one JSON assignment on the child's stdin, and JSON lines on its
-//! stdout. The node may later send [`SAVE_LINE`]. The child exits when stdin closes, because the node is then gone.
+//! The protocol between a node and a runner. The node writes each assignment as one JSON line to the child's stdin, and
+//! may later write [`SAVE_LINE`]. The child answers with JSON lines on its stdout. It exits when stdin closes, because
+//! the node is then gone.
+//!
+//! A runner for one job exits after that job. A warm runner owns a GPU and runs several jobs at once, so its lines name
+//! their grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,10 +17,21 @@ use super::fault::MachineFault;
 use super::replay_check::ReplayCheck;
 use riftmesh_api::payload::Payload;
 
-/// Asks the child to write a checkpoint, send [`ChildLine::Stopped`] and exit.
+/// Asks a job to write a checkpoint and send [`ChildLine::Stopped`]. A space and the grant follow, if the job has one.
 pub const SAVE_LINE: &str = "save";
 
-/// The one line a child reads before it starts.
+/// A line in either direction, and the job that it is about.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Addressed<T> {
+    /// The fencing token of the job's grant. A line without one is about the whole runner, and so about all its jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<u64>,
+    /// An [`Assignment`] or a [`ChildLine`].
+    #[serde(flatten)]
+    pub line: T,
+}
+
+/// The line that starts a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
     /// The job's id.
@@ -66,7 +81,7 @@ pub enum ChildLine {
     },
     /// A heartbeat. A child that sends nothing for too long is considered hung.
     Working,
-    /// The job is done; the child exits with 0 next.
+    /// The job is done. A runner for one job exits with 0 next.
     Done {
         /// The job's output.
         made: JobOutput,
@@ -76,12 +91,12 @@ pub enum ChildLine {
         /// The new checkpoint.
         saved: Saved,
     },
-    /// The job stopped because it was asked to; the child exits with 1 next.
+    /// The job stopped because it was asked to. A runner for one job exits with 1 next.
     Stopped {
         /// The checkpoint to resume from, or `None` if the job must start from scratch.
         saved: Option<Saved>,
     },
-    /// The job failed; the child exits with 1 next.
+    /// The job failed. If the line names no grant, the runner exits with 1 next.
     Failed {
         /// The error message, with its context.
         error: String,
@@ -91,6 +106,54 @@ pub enum ChildLine {
         #[serde(default)]
         machine: Option<MachineFault>,
     },
+    /// A warm runner's GPU has passed its self-test.
+    Ready {
+        /// The GPU's PCI address, if the driver reports it.
+        pci_address: Option<String>,
+    },
+    /// A warm runner is compiling or tuning kernels. Its jobs may wait for that, and are not hung.
+    Compiling,
+    /// A warm runner's GPU has computed more batches.
+    Load {
+        /// The totals since the runner started.
+        totals: DeviceTotals,
+    },
+}
+
+impl ChildLine {
+    /// True if the line ends its job.
+    pub fn is_last(&self) -> bool {
+        matches!(
+            self,
+            Self::Done { .. } | Self::Stopped { .. } | Self::Failed { .. }
+        )
+    }
+}
+
+/// The work of a GPU for self-play and matches.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct DeviceTotals {
+    /// The time for which it computed, by its own clock.
+    pub busy_seconds: f64,
+    /// The batches that it computed.
+    pub batches: u64,
+    /// The positions that searches asked for.
+    pub positions: u64,
+    /// The sum of the batches' sizes: the positions and the padding.
+    pub padded_positions: u64,
+}
+
+impl DeviceTotals {
+    /// Returns the sum of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            busy_seconds: self.busy_seconds + other.busy_seconds,
+            batches: self.batches + other.batches,
+            positions: self.positions + other.positions,
+            padded_positions: self.padded_positions + other.padded_positions,
+        }
+    }
 }
 
 /// A job's checkpoint. The job's runner decides whether a later attempt can use it.

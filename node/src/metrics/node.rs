@@ -10,6 +10,7 @@ use riftmesh_transport::QuicLink;
 use super::{Exposition, HttpMetrics, write_process};
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::{MeshState, SharedMesh};
+use crate::job::wire::DeviceTotals;
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;
 
@@ -147,6 +148,7 @@ impl NodeMetrics {
             "Running jobs on each of this node's devices.",
         )
         .by("device", jobs.map(|(name, jobs)| (name, jobs as f64)));
+        write_totals(out, &self.devices.totals());
         // Use the published report, because the driver of a hung GPU may never answer.
         let own = self.mesh.bodies().remove(&self.node);
         if let Some(report) = own.and_then(|own| own.body.report) {
@@ -154,6 +156,33 @@ impl NodeMetrics {
             write_gpus(out, &report.devices);
         }
     }
+}
+
+fn write_totals(out: &mut Exposition, gpus: &[(String, DeviceTotals)]) {
+    let mut counter = |name, help, read: fn(&DeviceTotals) -> f64| {
+        let values = gpus.iter().map(|(gpu, totals)| (gpu, read(totals)));
+        out.counter(name, help).by("device", values);
+    };
+    counter(
+        "riftmesh_device_busy_seconds_total",
+        "Time for which a GPU computed batches of self-play and matches, by its own clock.",
+        |totals| totals.busy_seconds,
+    );
+    counter(
+        "riftmesh_device_batches_total",
+        "Batches of self-play and matches that a GPU computed.",
+        |totals| totals.batches as f64,
+    );
+    counter(
+        "riftmesh_device_positions_total",
+        "Positions that a GPU evaluated for searches.",
+        |totals| totals.positions as f64,
+    );
+    counter(
+        "riftmesh_device_padded_positions_total",
+        "Positions that a GPU computed, including the padding of its batches.",
+        |totals| totals.padded_positions as f64,
+    );
 }
 
 fn write_load(out: &mut Exposition, load: &LoadReport) {

@@ -71,7 +71,7 @@ fn config(i: u64) -> NodeConfig {
         credential: None,
         join: None,
         slots: 0,
-        cuda: Vec::new(),
+        gpus: Vec::new(),
         gpu_memory_mib: 0,
         job_silence: Millis::from_secs(900),
         log_engine: None,

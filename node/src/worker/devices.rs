@@ -1,18 +1,28 @@
-//! Assigns jobs to a worker's devices and tracks device cooldowns.
+//! Assigns jobs to a worker's devices, decides which jobs a GPU has room for, and tracks device cooldowns.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::FencingToken;
-use riftmesh_statemachine::job::{DeviceNeed, Needs};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, Needs};
 
+use super::warm::WarmRunner;
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
-use crate::hardware::SIMULATED_GPU;
 use crate::job::fault::MachineFault;
+use crate::job::wire::DeviceTotals;
 
 /// The maximum cooldown.
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
+
+/// The self-play jobs of one GPU: one that fills the batches, and two that may be playing their last games.
+const SELFPLAY_PER_GPU: usize = 3;
+/// The matches of one GPU, which share the batches of its self-play.
+pub const MATCHES_PER_GPU: u16 = 2;
+/// The jobs that one GPU runs at once: self-play, matches and one training.
+pub const JOBS_PER_GPU: u16 = SELFPLAY_PER_GPU as u16 + MATCHES_PER_GPU + 1;
+/// A GPU takes its next self-play job when fewer games are left, because these will soon not fill its batches.
+const GAMES_LEFT_MIN: u64 = 1_024;
 
 /// A worker's devices. Jobs are spread over them, and a machine fault starts a cooldown.
 #[derive(Debug)]
@@ -21,9 +31,19 @@ pub struct WorkerDevices(Mutex<Vec<DeviceState>>);
 #[derive(Debug)]
 struct DeviceState {
     name: String,
+    /// `None` for the CPU.
+    runner: Option<Arc<WarmRunner>>,
     /// Keyed by fencing token, because a job can be granted again before its previous process has exited.
-    jobs: BTreeMap<FencingToken, Needs>,
+    jobs: BTreeMap<FencingToken, BoundJob>,
     cooldown: Option<Cooldown>,
+}
+
+#[derive(Debug)]
+struct BoundJob {
+    kind: JobKind,
+    needs: Needs,
+    /// The games or steps that it has yet to finish, or `None` until it has finished one.
+    left: Option<u64>,
 }
 
 /// The backoff state after consecutive machine faults.
@@ -59,34 +79,49 @@ fn cooldown_range(fault: MachineFault) -> (Duration, Duration) {
 }
 
 impl WorkerDevices {
-    /// Uses the given CUDA devices, or the CPU if there are none.
-    pub fn new(cuda: &[String]) -> Self {
-        let state = |name: &str| DeviceState {
-            name: name.to_owned(),
+    /// Uses the GPUs of these runners, or the CPU if there are none.
+    pub fn new(gpus: &[Arc<WarmRunner>]) -> Self {
+        let state = |runner: Option<&Arc<WarmRunner>>| DeviceState {
+            name: runner.map_or("cpu", |runner| runner.name()).to_owned(),
+            runner: runner.cloned(),
             jobs: BTreeMap::new(),
             cooldown: None,
         };
-        Self(Mutex::new(match cuda {
-            [] => vec![state("cpu")],
-            names => names.iter().map(|name| state(name)).collect(),
+        Self(Mutex::new(match gpus {
+            [] => vec![state(None)],
+            gpus => gpus.iter().map(Some).map(state).collect(),
         }))
     }
 
-    /// Binds a job to the least loaded device. Prefers devices without a cooldown, then fewer jobs that require CUDA,
-    /// then fewer used slots.
-    pub fn bind(self: &Arc<Self>, token: FencingToken, needs: Needs, now: Instant) -> BoundDevice {
+    /// Binds a job to the least loaded device. Prefers devices without a cooldown, then those with room for its kind,
+    /// then fewer jobs that require a GPU, then fewer used slots.
+    pub fn bind(
+        self: &Arc<Self>,
+        token: FencingToken,
+        spec: &JobSpec,
+        now: Instant,
+    ) -> BoundDevice {
+        let (kind, needs) = (spec.kind, spec.needs);
         let mut states = self.states();
         let load = |state: &DeviceState| {
-            let jobs = || state.jobs.values();
+            let jobs = || state.jobs.values().map(|job| job.needs);
             let wanted = jobs().filter(|needs| needs.device == DeviceNeed::Cuda);
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
-            (state.cooldown_reason(now).is_some(), wanted.count(), slots)
+            let is_resting = state.cooldown_reason(now).is_some();
+            (is_resting, !state.has_room(kind), wanted.count(), slots)
         };
         let loads = states.iter().map(load).enumerate();
         let least = loads.min_by_key(|(index, load)| (*load, *index));
         let index = least.map_or(0, |(index, _)| index);
         let state = &mut states[index];
-        state.jobs.insert(token, needs);
+        state.jobs.insert(
+            token,
+            BoundJob {
+                kind,
+                needs,
+                left: None,
+            },
+        );
         BoundDevice {
             devices: Arc::clone(self),
             index,
@@ -102,6 +137,29 @@ impl WorkerDevices {
             .states()
             .iter()
             .all(|state| state.cooldown_reason(now).is_some())
+    }
+
+    /// Returns those of `kinds` for which a device without a cooldown has room.
+    pub fn kinds_with_room(&self, kinds: &[JobKind], now: Instant) -> Vec<JobKind> {
+        let states = self.states();
+        let working = || {
+            states
+                .iter()
+                .filter(|state| state.cooldown_reason(now).is_none())
+        };
+        let kinds = kinds.iter().copied();
+        kinds
+            .filter(|kind| working().any(|state| state.has_room(*kind)))
+            .collect()
+    }
+
+    /// Returns each GPU's name and its work since the node started.
+    pub fn totals(&self) -> Vec<(String, DeviceTotals)> {
+        let states = self.states();
+        let runners = states.iter().filter_map(|state| state.runner.as_ref());
+        runners
+            .map(|runner| (runner.name().to_owned(), runner.totals()))
+            .collect()
     }
 
     /// Describes the current cooldowns for operators, or returns `None` if there are none.
@@ -142,6 +200,24 @@ impl WorkerDevices {
 }
 
 impl DeviceState {
+    /// True if the device should start another job of this kind. Only the slots limit the CPU, and the games of jobs
+    /// that would take any device, because those are too few to fill a batch.
+    fn has_room(&self, kind: JobKind) -> bool {
+        let same = || self.jobs.values().filter(|job| job.kind == kind);
+        let sized = || same().filter(|job| job.needs.device == DeviceNeed::Cuda);
+        match kind {
+            _ if self.runner.is_none() => true,
+            JobKind::Selfplay => {
+                // Each job waits for a game of the one before, or small jobs would start and drain together.
+                let left: Option<u64> = sized().map(|job| job.left).sum();
+                sized().count() < SELFPLAY_PER_GPU && left.is_some_and(|left| left < GAMES_LEFT_MIN)
+            }
+            JobKind::Evaluate => sized().count() < MATCHES_PER_GPU.into(),
+            // Two trainings would not be faster than one after the other, and might not fit the memory.
+            JobKind::Train => same().next().is_none(),
+        }
+    }
+
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
         let before = self
             .cooldown
@@ -175,17 +251,26 @@ impl DeviceState {
 }
 
 impl BoundDevice {
-    /// Returns the name given to `riftmesh node run --cuda`, or `cpu`.
+    /// Returns the name given to `riftmesh node run --gpu`, or `cpu`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the device that the job's process computes on.
-    pub fn backend(&self) -> &str {
-        if self.name.starts_with(SIMULATED_GPU) {
-            "cpu"
-        } else {
-            &self.name
+    /// Returns the runner of the job's GPU, or `None` for the CPU.
+    pub fn runner(&self) -> Option<Arc<WarmRunner>> {
+        self.devices.states()[self.index].runner.clone()
+    }
+
+    /// Returns the node's cores divided by its devices.
+    pub fn cores(&self) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        (cores / self.devices.states().len()).max(1)
+    }
+
+    /// Records the job's progress in games or steps.
+    pub fn advance(&self, done: u64, total: u64) {
+        if let Some(job) = self.devices.states()[self.index].jobs.get_mut(&self.token) {
+            job.left = (done > 0).then(|| total.saturating_sub(done));
         }
     }
 
@@ -224,20 +309,74 @@ impl Drop for BoundDevice {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::worker::JobProgram;
 
-    fn needs(device: DeviceNeed) -> Needs {
-        Needs { slots: 1, device }
+    fn spec(kind: JobKind, device: DeviceNeed) -> JobSpec {
+        JobSpec {
+            needs: Needs { slots: 1, device },
+            ..JobSpec::plain(kind, "hex8_2p".parse().unwrap(), "{}")
+        }
+    }
+
+    fn needs(device: DeviceNeed) -> JobSpec {
+        spec(JobKind::Evaluate, device)
+    }
+
+    fn gpus(names: &[&str]) -> Arc<WorkerDevices> {
+        let runner = |name: &&str| WarmRunner::new(&JobProgram::own(), name, "kernels".as_ref());
+        Arc::new(WorkerDevices::new(&Vec::from_iter(
+            names.iter().map(runner),
+        )))
     }
 
     fn two() -> Arc<WorkerDevices> {
-        let names = ["cuda:0", "cuda:1"].map(str::to_owned);
-        Arc::new(WorkerDevices::new(&names))
+        gpus(&["cuda:0", "cuda:1"])
+    }
+
+    #[test]
+    fn a_gpu_takes_the_next_games_when_the_last_ones_drain() {
+        let (devices, now) = (gpus(&["wgpu:0"]), Instant::now());
+        let has_room = || {
+            !devices
+                .kinds_with_room(&[JobKind::Selfplay], now)
+                .is_empty()
+        };
+        let mut jobs = Vec::new();
+        for token in 0..3 {
+            assert!(has_room());
+            let games = spec(JobKind::Selfplay, DeviceNeed::Cuda);
+            let job = devices.bind(FencingToken(token), &games, now);
+            for (done, total) in [(0, 10), (1, 5_000)] {
+                job.advance(done, total);
+                assert!(!has_room());
+            }
+            job.advance(4_990, 5_000);
+            jobs.push(job);
+        }
+        assert!(!has_room());
+        let others = [JobKind::Train, JobKind::Evaluate];
+        assert_eq!(devices.kinds_with_room(&others, now), others);
+        jobs.pop();
+        assert!(has_room());
+    }
+
+    #[test]
+    fn a_gpu_trains_once_at_a_time() {
+        let (devices, now) = (two(), Instant::now());
+        let bind =
+            |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
+        let first = bind(1, JobKind::Train);
+        let busier = bind(2, JobKind::Selfplay);
+        let second = bind(3, JobKind::Train);
+        assert_ne!(first.name(), second.name());
+        assert_eq!(busier.name(), second.name());
+        assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
     }
 
     #[test]
     fn jobs_are_spread_over_the_devices() {
         let (devices, now) = (two(), Instant::now());
-        let bind = |job, device| devices.bind(FencingToken(job), needs(device), now);
+        let bind = |job, device| devices.bind(FencingToken(job), &needs(device), now);
         let any: Vec<_> = (0..4).map(|job| bind(job, DeviceNeed::Any)).collect();
         let names: Vec<_> = any.iter().map(BoundDevice::name).collect();
         assert_eq!(names, ["cuda:0", "cuda:1", "cuda:0", "cuda:1"]);
@@ -252,7 +391,7 @@ mod tests {
         assert!(devices.jobs().iter().all(|(_, jobs)| *jobs == 0));
         let cpu = Arc::new(WorkerDevices::new(&[]));
         assert_eq!(
-            cpu.bind(FencingToken(1), needs(DeviceNeed::Any), now)
+            cpu.bind(FencingToken(1), &needs(DeviceNeed::Any), now)
                 .name(),
             "cpu"
         );
@@ -263,7 +402,7 @@ mod tests {
     fn failed_device_enters_cooldown() {
         const FIRST: Duration = Duration::from_secs(60);
         let (devices, now) = (two(), Instant::now());
-        let bind = |now| devices.bind(FencingToken(1), needs(DeviceNeed::Any), now);
+        let bind = |now| devices.bind(FencingToken(1), &needs(DeviceNeed::Any), now);
         let fail = |device: &BoundDevice, now| device.fail(MachineFault::NoDevice, "gone", now);
         let first = bind(now);
         assert_eq!(fail(&first, now), FIRST);
@@ -293,13 +432,13 @@ mod tests {
     fn success_of_an_older_job_keeps_the_cooldown() {
         let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now());
         let later = now + Duration::from_secs(1);
-        let older = devices.bind(FencingToken(1), needs(DeviceNeed::Any), now);
-        let newer = devices.bind(FencingToken(2), needs(DeviceNeed::Any), later);
+        let older = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), now);
+        let newer = devices.bind(FencingToken(2), &needs(DeviceNeed::Any), later);
         newer.fail(MachineFault::CannotStart, "too many processes", later);
         older.worked();
         assert!(!devices.any_available(later));
         devices
-            .bind(FencingToken(3), needs(DeviceNeed::Any), later)
+            .bind(FencingToken(3), &needs(DeviceNeed::Any), later)
             .worked();
         assert!(devices.any_available(later));
     }
@@ -309,7 +448,7 @@ mod tests {
     fn long_cooldown_reason_is_truncated() {
         let devices = Arc::new(WorkerDevices::new(&[]));
         let now = Instant::now();
-        let job = devices.bind(FencingToken(1), needs(DeviceNeed::Any), now);
+        let job = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), now);
         job.fail(MachineFault::NoSpace, &"é".repeat(500), now);
         assert!(devices.cooldown_reason(now).unwrap().len() <= COOLDOWN_REASON_BYTES_MAX);
     }

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_api::payload::Payload;
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::{FencingToken, Millis, NodeId};
 use riftmesh_statemachine::command::Loss;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::GrantedJob;
 use super::devices::BoundDevice;
-use super::process::{ChildEnd, JobChild, JobProgram};
+use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::{GrantEnd, report};
 use super::slicer::TimeSlicer;
 use super::supervise::SupervisionEnd;
@@ -48,7 +48,7 @@ pub struct GrantRunner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantSignal {
     Continue,
-    /// The grant was fenced or cancelled. A cancellation waits for the process to exit.
+    /// The grant was fenced or cancelled. A cancellation waits for the job to end.
     Over,
     /// The session ends for this reason, and all its grants with it.
     Leaving(Loss),
@@ -65,7 +65,7 @@ impl GrantSignal {
 }
 
 impl GrantRunner {
-    /// Runs the grant, resuming from its checkpoint if it has one. On return the job process has exited and the scratch
+    /// Runs the grant, resuming from its checkpoint if it has one. On return the job has ended and the scratch
     /// directory is removed.
     pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) {
         let (job, token) = (granted.grant.job, granted.grant.token);
@@ -113,7 +113,7 @@ impl GrantRunner {
         };
         let assignment = &prepared.assignment;
         let started = tokio::select! {
-            started = JobChild::start(&self.program, assignment, self.slicer.is_some()) => started,
+            started = self.start(granted.grant.token, assignment) => started,
             _ = signal.changed() => return Ok(signal.borrow().end()),
         };
         let mut child = match started {
@@ -122,20 +122,24 @@ impl GrantRunner {
                 return Ok(self.cannot_run(MachineFault::CannotStart, format!("{error:#}")));
             }
         };
-        tracing::info!(job = %granted.grant.job, pid = child.pid(), "job process started");
+        let pid = child.runner().pid();
+        tracing::info!(job = %granted.grant.job, pid, "job process started");
         let sliced = self
             .slicer
             .as_ref()
-            .zip(child.pid().and_then(SuspendableProcess::new));
+            .zip(pid.and_then(SuspendableProcess::new));
         let ticket = sliced.map(|(slicer, process)| slicer.enter(&granted.grant, process));
         let supervised = tokio::select! {
-            supervised = self.supervise(granted, &prepared.unlisted, &mut child, ticket.as_ref()) => supervised,
+            // When the session ends, another job may kill a shared runner before this one has seen the signal.
+            biased;
             _ = signal.changed() => SupervisionEnd::GrantOver,
+            supervised = self.supervise(granted, &prepared.unlisted, &mut child, ticket.as_ref()) => supervised,
         };
         // A job that is about to be killed drops its ticket here, and waits for no report.
         if let Some(ticket) = ticket.filter(|_| matches!(supervised, SupervisionEnd::Ended(_))) {
             ticket.report().await;
         }
+        let is_hung = matches!(supervised, SupervisionEnd::Stalled(_));
         let end = match supervised {
             SupervisionEnd::Ended(end) => return self.conclude(granted, assignment, end).await,
             SupervisionEnd::GrantOver => signal.borrow().end(),
@@ -147,11 +151,29 @@ impl GrantRunner {
             SupervisionEnd::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
         };
         // SIGKILL also ends a process that was suspended with SIGSTOP.
-        child.kill().await;
+        if is_hung || matches!(*signal.borrow(), GrantSignal::Leaving(_)) {
+            child.runner().kill().await;
+        } else {
+            child.abandon(STOP_WAIT).await;
+        }
         Ok(end)
     }
 
-    /// Converts the way the process ended into the grant's outcome.
+    /// Gives the job to its GPU's warm runner, or to a new process on the CPU.
+    async fn start(
+        &self,
+        token: FencingToken,
+        assignment: &Assignment,
+    ) -> anyhow::Result<RunningJob> {
+        let runner = match (self.device.runner(), &self.slicer) {
+            (Some(warm), _) => warm.process().await?,
+            (None, Some(_)) => RunnerProcess::start(&self.program, RunnerUse::OneSlicedJob)?,
+            (None, None) => RunnerProcess::start(&self.program, RunnerUse::OneJob)?,
+        };
+        runner.run(token, assignment).await
+    }
+
+    /// Converts the way the job ended into the grant's outcome.
     async fn conclude(
         &self,
         granted: &GrantedJob,

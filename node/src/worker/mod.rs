@@ -1,5 +1,5 @@
-//! The worker agent: opens a session, claims jobs for its free slots, runs them in child processes and reports the
-//! results.
+//! The worker agent: opens a session, claims jobs for its free slots, runs them in runners (child processes) and
+//! reports the results.
 //!
 //! Only the log grants work. If no keep-alive is acked for a TTL, the jobs may be granted to others, so the agent kills
 //! their processes.
@@ -10,6 +10,7 @@ mod job_trace;
 mod prepare;
 mod process;
 mod report;
+mod runner_output;
 pub(crate) mod slicer;
 mod stall;
 mod supervise;
@@ -17,6 +18,9 @@ mod suspend;
 #[cfg(test)]
 mod tests;
 pub(crate) mod turns;
+mod warm;
+#[cfg(test)]
+mod warm_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -30,17 +34,18 @@ use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::reply::{GrantedJob, Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::roster::abilities::ability_labels;
+use riftmesh_statemachine::roster::abilities::{ability_labels, warm_gpu_labels};
 use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tracing::Instrument;
 
-pub use self::devices::WorkerDevices;
+pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
 use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
 pub use self::process::JobProgram;
 use self::slicer::TimeSlicer;
+pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
 use super::client::{NodeClient, deadlines};
 use super::leader::jobs::is_planned;
@@ -49,6 +54,9 @@ use riftmesh_api::client::CallFailure;
 
 /// The backoff after an empty or failed claim.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
+
+/// The interval at which a waiting claim checks whether a GPU has room for other kinds of jobs.
+const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The total timeout for closing the session at shutdown.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
@@ -67,11 +75,11 @@ pub struct AgentConfig {
     pub slots: u16,
     /// The kinds of jobs to claim.
     pub kinds: Vec<JobKind>,
-    /// The memory in MiB that jobs may reserve on the CUDA devices, or zero.
+    /// The memory in MiB that jobs may reserve on the GPUs, or zero.
     pub gpu_memory_mib: u32,
     /// Labels it offers.
     pub labels: BTreeSet<String>,
-    /// True if the devices are CUDA devices.
+    /// True if the devices are GPUs.
     pub cuda: bool,
     /// The devices that run jobs.
     pub devices: Arc<WorkerDevices>,
@@ -139,7 +147,7 @@ impl WorkerAgent {
         }
     }
 
-    /// Runs until `stopping` becomes true. On return all job processes have been killed.
+    /// Runs until `stopping` becomes true. On return all jobs have ended.
     ///
     /// # Errors
     /// Fails if the scratch directory is unusable.
@@ -201,7 +209,11 @@ impl WorkerAgent {
         let (node, generation) = (config.record.id, config.generation);
         let (slots, cuda) = (config.slots, config.cuda);
         let mut labels = config.labels.clone();
-        for label in ability_labels(&config.kinds, config.devices.jobs().len()) {
+        let abilities = match cuda {
+            true => warm_gpu_labels(&config.kinds, config.devices.jobs().len(), JOBS_PER_GPU),
+            false => ability_labels(&config.kinds, 0),
+        };
+        for label in abilities {
             if labels.len() < LABELS_MAX {
                 labels.insert(label);
             } else {
@@ -348,7 +360,7 @@ impl WorkerAgent {
     fn launch(&self, session: &mut Session, granted: GrantedJob) {
         let grant = &granted.grant;
         let now = Instant::now().into_std();
-        let device = self.config.devices.bind(grant.token, grant.spec.needs, now);
+        let device = self.config.devices.bind(grant.token, &grant.spec, now);
         tracing::info!(job = %grant.job, kind = %grant.spec.kind, token = %grant.token, device = device.name(), "granted");
         let (signal, signalled) = watch::channel(GrantSignal::Continue);
         let is_sliced = !self.config.cuda && is_planned(&grant.spec) && grant.spec.needs.slots <= 1;
@@ -459,24 +471,36 @@ async fn claim(
     session: SessionId,
     slots: u16,
     cuda: bool,
-    kinds: Vec<JobKind>,
+    taken: Vec<JobKind>,
 ) -> Result<Option<Vec<GrantedJob>>, CallFailure> {
+    let room = || devices.kinds_with_room(&taken, Instant::now().into_std());
+    let kinds = room();
+    let room_changed = async {
+        while room() == kinds {
+            sleep(ROOM_INTERVAL).await;
+        }
+    };
     let wait = Request::WaitWork {
         kinds: kinds.clone(),
         slots,
         cuda,
     };
     let deadline = WORK_WAIT_MAX.duration() + Duration::from_secs(1);
-    match client.ask_leader(wait, deadline).await? {
-        // A cooldown may have started during the poll.
-        Response::Work { ready: true } if devices.any_available(Instant::now().into_std()) => {}
-        _ => return Ok(None),
+    let answer = tokio::select! {
+        answer = client.ask_leader(wait, deadline), if !kinds.is_empty() => answer?,
+        () = room_changed, if cuda => return Ok(None),
+        else => return pause().await,
+    };
+    // A cooldown may have started during the poll.
+    if !matches!(answer, Response::Work { ready: true }) || room() != kinds {
+        return Ok(None);
     }
     // Retry for the whole TTL, because grants in a lost response would stay leased to this session.
     let claim = Body::Claim {
         session,
         kinds,
-        jobs_max: slots,
+        // Each grant changes the kinds that a GPU has room for.
+        jobs_max: if cuda { 1 } else { slots },
     };
     let reply = client.propose(claim, SESSION_TTL.duration()).await?;
     let granted = reply.granted().map(Some);

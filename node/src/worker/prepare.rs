@@ -87,8 +87,8 @@ impl GrantRunner {
             resume,
             out: scratch.to_owned(),
             optimizers: self.optimizers.clone(),
-            device: self.device.backend().to_owned(),
-            cores: 0,
+            device: self.device.name().to_owned(),
+            cores: self.device.cores(),
             save_every: Some(SAVE_EVERY),
         };
         Ok(PreparedJob {

@@ -1,26 +1,31 @@
-//! Spawns a job process, exchanges messages with it, and makes sure that it exits.
+//! Spawns a runner, gives it jobs, and makes sure that it exits. A runner is started for one job, or kept warm for many.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use riftmesh_base::FencingToken;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, ChildStdin, Command};
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::runner_output::RunnerOutput;
 use crate::JOIN_VARIABLE;
 use crate::job::fault::MachineFault;
-use crate::job::wire::{Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
+use crate::job::wire::{Addressed, Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
 
-/// The length limit for a line of the child's stdout.
-const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The number of trailing stderr bytes kept for the error message.
 const STDERR_KEPT: usize = 2_000;
-/// The timeout for the child to read its assignment.
-const START_WAIT: Duration = Duration::from_secs(60);
+/// The timeout for the child to read a line.
+const READ_WAIT: Duration = Duration::from_secs(60);
+/// The time that a job in a warm runner has to stop before it costs the process.
+pub const STOP_WAIT: Duration = Duration::from_secs(20);
 /// The timeout for the child to exit after its last line.
 const EXIT_WAIT: Duration = Duration::from_secs(5);
 
@@ -45,10 +50,17 @@ impl JobProgram {
             arguments: arguments.map(OsString::from).to_vec(),
         }
     }
+
+    /// Returns the program with further arguments.
+    pub(super) fn with(&self, arguments: impl IntoIterator<Item = OsString>) -> Self {
+        let mut program = self.clone();
+        program.arguments.extend(arguments);
+        program
+    }
 }
 
-/// The outcome of a job process.
-#[derive(Debug)]
+/// The outcome of a job in a runner.
+#[derive(Debug, Clone)]
 pub enum ChildEnd {
     /// The job completed.
     Done(JobOutput),
@@ -62,53 +74,74 @@ pub enum ChildEnd {
     Machine(MachineFault, String),
     /// The job stopped on request, possibly with a checkpoint.
     Stopped(Option<Saved>),
-    /// The process was killed by a signal, which is not the job's fault.
+    /// The process was killed, or a warm runner has ended. Neither is known to be the job's fault.
     Lost {
-        /// A message that names the signal.
+        /// A message that names the signal or the exit code.
         reason: String,
     },
 }
 
-/// An event on the child's stdout.
-#[derive(Debug)]
-pub enum ChildEvent {
-    /// A valid message.
-    Line(ChildLine),
-    /// Stdout closed without a final message.
-    Closed,
-    /// The output was unreadable or malformed.
-    Invalid(ChildEnd),
+impl ChildEnd {
+    /// Returns the outcome that a line reports, if it is a last line.
+    pub(super) fn of(line: ChildLine) -> Option<Self> {
+        match line {
+            ChildLine::Done { made } => Some(Self::Done(made)),
+            ChildLine::Stopped { saved } => Some(Self::Stopped(saved)),
+            ChildLine::Failed {
+                error,
+                machine: Some(fault),
+                ..
+            } => Some(Self::Machine(fault, error)),
+            ChildLine::Failed { error, retry, .. } => Some(Self::Failed { error, retry }),
+            _ => None,
+        }
+    }
+}
+
+/// The way in which a runner is used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RunnerUse {
+    /// It runs one job.
+    OneJob,
+    /// It runs one job, and may be suspended.
+    OneSlicedJob,
+    /// It owns a GPU and runs many jobs.
+    Warm,
 }
 
 /// A running child. Dropping it kills the process.
-pub struct JobChild {
-    process: Child,
+#[derive(Debug)]
+pub struct RunnerProcess {
+    pid: Option<u32>,
+    is_warm: bool,
     // Open for as long as the child may live: its end of file tells the child that the node is gone.
-    stdin: ChildStdin,
-    lines: BufReader<ChildStdout>,
-    /// The partially read next line.
-    line: Vec<u8>,
-    /// True once the child has written to stdout.
-    has_output: bool,
-    errors: tokio::task::JoinHandle<String>,
+    stdin: Mutex<ChildStdin>,
+    output: Arc<RunnerOutput>,
+    exit: Mutex<Exit>,
 }
 
-impl JobChild {
-    /// Starts the program and sends it the assignment.
+/// The means to wait for a process. Nothing waits unasked, so the id of a suspendable process is not reused too early.
+#[derive(Debug)]
+struct Exit {
+    process: Child,
+    errors: JoinHandle<String>,
+    /// The outcome for all jobs that got no last line.
+    end: Option<ChildEnd>,
+}
+
+impl RunnerProcess {
+    /// Starts the program.
     ///
     /// Must be called from a runtime worker thread, because the child asks the kernel to kill it when its parent
     /// *thread* exits.
     ///
     /// # Errors
-    /// Fails if the process cannot start or does not read the assignment.
-    pub async fn start(
-        program: &JobProgram,
-        assignment: &Assignment,
-        is_suspendable: bool,
-    ) -> anyhow::Result<Self> {
+    /// Fails if the process cannot start.
+    pub fn start(program: &JobProgram, usage: RunnerUse) -> anyhow::Result<Arc<Self>> {
         let mut command = Command::new(&program.file);
-        if is_suspendable {
+        if usage != RunnerUse::OneJob {
             // When the shell that started the node exits, the kernel hangs up a whole group that has a stopped member.
+            // And Ctrl-C must not end a warm runner before its node has returned the jobs.
             command.process_group(0);
         }
         let mut process = command
@@ -127,111 +160,101 @@ impl JobChild {
         let stdin = process.stdin.take().context("the child has no stdin")?;
         let stdout = process.stdout.take().context("the child has no stdout")?;
         let stderr = process.stderr.take().context("the child has no stderr")?;
-        let mut child = Self {
-            process,
-            stdin,
-            lines: BufReader::new(stdout),
-            line: Vec::new(),
-            has_output: false,
-            errors: tokio::spawn(tail(stderr)),
-        };
-        let mut line = serde_json::to_vec(assignment)?;
-        line.push(b'\n');
-        let written = timeout(START_WAIT, child.stdin.write_all(&line)).await;
-        match written {
-            Ok(Ok(())) => Ok(child),
-            // The exit status explains more than the broken pipe.
-            Ok(Err(error)) => {
-                let end = child.ended().await;
-                Err(error).with_context(|| format!("the process did not read its job: {end:?}"))
-            }
-            Err(_) => {
-                child.kill().await;
-                anyhow::bail!("the process did not read its job within {START_WAIT:?}")
-            }
-        }
-    }
-
-    /// The process id, while it runs.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Asks the child to write a checkpoint and exit. A child that is already exiting may miss the request.
-    pub async fn ask_to_save(&mut self) {
-        let line = format!("{SAVE_LINE}\n");
-        if let Err(error) = self.stdin.write_all(line.as_bytes()).await {
-            tracing::debug!(%error, "cannot write to the job process");
-        }
-    }
-
-    /// Waits for the next line or the end of output. This is cancel safe: a partial line is kept.
-    pub async fn next_event(&mut self) -> ChildEvent {
-        let room = LINE_BYTES_MAX.saturating_sub(self.line.len() as u64);
-        let read = (&mut self.lines)
-            .take(room)
-            .read_until(b'\n', &mut self.line)
-            .await;
-        if let Err(error) = read {
-            return ChildEvent::Invalid(ChildEnd::Failed {
-                error: format!("cannot read from the job process: {error}"),
-                retry: true,
-            });
-        }
-        let line = std::mem::take(&mut self.line);
-        self.has_output |= !line.is_empty();
-        match serde_json::from_slice(&line) {
-            Ok(line) => ChildEvent::Line(line),
-            // A line truncated by the child's death counts as end of output.
-            Err(_) if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX => {
-                ChildEvent::Closed
-            }
-            Err(error) => ChildEvent::Invalid(ChildEnd::Failed {
-                error: format!("the job process spoke out of turn: {error}"),
-                retry: false,
+        let is_warm = usage == RunnerUse::Warm;
+        Ok(Arc::new(Self {
+            pid: process.id(),
+            is_warm,
+            stdin: stdin.into(),
+            output: RunnerOutput::read(stdout, is_warm),
+            exit: Mutex::new(Exit {
+                process,
+                errors: tokio::spawn(tail(stderr)),
+                end: None,
             }),
-        }
+        }))
     }
 
-    /// Waits for the child to exit after its final event, and returns the outcome.
-    pub async fn end(&mut self, event: ChildEvent) -> ChildEnd {
-        let end = match event {
-            ChildEvent::Line(ChildLine::Done { made }) => ChildEnd::Done(made),
-            ChildEvent::Line(ChildLine::Stopped { saved }) => ChildEnd::Stopped(saved),
-            ChildEvent::Line(ChildLine::Failed {
-                error,
-                machine: Some(fault),
-                ..
-            }) => ChildEnd::Machine(fault, error),
-            ChildEvent::Line(ChildLine::Failed { error, retry, .. }) => {
-                ChildEnd::Failed { error, retry }
-            }
-            ChildEvent::Line(
-                ChildLine::Progress { .. } | ChildLine::Working | ChildLine::Saved { .. },
-            )
-            | ChildEvent::Closed => {
-                return self.ended().await;
-            }
-            ChildEvent::Invalid(end) => {
-                self.kill().await;
-                return end;
-            }
+    /// The process id.
+    pub fn pid(&self) -> Option<u32> {
+        self.pid
+    }
+
+    /// What the runner has said about itself.
+    pub fn output(&self) -> &RunnerOutput {
+        &self.output
+    }
+
+    /// Gives the runner a job. If the process has died, the job ends at once with the reason.
+    ///
+    /// # Errors
+    /// Fails if the process does not read the assignment.
+    pub async fn run(
+        self: Arc<Self>,
+        token: FencingToken,
+        assignment: &Assignment,
+    ) -> anyhow::Result<RunningJob> {
+        let line = serde_json::to_string(&Addressed {
+            grant: Some(token.0),
+            line: assignment,
+        })?;
+        // It exists before the write, so that half a line costs the process if this future is dropped.
+        let job = RunningJob {
+            lines: self.output.listen(token),
+            runner: self,
+            token,
+            is_over: false,
         };
-        if self.exit_status().await.is_none() {
-            tracing::warn!("a job process did not exit after its last line; it was killed");
+        job.runner.write(line).await?;
+        Ok(job)
+    }
+
+    async fn write(&self, line: String) -> anyhow::Result<()> {
+        let write = async {
+            let mut stdin = self.stdin.lock().await;
+            stdin.write_all((line + "\n").as_bytes()).await
+        };
+        match timeout(READ_WAIT, write).await {
+            Ok(Ok(())) => {}
+            // The exit status will explain more than the broken pipe.
+            Ok(Err(error)) => tracing::debug!(%error, "cannot write to the runner"),
+            Err(_) => {
+                self.kill().await;
+                anyhow::bail!("the process did not read its input within {READ_WAIT:?}");
+            }
         }
-        end
+        Ok(())
     }
 
     /// Kills the process, even if it is suspended, and waits for it.
-    pub async fn kill(&mut self) {
+    pub async fn kill(&self) {
+        self.output.close();
+        self.exit.lock().await.kill().await;
+    }
+
+    /// Waits for the process once its output has ended. Returns the outcome for the jobs that got no last line.
+    pub async fn ended(&self) -> ChildEnd {
+        let mut exit = self.exit.lock().await;
+        let end = match (exit.end.clone(), self.output.fault()) {
+            (Some(end), _) => end,
+            (None, Some(end)) => {
+                exit.kill().await;
+                end
+            }
+            (None, None) => exit.explain(self.is_warm, self.output.has_spoken()).await,
+        };
+        exit.end.insert(end).clone()
+    }
+}
+
+impl Exit {
+    async fn kill(&mut self) {
         if let Err(error) = self.process.kill().await {
             tracing::debug!(%error, "the job process was gone already");
         }
     }
 
     /// Waits briefly for the process to exit. Returns `None` if it had to be killed.
-    async fn exit_status(&mut self) -> Option<ExitStatus> {
+    async fn status(&mut self) -> Option<ExitStatus> {
         match timeout(EXIT_WAIT, self.process.wait()).await {
             Ok(Ok(status)) => Some(status),
             Ok(Err(error)) => {
@@ -246,14 +269,14 @@ impl JobChild {
     }
 
     /// Returns the outcome after stdout closed without a final message.
-    async fn ended(&mut self) -> ChildEnd {
-        let Some(status) = self.exit_status().await else {
+    async fn explain(&mut self, is_warm: bool, has_spoken: bool) -> ChildEnd {
+        let Some(status) = self.status().await else {
             return ChildEnd::Failed {
                 error: "the job process closed its output and did not exit".into(),
                 retry: true,
             };
         };
-        if let Some(signal) = status.signal() {
+        if let Some(signal) = status.signal().filter(|_| !is_warm) {
             return ChildEnd::Lost {
                 reason: format!("its process was ended by signal {signal}"),
             };
@@ -262,10 +285,87 @@ impl JobChild {
         let errors = timeout(EXIT_WAIT, &mut self.errors).await;
         let errors = errors.ok().and_then(Result::ok).unwrap_or_default();
         let error = format!("the job process left with {status}: {}", errors.trim());
-        // No output at all suggests that the binary could not be loaded, which is a machine fault.
-        match self.has_output {
-            true => ChildEnd::Failed { error, retry: true },
-            false => ChildEnd::Machine(MachineFault::CannotStart, error),
+        match (has_spoken, is_warm) {
+            (true, true) => ChildEnd::Lost { reason: error },
+            (true, false) => ChildEnd::Failed { error, retry: true },
+            // A warm runner says nothing until its GPU has passed the self-test.
+            (false, true) => ChildEnd::Machine(MachineFault::NoDevice, error),
+            // No output at all suggests that the binary could not be loaded, which is a machine fault.
+            (false, false) => ChildEnd::Machine(MachineFault::CannotStart, error),
+        }
+    }
+}
+
+/// A job in a runner. Dropping it before the job has ended kills the process, because nothing else stops a thread.
+pub struct RunningJob {
+    runner: Arc<RunnerProcess>,
+    token: FencingToken,
+    lines: mpsc::Receiver<ChildLine>,
+    is_over: bool,
+}
+
+impl RunningJob {
+    /// The runner that has the job.
+    pub fn runner(&self) -> &RunnerProcess {
+        &self.runner
+    }
+
+    /// Asks the job to write a checkpoint and stop. A job that is already ending may miss the request.
+    pub async fn ask_to_save(&mut self) {
+        let line = format!("{SAVE_LINE} {}", self.token.0);
+        if let Err(error) = self.runner.write(line).await {
+            tracing::warn!(%error, "cannot ask the job to stop");
+        }
+    }
+
+    /// Waits for the job's next line. Returns `None` if the runner's output has ended. This is cancel safe.
+    pub async fn next_line(&mut self) -> Option<ChildLine> {
+        let line = self.lines.recv().await;
+        self.is_over |= line.as_ref().is_some_and(ChildLine::is_last);
+        line
+    }
+
+    /// Returns the outcome that the job's `last` line means. If the runner ends with the job, waits for it to exit.
+    pub async fn end(&mut self, last: Option<ChildLine>) -> ChildEnd {
+        let Some(end) = last.and_then(ChildEnd::of) else {
+            return self.runner.ended().await;
+        };
+        let ends_runner = !self.runner.is_warm || self.runner.output.is_closed();
+        if ends_runner && self.runner.exit.lock().await.status().await.is_none() {
+            tracing::warn!("a job process did not exit after its last line; it was killed");
+        }
+        end
+    }
+
+    /// Ends the job and discards its result. A warm runner is killed only if the job does not stop within `patience`,
+    /// for which the time of compiling kernels does not count.
+    pub async fn abandon(&mut self, patience: Duration) {
+        if self.runner.is_warm && !self.is_over {
+            self.ask_to_save().await;
+            loop {
+                let stopped = async { while !self.is_over && self.next_line().await.is_some() {} };
+                if timeout(patience, stopped).await.is_ok() || !self.runner.output.is_compiling() {
+                    break;
+                }
+            }
+        }
+        if !(self.runner.is_warm && self.is_over) {
+            self.runner.kill().await;
+        }
+    }
+}
+
+impl Drop for RunningJob {
+    fn drop(&mut self) {
+        if self.is_over {
+            return;
+        }
+        self.runner.output.close();
+        // Whoever holds the lock is already ending the process.
+        if let Ok(mut exit) = self.runner.exit.try_lock()
+            && let Err(error) = exit.process.start_kill()
+        {
+            tracing::debug!(%error, "the job process was gone already");
         }
     }
 }

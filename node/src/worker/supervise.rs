@@ -1,4 +1,4 @@
-//! Monitors a running job process: forwards progress and checkpoints, and handles preemption and hangs.
+//! Monitors a running job: forwards progress and checkpoints, and handles preemption and hangs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::GrantedJob;
 use super::grant::GrantRunner;
-use super::process::{ChildEnd, ChildEvent, JobChild};
+use super::process::{ChildEnd, RunningJob};
 use super::slicer::TurnTicket;
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
 use crate::client::{NodeClient, deadlines};
@@ -28,15 +28,15 @@ const PROGRESS_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
 const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);
 
-/// The reason why supervision ended. Except for `Ended`, the process is still running.
+/// The reason why supervision ended. Except for `Ended`, the job is still running.
 pub enum SupervisionEnd {
-    /// The process has exited.
+    /// The job has ended.
     Ended(ChildEnd),
     /// The grant was fenced or cancelled, or the session is closing.
     GrantOver,
-    /// The process was preempted and did not stop in time.
+    /// The job was preempted and did not stop in time.
     Overdue,
-    /// The process is hung. Holds a message for operators.
+    /// The job is hung. Holds a message for operators.
     Stalled(String),
     /// The job exceeded this time limit.
     OverTime(Millis),
@@ -52,12 +52,12 @@ enum Instruction {
 }
 
 impl GrantRunner {
-    /// Monitors the child until it exits or must be killed. Forwards its progress, and asks it to stop on preemption.
+    /// Monitors the job until it ends or must be ended. Forwards its progress, and asks it to stop on preemption.
     pub(super) async fn supervise(
         &self,
         granted: &GrantedJob,
         unlisted: &[BlobHash],
-        child: &mut JobChild,
+        child: &mut RunningJob,
         ticket: Option<&TurnTicket<'_>>,
     ) -> SupervisionEnd {
         let grant = &granted.grant;
@@ -91,17 +91,20 @@ impl GrantRunner {
         let (mut asked, mut last_checkpoint) = (false, None);
         loop {
             tokio::select! {
-                event = child.next_event() => {
+                line = child.next_line() => {
                     watch.heartbeat(clock());
-                    match event {
-                        ChildEvent::Line(ChildLine::Progress { done: now, total }) => done = (now, total),
-                        ChildEvent::Line(ChildLine::Working) => {}
-                        ChildEvent::Line(ChildLine::Saved { saved }) => {
+                    match line {
+                        Some(ChildLine::Progress { done: now, total }) => {
+                            done = (now, total);
+                            self.device.advance(now, total);
+                        }
+                        Some(ChildLine::Working) => {}
+                        Some(ChildLine::Saved { saved }) => {
                             self.record_checkpoint(grant, saved, &mut last_checkpoint).await;
                         }
-                        event => {
+                        last => {
                             stop_taking_turns();
-                            return SupervisionEnd::Ended(child.end(event).await);
+                            return SupervisionEnd::Ended(child.end(last).await);
                         }
                     }
                 }

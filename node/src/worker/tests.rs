@@ -193,7 +193,7 @@ impl Fixture {
             program,
             work_dir: self.folder.path().join("work"),
             optimizers: self.folder.path().join("optimizers"),
-            device: self.devices.bind(token, spec.needs, now),
+            device: self.devices.bind(token, &spec, now),
             silence: Millis(300),
             slicer,
         };

@@ -1,10 +1,39 @@
-//! `job exec`: the hidden command that runs one job in a worker's child process.
+//! `job exec`: the hidden command that runs jobs in a worker's child process.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use riftmesh_learning::DeviceChoice;
+use riftmesh_learning::device::Gpu;
+use riftmesh_node::job::warm::WarmSettings;
 
 use crate::cli::Exit;
 
+/// Options of `job exec`.
+#[derive(Debug, Args)]
+pub struct ExecArgs {
+    /// Own this GPU and run assignments until stdin closes
+    #[arg(long, requires = "kernels", value_parser = parse_gpu)]
+    gpu: Option<Gpu>,
+    /// Folder for the GPU's compiled kernels
+    #[arg(long, requires = "gpu")]
+    kernels: Option<PathBuf>,
+}
+
+fn parse_gpu(text: &str) -> Result<Gpu, String> {
+    match text.parse() {
+        Ok(DeviceChoice::Gpu(gpu)) => Ok(gpu),
+        Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_) => {
+            Err("expected a GPU, such as cuda:0".to_owned())
+        }
+    }
+}
+
 /// Runs `job exec`.
-pub fn run() -> anyhow::Result<Exit> {
-    Ok(if riftmesh_node::job::exec::run() {
+pub fn run(args: ExecArgs) -> anyhow::Result<Exit> {
+    let warm = args.gpu.zip(args.kernels);
+    let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
+    Ok(if riftmesh_node::job::exec::run(warm.as_ref()) {
         Exit::Ok
     } else {
         Exit::Failed

@@ -66,9 +66,9 @@ Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no n
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Run one assignment from stdin (used by nodes)
+    /// Run assignments from stdin (used by nodes)
     #[command(hide = true)]
-    Exec,
+    Exec(exec::ExecArgs),
 }
 
 /// A kind of job on the command line.
@@ -101,6 +101,6 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Retry(args) => change::run(JobChange::Retry, &args),
         JobCommand::Release(args) => change::run(JobChange::Release, &args),
         JobCommand::Watch { ids, ask } => watch::run(&ids, &ask),
-        JobCommand::Exec => exec::run(),
+        JobCommand::Exec(args) => exec::run(args),
     }
 }

@@ -74,7 +74,7 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     }
     let device = match spec.needs.device {
         DeviceNeed::Any => "any device",
-        DeviceNeed::Cuda => "a CUDA device",
+        DeviceNeed::Cuda => "a GPU",
     };
     let slots = match spec.needs.slots {
         0 => "turns on a slot".to_owned(),
@@ -187,10 +187,7 @@ mod tests {
             ..Terms::default()
         };
         let said = words(&lines(&job(spec, terms)));
-        assert!(
-            said.contains("needs 1 slot, a CUDA device (on big)"),
-            "{said}"
-        );
+        assert!(said.contains("needs 1 slot, a GPU (on big)"), "{said}");
         assert!(said.contains("tenant lab"), "{said}");
         assert!(said.contains("after j3, j4"), "{said}");
     }

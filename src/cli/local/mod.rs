@@ -22,8 +22,8 @@ pub struct LocalArgs {
     /// Run on this machine without a cluster, which is the default
     #[arg(long)]
     local: bool,
-    /// Device for networks: auto, cpu or cuda:<number>; append `:bf16` for mixed precision. The result names the device
-    /// used
+    /// Device for networks: auto, cpu, cuda:<number> or wgpu:<number>; append `:bf16` for mixed precision with CUDA.
+    /// The result names the device used
     #[arg(long, default_value = "auto")]
     device: riftmesh_learning::DeviceChoice,
     /// Random seed; the same seed gives the same result on the CPU

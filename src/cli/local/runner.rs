@@ -11,6 +11,7 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
 use riftmesh_learning::checkpoint::Manifest;
+use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::run;
 use riftmesh_node::job::training::TrainTuning;
 use riftmesh_node::job::wire::{Assignment, JobOutput};
@@ -47,7 +48,9 @@ impl<'a> LocalRunner<'a> {
     pub fn new(args: &'a LocalArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
         Ok(Self {
             args,
-            device: Backend::resolve(args.device).context("--device")?,
+            device: Backend::resolve(args.device)
+                .and_then(Backend::self_test)
+                .context("--device")?,
             tuning: TrainTuning::default(),
             configuration: configuration.clone(),
             inputs: BTreeMap::new(),
@@ -204,7 +207,13 @@ impl<'a> LocalRunner<'a> {
             save_every: Some(SAVE_EVERY),
         };
         let outcome = run::run_tuned(&assignment, self.tuning, listener, &self.stop);
-        let outcome = outcome.map_err(|error| error.error)?;
+        let outcome = outcome.map_err(|error| match error.cause {
+            run::FailureCause::Machine(MachineFault::NoDevice) => anyhow::anyhow!(
+                "{:#}; check the GPU's driver and free memory, then run the command again",
+                error.error
+            ),
+            _ => error.error,
+        })?;
         match place {
             Some(place) => place.store_outcome(outcome),
             // Self-play resumes from the segment alone, so there is nothing else to keep.

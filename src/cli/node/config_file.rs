@@ -120,7 +120,13 @@ impl Options {
 
     /// Converts one key and value to arguments.
     fn option(&self, key: &str, value: &DeValue<'_>) -> Result<(&Arg, Vec<String>), String> {
-        let option = self.known().find(|option| option.get_long() == Some(key));
+        let names = |option: &&Arg| {
+            option
+                .get_long_and_visible_aliases()
+                .unwrap_or_default()
+                .contains(&key)
+        };
+        let option = self.known().find(names);
         let option = option.ok_or_else(|| self.unknown(key))?;
         let words = self.tidy(words(option, key, value)?);
         // Parse the option alone, so that an error can be attributed to its line.
@@ -289,7 +295,7 @@ zone = "rack-7"
             (config.slots, config.gpu_memory_mib, config.dial_out),
             (4, 16_384, true)
         );
-        assert_eq!(config.cuda, ["cuda:0"]);
+        assert_eq!(config.gpus, ["cuda:0"]);
         assert_eq!(Vec::from_iter(config.labels), ["big", "eu"]);
         assert_eq!(config.http, "127.0.0.1:7700".parse().unwrap());
         let typed = [

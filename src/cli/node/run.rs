@@ -10,14 +10,14 @@ use riftmesh_base::{HostAddress, Millis, Role, Seed};
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::start::{StartOptions, WeightedConfigurations};
 use riftmesh_node::leader::tuning::Tuning;
-use riftmesh_node::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_node::{JOBS_PER_GPU, JOIN_VARIABLE, NodeConfig};
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 use riftmesh_userio::size::parse_mebibytes;
 
 use super::api_args::ApiArgs;
-use super::gpus::{find_devices, memory_mib, parse_cuda};
+use super::gpus::{find_devices, parse_gpu};
 use super::run_values::{
     LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
 };
@@ -104,18 +104,19 @@ pub struct RunArgs {
     #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
     #[arg(value_parser = SecretParser("--join"))]
     join: Option<SecretOrFile>,
-    /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: the cores of a worker, 0 on a voter
+    /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: 0 on a voter; on a worker its cores, and
+    /// at least 6 per GPU
     #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
     /// Kinds of jobs this node runs
     #[arg(long, value_delimiter = ',', default_value = "selfplay,train,evaluate")]
     kinds: Vec<KindArg>,
-    /// CUDA devices to spread jobs over: `all`, `cuda:0` or `cuda:0,cuda:1`; append `:bf16` for mixed precision.
-    /// `simulated` is scheduled like a GPU but computes on the CPU. Default: jobs run on the CPU
-    #[arg(long, value_delimiter = ',', value_parser = parse_cuda)]
-    cuda: Vec<String>,
-    /// Memory per CUDA device that jobs may reserve, in MiB or such as `20GiB`; 0 asks the driver for that of the
-    /// smallest device
+    /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
+    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: jobs run on the CPU
+    #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
+    gpu: Vec<String>,
+    /// Memory per GPU that jobs may reserve, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the smallest
+    /// GPU
     #[arg(long, default_value_t = 0, value_parser = parse_mebibytes::<u32>)]
     gpu_memory_mib: u32,
     /// Labels that jobs can ask for, such as `big-memory`
@@ -227,7 +228,7 @@ impl RunArgs {
             join,
             slots,
             kinds: self.kinds.into_iter().map(JobKind::from).collect(),
-            cuda: self.cuda,
+            gpus: self.gpu,
             gpu_memory_mib: self.gpu_memory_mib,
             labels,
             job_silence: self.job_silence,
@@ -241,10 +242,14 @@ impl RunArgs {
 /// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let lifeline = args.lifeline;
+    let has_default_slots = args.slots.is_none();
     let mut config = args.check()?;
-    config.cuda = find_devices(&config.cuda)?;
-    if config.gpu_memory_mib == 0 {
-        config.gpu_memory_mib = memory_mib(&config.cuda);
+    config.gpus = find_devices(&config.gpus)?;
+    if has_default_slots && config.slots > 0 {
+        let gpus = u16::try_from(config.gpus.len()).unwrap_or(u16::MAX);
+        config.slots = config
+            .slots
+            .max(gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX));
     }
     riftmesh_node::run(config, lifeline)?;
     Ok(Exit::Ok)
@@ -308,12 +313,12 @@ mod tests {
     fn a_node_without_its_device_does_not_start() {
         let refused = |options: &str| {
             let config = run(options);
-            let found = config.and_then(|config| find_devices(&config.cuda));
+            let found = config.and_then(|config| find_devices(&config.gpus));
             format!("{:#}", found.unwrap_err())
         };
         let missing = refused("--cuda cuda:0,cuda:1");
         assert!(
-            missing.starts_with("--cuda: cuda:0 was asked for, but"),
+            missing.starts_with("--gpu: cuda:0 was asked for, but"),
             "{missing}"
         );
         assert!(missing.contains("--features cuda"), "{missing}");

@@ -1,0 +1,131 @@
+//! Keeps one runner alive for a GPU, so that the device, its kernels and its networks outlast the jobs.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::bail;
+use tokio::time::{Instant, sleep};
+
+use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse};
+use crate::job::wire::DeviceTotals;
+
+/// The interval between looks at a runner that tests its GPU.
+const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The runner of one GPU. If its process has ended, the next job starts another, and so not before a cooldown is over.
+#[derive(Debug)]
+pub struct WarmRunner {
+    name: String,
+    program: JobProgram,
+    /// Held while a process is replaced.
+    starting: tokio::sync::Mutex<()>,
+    state: Mutex<WarmState>,
+}
+
+#[derive(Debug, Default)]
+struct WarmState {
+    process: Option<Arc<RunnerProcess>>,
+    /// The work of earlier processes.
+    earlier: DeviceTotals,
+}
+
+impl WarmRunner {
+    /// Prepares a runner for the GPU `name`, which keeps its kernels in the folder `kernels`.
+    pub fn new(program: &JobProgram, name: &str, kernels: &Path) -> Arc<Self> {
+        let arguments = [
+            "--gpu".into(),
+            name.into(),
+            "--kernels".into(),
+            kernels.into(),
+        ];
+        Arc::new(Self {
+            name: name.to_owned(),
+            program: program.with(arguments),
+            starting: tokio::sync::Mutex::default(),
+            state: Mutex::default(),
+        })
+    }
+
+    /// The GPU's name, such as `cuda:0`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the living process, or starts one. It accepts jobs at once, and begins them after its self-test.
+    ///
+    /// # Errors
+    /// See [`RunnerProcess::start`].
+    pub(super) async fn process(&self) -> anyhow::Result<Arc<RunnerProcess>> {
+        let _starting = self.starting.lock().await;
+        let known = self.state().process.clone();
+        match known {
+            Some(process) if !process.output().is_closed() => return Ok(process),
+            // Its memory on the GPU is free only once it has exited.
+            Some(process) => process.kill().await,
+            None => {}
+        }
+        let process = RunnerProcess::start(&self.program, RunnerUse::Warm)?;
+        tracing::info!(
+            device = self.name,
+            pid = process.pid(),
+            "runner started; its first self-test compiles kernels, which can take minutes"
+        );
+        let mut state = self.state();
+        state.earlier = state.totals();
+        state.process = Some(Arc::clone(&process));
+        Ok(process)
+    }
+
+    /// Starts the runner and waits for its self-test. Returns the GPU's PCI address, if the driver reports it.
+    ///
+    /// # Errors
+    /// Fails with the message of the driver or its compiler, or if the test shows no progress for `silence`.
+    pub async fn test(&self, silence: Duration) -> anyhow::Result<Option<String>> {
+        let (process, begin) = (self.process().await?, Instant::now());
+        let (output, device) = (process.output(), &self.name);
+        loop {
+            let is_closed = output.is_closed();
+            if let Some(address) = output.ready() {
+                tracing::info!(device, took = ?begin.elapsed(), "the GPU has passed its self-test");
+                return Ok(address);
+            }
+            if is_closed {
+                match process.ended().await {
+                    ChildEnd::Machine(_, why)
+                    | ChildEnd::Failed { error: why, .. }
+                    | ChildEnd::Lost { reason: why } => bail!(why),
+                    other => {
+                        bail!("the runner of {device} reported a job without having one: {other:?}")
+                    }
+                }
+            }
+            if begin.elapsed() > silence && !output.is_compiling() {
+                process.kill().await;
+                bail!(
+                    "{device} did not finish its self-test in time; check its driver, or raise --job-silence"
+                );
+            }
+            sleep(TEST_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the GPU's work since the node started.
+    pub fn totals(&self) -> DeviceTotals {
+        self.state().totals()
+    }
+
+    fn state(&self) -> MutexGuard<'_, WarmState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl WarmState {
+    fn totals(&self) -> DeviceTotals {
+        let own = self
+            .process
+            .as_ref()
+            .map(|process| process.output().totals());
+        self.earlier.plus(own.unwrap_or_default())
+    }
+}
