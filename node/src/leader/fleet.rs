@@ -11,6 +11,7 @@ use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_labe
 use super::facts::OwnJob;
 use super::jobs::is_planned;
 use super::settings::DevicePolicy;
+use crate::worker::MATCHES_PER_GPU;
 
 /// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
 /// a tied training cannot resume elsewhere.
@@ -33,13 +34,25 @@ pub struct FleetWorker {
 }
 
 impl FleetWorker {
-    /// Returns the number of such jobs that the worker can run at once.
+    /// Returns the number of such jobs that the worker can run at once, without self-play that is ending.
     fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
         let slots = match device {
             DeviceNeed::Any => self.session.slots,
-            DeviceNeed::Cuda => self.session.gpus().min(self.session.slots),
+            DeviceNeed::Cuda => {
+                let each = match kind {
+                    JobKind::Evaluate if self.is_warm() => MATCHES_PER_GPU,
+                    JobKind::Selfplay | JobKind::Train | JobKind::Evaluate => 1,
+                };
+                let gpus = self.session.gpus().div_ceil(self.session.jobs_per_gpu());
+                gpus.saturating_mul(each).min(self.session.slots)
+            }
         };
         u32::from(slots) * u32::from(self.session.takes(kind))
+    }
+
+    /// True if each of its GPUs runs several jobs in one process.
+    fn is_warm(&self) -> bool {
+        self.session.jobs_per_gpu() > 1
     }
 
     /// True if the worker has all these labels.
@@ -139,6 +152,17 @@ impl Fleet {
             // Without a GPU, operators should see a job that waits for one.
             (DevicePolicy::Cuda, DeviceNeed::Cuda) => all.max(u32::from(!self.is_empty())),
             (DevicePolicy::Any, DeviceNeed::Cuda) | (DevicePolicy::Cuda, DeviceNeed::Any) => 0,
+        }
+    }
+
+    /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.
+    pub fn draining_jobs(&self, device: DeviceNeed) -> u32 {
+        let warm = self.workers.iter().filter(|worker| worker.is_warm());
+        match device {
+            DeviceNeed::Any => 0,
+            DeviceNeed::Cuda => warm
+                .map(|worker| worker.capacity(JobKind::Selfplay, device))
+                .sum(),
         }
     }
 

@@ -4,6 +4,8 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::BlobHash;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{DeviceNeed, ModelRecord};
+use riftmesh_statemachine::roster::abilities::warm_gpu_labels;
+use riftmesh_statemachine::terms::Offer;
 
 use super::*;
 use crate::leader::overview::overview;
@@ -203,6 +205,39 @@ fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
         cluster.of_kind(JobKind::Train).last().unwrap().node,
         NodeId(1)
     );
+}
+
+/// The first worker starts a process per job, and the second keeps its GPU warm.
+#[test]
+fn only_a_warm_gpu_gets_several_jobs_and_a_slow_job_shrinks_none() {
+    let warm = Offer {
+        labels: warm_gpu_labels(&JobKind::ALL, 1, 6),
+        ..Offer::plain(8, true)
+    };
+    let mut cluster = VirtualCluster::new("hex8_2p")
+        .worker(8, 0.5, 1, &JobKind::ALL)
+        .offering(warm, 0.5);
+    cluster.run(1);
+    let held = |node| {
+        cluster
+            .runs
+            .iter()
+            .filter(|run| run.node == NodeId(node))
+            .count()
+    };
+    // One job fills each GPU, one drains on the warm one, and one is spare.
+    assert_eq!([held(1), held(2)], [1, 3]);
+    let fleet = cluster.input().fleet;
+    assert_eq!(fleet.capacity(JobKind::Train, DeviceNeed::Cuda), 2);
+    cluster.run(200);
+    let jobs = cluster.of_kind(JobKind::Selfplay);
+    assert!(jobs.len() > 4, "{jobs:?}");
+    for job in jobs {
+        assert!(
+            job.grant.spec.payload.contains(r#""games":1024"#),
+            "{job:?}"
+        );
+    }
 }
 
 #[test]

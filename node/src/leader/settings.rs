@@ -46,7 +46,7 @@ pub struct LoopSettings {
     pub job_time: Option<Millis>,
     /// Games of a self-play job on a CPU, until its speed is known.
     pub first_games: u32,
-    /// Games of a self-play job on a GPU, until its speed is known.
+    /// Games of a self-play job on a GPU until its speed is known, and the fewest unless a job time is set.
     pub first_games_gpu: u32,
     /// Simulations per decision in self-play.
     pub selfplay_simulations: u32,
@@ -99,8 +99,8 @@ pub enum Preset {
     Tiny,
     /// As tiny, but from nothing: the untrained network plays the first games.
     Scratch,
-    /// The 96x6 network with 64 simulations, in rounds of thousands of games, from nothing. Only workers with a CUDA
-    /// device train it.
+    /// The 96x6 network with 64 simulations, in rounds of thousands of games, from nothing. Only workers with a GPU
+    /// train it.
     Gpu,
     /// The tiny network in very short rounds with very few simulations: for trying things and for tests.
     Smoke,
@@ -155,7 +155,7 @@ impl LoopSettings {
             games_per_job: None,
             job_time: None,
             first_games: 32,
-            first_games_gpu: 256,
+            first_games_gpu: 1_024,
             selfplay_simulations: 16,
             match_simulations: 16,
             games_per_match: 40,
@@ -181,7 +181,7 @@ impl LoopSettings {
                 beginner: InitialPlayer::Untrained,
                 ..tiny
             },
-            // One job has enough games to keep a GPU busy, at about 70 rows each on hex8. The untrained network plays
+            // One job has enough games to keep a GPU busy, at about 17 rows each on hex8. The untrained network plays
             // first, because heuristic search would run on a single CPU thread.
             Preset::Gpu => Self {
                 shape: NetShape::Parity,

@@ -58,7 +58,10 @@ impl<'a> Account<'a> {
                 .0 as f64
         });
         let selfplay = || jobs().filter(|job| job.kind == JobKind::Selfplay && !job.is_guest);
-        let slots = sizing.slots(device);
+        let slots = match sizing.slots(device) {
+            0 => 0,
+            slots => slots + round.fleet.draining_jobs(device),
+        };
         Self {
             is_sliced,
             jobs: jobs().count() as u32,

@@ -69,9 +69,12 @@ impl Sizing<'_> {
             let by_time = self.job_time(device).0 as f64 / cost;
             let by_rows = self.job_rows_max(device) / self.per_game(self.ledger.rows);
             let by_size = SEGMENT_BYTES_MAX / self.per_game(self.ledger.bytes);
-            let games = match settings.job_time {
-                Some(_) => by_time,
-                None => by_time.min(by_rows.max(first.into())),
+            let games = match (settings.job_time, device) {
+                (Some(_), _) => by_time,
+                (None, DeviceNeed::Any) => by_time.min(by_rows.max(first.into())),
+                // Fewer games would leave the batches part empty and end no sooner. The job that waited for kernels to
+                // be compiled must not shrink the next ones either.
+                (None, DeviceNeed::Cuda) => by_time.min(by_rows).max(first.into()),
             };
             (games.min(by_size).round() as u32).clamp(1, GAMES_MAX)
         });
@@ -95,7 +98,9 @@ impl Sizing<'_> {
     /// matches have a fixed size too.
     pub fn match_games(&self) -> u32 {
         let (most, device) = (self.settings.games_per_match, self.match_device());
-        let is_sized = self.settings.games_per_job.is_none() || self.settings.job_time.is_some();
+        // A GPU plays the games of a match at once, so fewer would end no sooner.
+        let is_sized = (self.settings.games_per_job.is_none() && device == DeviceNeed::Any)
+            || self.settings.job_time.is_some();
         self.match_game_cost(device)
             .filter(|_| is_sized)
             .map_or(most, |cost| {

@@ -101,12 +101,17 @@ impl VirtualCluster {
         self.worker(slots, speed, 0, &JobKind::ALL)
     }
 
-    pub fn worker(mut self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
-        self.speeds.push(speed);
-        let mut offer = Offer {
+    /// Adds a worker that runs one job at a time on each of its GPUs.
+    pub fn worker(self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
+        let offer = Offer {
             labels: ability_labels(kinds, gpus),
             ..Offer::plain(slots, gpus > 0)
         };
+        self.offering(offer, speed)
+    }
+
+    pub fn offering(mut self, mut offer: Offer, speed: f64) -> Self {
+        self.speeds.push(speed);
         offer
             .labels
             .retain(|label| self.slices_time || label != SLICING_LABEL);
