@@ -7,6 +7,7 @@ mod cluster;
 mod exec;
 mod fuzz;
 mod games;
+mod gpu_runner;
 mod health;
 mod http;
 mod job_orders;
