@@ -1,0 +1,238 @@
+//! Measures how busy a cluster keeps a simulated GPU on which every batch takes a fixed time.
+//!
+//! The learning loop plans all jobs. The simulated networks answer at random and cannot win a match, so a CPU node first
+//! earns a champion alone. From then on it only trains, and a second node plays and judges on the GPU.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+/// Slow enough for half a core to feed the device.
+const BATCH_TIME: &str = "20ms";
+const BUSY_MIN: f64 = 0.95;
+const FILL_MIN: f64 = 0.90;
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const LINE_INTERVAL: Duration = Duration::from_secs(20);
+
+/// A node that is killed on drop.
+struct SimulationNode {
+    process: Child,
+    address: SocketAddr,
+}
+
+impl SimulationNode {
+    fn start(
+        binary: &Path,
+        folder: &Path,
+        name: &str,
+        seed: Option<SocketAddr>,
+        options: &str,
+    ) -> anyhow::Result<Self> {
+        let address = free_address()?;
+        let line = format!(
+            "node run --lifeline --dir {name} --name {name} --listen {address} --http {address} --seeds {} \
+             --credential credential --preset scratch --budget 4 {options}",
+            seed.unwrap_or(address)
+        );
+        let process = Command::new(binary)
+            .current_dir(folder)
+            .args(line.split(' '))
+            .env("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME)
+            .stdin(Stdio::piped())
+            .stderr(File::create(folder.join(format!("{name}.log")))?)
+            .spawn()
+            .with_context(|| format!("cannot start {}", binary.display()))?;
+        Ok(Self { process, address })
+    }
+
+    fn get(&self, path: &str) -> anyhow::Result<String> {
+        let mut stream = TcpStream::connect(self.address)?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address);
+        stream.write_all(request.as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        let parts = response.split_once("\r\n\r\n");
+        let (_, body) = parts.with_context(|| format!("{path} has no body"))?;
+        Ok(body.to_owned())
+    }
+
+    fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
+        let mut envelope: Value = serde_json::from_str(&self.get(path)?)?;
+        let list = envelope["answer"].as_array_mut().map(std::mem::take);
+        list.with_context(|| format!("{path} answered {envelope}"))
+    }
+
+    fn read(&self) -> anyhow::Result<Reading> {
+        let metrics = self.get("/metrics")?;
+        let total = |name: &str| {
+            let name = format!("riftmesh_device_{name}_total{{");
+            let line = metrics.lines().find(|line| line.starts_with(&name));
+            let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+            value.with_context(|| format!("the metrics lack {name}}}"))
+        };
+        Ok(Reading {
+            at: Instant::now(),
+            busy: total("busy_seconds")?,
+            batches: total("batches")?,
+            positions: total("positions")?,
+            padded: total("padded_positions")?,
+        })
+    }
+}
+
+impl Drop for SimulationNode {
+    fn drop(&mut self) {
+        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
+            eprintln!("cannot stop a node: {error}");
+        }
+    }
+}
+
+/// Returns a loopback address that is free for TCP and UDP.
+fn free_address() -> anyhow::Result<SocketAddr> {
+    let free = (0..100).find_map(|_| {
+        let address = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?;
+        UdpSocket::bind(address).ok().map(|_| address)
+    });
+    free.context("no loopback port is free")
+}
+
+/// The device's totals at one time.
+#[derive(Clone, Copy)]
+struct Reading {
+    at: Instant,
+    busy: f64,
+    batches: f64,
+    positions: f64,
+    padded: f64,
+}
+
+impl Reading {
+    /// Prints the figures since `earlier`. Returns the busy part of the time and the filled part of the batches.
+    fn print_since(&self, earlier: &Self, label: &str) -> (f64, f64) {
+        let seconds = (self.at - earlier.at).as_secs_f64();
+        let (batches, positions) = (
+            self.batches - earlier.batches,
+            self.positions - earlier.positions,
+        );
+        let busy = (self.busy - earlier.busy) / seconds;
+        let fill = positions / (self.padded - earlier.padded);
+        eprintln!(
+            "{label:>6}: busy {:5.1} %, batches {:5.1} % full, {batches:.0} batches of {:.0}",
+            100.0 * busy,
+            100.0 * fill,
+            positions / batches
+        );
+        (busy, fill)
+    }
+}
+
+/// Runs `binary` for `time` from its first batch, in a new folder below `scratch`, and prints the figures.
+///
+/// # Errors
+/// Fails if the device is not busy or its batches are not full enough, or if no job ended or the network never changed.
+pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> {
+    let (binary, folder) = (std::path::absolute(binary)?, scratch.join("simulation"));
+    if folder.exists() {
+        std::fs::remove_dir_all(&folder)?;
+    }
+    std::fs::create_dir_all(&folder)?;
+    command(&binary, &folder, "cluster create --out credential")?;
+    let cpu = SimulationNode::start(
+        &binary,
+        &folder,
+        "cpu",
+        None,
+        "--bootstrap-expect 1 --slots 1",
+    )?;
+    wait_for("a champion", || {
+        let models = cpu.list("/v1/models").ok()?;
+        models
+            .iter()
+            .any(|model| model["champion"] == true)
+            .then_some(())
+    })?;
+    for setting in ["selfplay-device cuda", "match-device cuda", "budget 64"] {
+        command(
+            &binary,
+            &folder,
+            &format!("learn set all {setting} --addr {}", cpu.address),
+        )?;
+    }
+    let plays = "--role worker --gpu simulated --kinds selfplay,evaluate";
+    let gpu = SimulationNode::start(&binary, &folder, "gpu", Some(cpu.address), plays)?;
+    eprintln!(
+        "a simulated GPU with {BATCH_TIME} per batch; logs in {}",
+        folder.display()
+    );
+    let first = wait_for("a batch", || {
+        gpu.read().ok().filter(|read| read.batches > 0.0)
+    })?;
+    let mut printed = first;
+    while first.at.elapsed() < time {
+        std::thread::park_timeout(POLL_INTERVAL);
+        if printed.at.elapsed() >= LINE_INTERVAL {
+            let now = gpu.read()?;
+            now.print_since(&printed, &format!("{} s", first.at.elapsed().as_secs()));
+            printed = now;
+        }
+    }
+    let (busy, fill) = gpu.read()?.print_since(&first, "in all");
+    let jobs = done_on_gpu(&cpu, "selfplay")?;
+    let player = |job: &Value| job["outputs"][0]["segment"]["model"].to_string();
+    let networks = jobs.iter().map(player).collect::<BTreeSet<_>>().len();
+    let matches = done_on_gpu(&cpu, "evaluate")?.len();
+    eprintln!(
+        "{} self-play jobs ended, played by {networks} networks, beside {matches} matches",
+        jobs.len()
+    );
+    ensure!(
+        busy >= BUSY_MIN,
+        "the device was busy for less than {BUSY_MIN} of the time"
+    );
+    ensure!(
+        fill >= FILL_MIN,
+        "the batches were less than {FILL_MIN} full"
+    );
+    ensure!(networks > 1, "the network did not change; run for longer");
+    Ok(())
+}
+
+fn done_on_gpu(node: &SimulationNode, kind: &str) -> anyhow::Result<Vec<Value>> {
+    let mut jobs = node.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
+    jobs.retain(|job| job["spec"]["needs"]["device"] == "cuda");
+    Ok(jobs)
+}
+
+fn wait_for<T>(what: &str, poll: impl Fn() -> Option<T>) -> anyhow::Result<T> {
+    let begin = Instant::now();
+    loop {
+        if let Some(found) = poll() {
+            return Ok(found);
+        }
+        ensure!(
+            begin.elapsed() < START_TIMEOUT,
+            "waited {START_TIMEOUT:?} in vain for {what}"
+        );
+        std::thread::park_timeout(POLL_INTERVAL);
+    }
+}
+
+fn command(binary: &Path, folder: &Path, line: &str) -> anyhow::Result<()> {
+    let mut command = Command::new(binary);
+    let output = command.current_dir(folder).args(line.split(' ')).output();
+    let output = output.with_context(|| format!("cannot start {}", binary.display()))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`riftmesh {line}` failed: {said}");
+    Ok(())
+}
