@@ -2,11 +2,12 @@
 
 use burn::tensor::{Device, FloatDType, Int, Tensor};
 
+use super::parameters::padded;
 use super::transfer::{floats, integers};
 use crate::encode::{GLOBALS, PLANE_FIELDS, PLANES, PackedSquare, PlaneField, WORDS};
 
-/// The number of input planes on a device. The fastest kernels need rows of a multiple of 16 bytes.
-pub const PADDED_PLANES: usize = PLANES.next_multiple_of(8);
+/// The number of input planes on a device.
+const PADDED_PLANES: usize = padded(PLANES);
 
 /// The input of the network for a batch of positions.
 #[derive(Debug, Clone)]

@@ -13,16 +13,16 @@ use burn::tensor::ops::ConvOptions;
 use burn::tensor::{Device, FloatDType, Tensor};
 
 use super::input::NetInput;
-use super::parameters::Parameters;
+use super::parameters::{Parameters, padded};
 use super::transfer::floats;
 use crate::device::Precision;
 use crate::frame::Frame;
-use crate::weights::{NetDims, SEATS};
+use crate::weights::{NetDims, OWNER_CLASSES, SEATS};
 
 /// The outputs that self-play and matches need.
 #[derive(Debug, Clone)]
 pub struct PlayOutput {
-    /// Logits `[batch, side * side * action_planes + specials]`; see [`NetFrame::logit_place`].
+    /// Logits `[batch, side * side * padded(action_planes) + specials]`; see [`NetFrame::logit_place`].
     pub policy: Tensor<2>,
     /// Logits `[batch, SEATS]`, players relative to the decider.
     pub value: Tensor<2>,
@@ -66,9 +66,9 @@ impl NetFrame {
         let mask = || floats(frame.mask(), [1, side, side, 1], device).cast(wide);
         let of_plane = |plane| {
             let squares = frame.squares().iter();
-            squares.map(move |square| usize::from(*square) * planes + plane)
+            squares.map(move |square| usize::from(*square) * padded(planes) + plane)
         };
-        let spatial = frame.area() * planes;
+        let spatial = frame.area() * padded(planes);
         let places = (0..planes).flat_map(of_plane);
         let places = places.chain(spatial..spatial + dims.specials);
         Self {
@@ -224,7 +224,11 @@ impl Net {
                 loader.point("aux.soft").apply(body.policy),
                 loader.affine("aux.soft_special").apply(body.pooled),
             ),
-            owner: to_f32(loader.point("aux.owner").apply(body.squares)),
+            owner: to_f32(loader.point("aux.owner").apply(body.squares)).narrow(
+                1,
+                0,
+                OWNER_CLASSES,
+            ),
             rank: rank.reshape([-1, SEATS as i32]),
             scores: loader.affine("aux.scores").apply(body.hidden),
         }

@@ -5,12 +5,20 @@ use std::ops::Range;
 
 use burn::tensor::Tensor;
 
-use super::input::PADDED_PLANES;
 use crate::frame::{Frame, TAPS};
 use crate::weights::{Layout, TensorSpec};
 
 /// Every tensor starts at a multiple of this many values. A device can then use its part of the whole in place.
 const ALIGNMENT: usize = 128;
+
+/// The 1x1 convolutions that end a head.
+const LAST_CONVOLUTIONS: [&str; 3] = ["policy.conv2.", "aux.soft.", "aux.owner."];
+
+/// Returns the number of channels that a device has for `channels`. The fastest kernels need rows of a multiple of 16
+/// bytes.
+pub const fn padded(channels: usize) -> usize {
+    channels.next_multiple_of(8)
+}
 
 /// The tensors of a network by name, each as a flat list of values with its shape.
 pub type Parameters = BTreeMap<String, (Tensor<1>, Vec<usize>)>;
@@ -18,7 +26,7 @@ pub type Parameters = BTreeMap<String, (Tensor<1>, Vec<usize>)>;
 /// The order of all parameters in one flat tensor on a device.
 ///
 /// 3x3 convolutions are `[outputs, 3, 3, inputs]` (channels last), 1x1 convolutions are matrices `[inputs, outputs]`,
-/// and the stem has [`PADDED_PLANES`] inputs.
+/// and the stem's inputs and the outputs of [`LAST_CONVOLUTIONS`] are [`padded`].
 pub struct DeviceLayout {
     parts: Vec<Part>,
     /// For each place, the index in the checkpoint's [`Layout`], or `None` for padding.
@@ -70,10 +78,14 @@ impl DeviceLayout {
             self.sources.push(source);
             self.used.push(f32::from(u8::from(is_used)));
         };
+        let is_last = LAST_CONVOLUTIONS
+            .iter()
+            .any(|name| tensor.name.starts_with(name));
+        let width = |outputs| if is_last { padded(outputs) } else { outputs };
         match tensor.shape[..] {
             [outputs, inputs, height, width] => {
                 let padded = match tensor.name.starts_with("stem.") {
-                    true => PADDED_PLANES,
+                    true => padded(inputs),
                     false => inputs,
                 };
                 for place in 0..outputs * TAPS * padded {
@@ -85,10 +97,21 @@ impl DeviceLayout {
                 vec![outputs, height, width, padded]
             }
             [outputs, inputs] if tensor.is_convolution => {
-                for place in 0..inputs * outputs {
-                    push(Some(place % outputs * inputs + place / outputs), true);
+                let width = width(outputs);
+                for place in 0..inputs * width {
+                    let output = Some(place % width).filter(|output| *output < outputs);
+                    push(
+                        output.map(|output| output * inputs + place / width),
+                        output.is_some(),
+                    );
                 }
-                vec![inputs, outputs]
+                vec![inputs, width]
+            }
+            [outputs] => {
+                for output in 0..width(outputs) {
+                    push((output < outputs).then_some(output), output < outputs);
+                }
+                vec![width(outputs)]
             }
             _ => {
                 (0..tensor.range.len()).for_each(|index| push(Some(index), true));

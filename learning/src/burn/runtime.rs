@@ -29,7 +29,7 @@ pub(crate) struct BurnGpus {
 
 impl BurnGpus {
     fn open(&self, gpu: Gpu) -> Result<Device, DeviceFault> {
-        configure();
+        configure(self.has_hardware());
         guarded(|| (self.open)(gpu.number.into()))
     }
 }
@@ -42,12 +42,17 @@ pub(super) fn kernel_folder() -> PathBuf {
 
 /// Switches the cache of compiled kernels on. cubecl would otherwise take its settings from files above the working
 /// directory; its environment variables still apply.
-fn configure() {
+fn configure(has_hardware: bool) {
     static CONFIGURED: Once = Once::new();
     CONFIGURED.call_once(|| {
         let mut config = CubeClRuntimeConfig::default();
         config.compilation.cache = true;
         config.environment.path = CacheConfig::Directory(kernel_folder());
+        if !has_hardware {
+            // A software device takes seconds for each sample, and nobody needs its best kernels.
+            config.autotune.bench.min_samples = 1;
+            config.autotune.bench.max_samples = 1;
+        }
         CubeClRuntimeConfig::set(config.override_from_env());
     });
 }

@@ -10,9 +10,9 @@ use anyhow::Context;
 use clap::Args;
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::duration::parse_duration_or_zero;
-use riftmesh_learning::NetShape;
 use riftmesh_learning::device::{Backend, DeviceChoice, Precision};
 use riftmesh_learning::measure::{NetBenchmark, matrix_product};
+use riftmesh_learning::{NetShape, selfplay};
 use riftmesh_node::hardware;
 use riftmesh_node::job::run::{CONCURRENT, REVISION};
 use riftmesh_rules::Configuration;
@@ -197,7 +197,7 @@ impl Bench {
             time: Duration::from_secs_f64(args.seconds),
             threads: if gpu { cores } else { 1 },
             concurrent: match gpu {
-                true => (8_192 / args.simulations.max(1)).clamp(8, 128) as usize,
+                true => selfplay::games_per_gpu_thread(args.simulations),
                 false => CONCURRENT,
             },
             side: if gpu { 4_096 } else { 1_024 },
