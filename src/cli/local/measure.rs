@@ -1,4 +1,4 @@
-//! `measure`: benchmarks networks on a device and checks its results against the CPU.
+//! `measure`: benchmarks networks on a device and checks its results against the reference network.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,60 +7,72 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::duration::parse_duration_or_zero;
-use riftmesh_learning::device::{Backend, DeviceChoice, Precision};
-use riftmesh_learning::measure::{NetBenchmark, matrix_product};
-use riftmesh_learning::{NetShape, selfplay};
+use riftmesh_learning::NetShape;
+use riftmesh_learning::device::{Backend, DeviceChoice, GpuKind, Precision};
+use riftmesh_learning::load::EvaluatorStats;
+use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matrix_product};
 use riftmesh_node::hardware;
-use riftmesh_node::job::run::{CONCURRENT, REVISION};
+use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
 use riftmesh_userio::output::{Replace, check_output, write_file};
+use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{eprint_line, json, table};
 
-/// Returns the largest difference in logits, values or relative gradient that rounding can explain. With 16 bits,
-/// rounding alone moves a gradient by 1 % of its length.
-fn disagreement_max(precision: Precision) -> f64 {
-    match precision {
-        Precision::F32 => 1e-3,
-        Precision::Bf16 => 5e-2,
+/// Returns the largest difference that rounding can explain. NVIDIA's tensor cores round 32-bit factors to TF32, which
+/// moves a gradient by up to 0.1 % of its length, and 16 bits move it by 1 %.
+fn disagreement_max(backend: Backend) -> f64 {
+    match backend {
+        Backend::Gpu(gpu) if gpu.precision == Precision::Bf16 => 5e-2,
+        Backend::Gpu(gpu) if gpu.kind == GpuKind::Cuda => 1e-2,
+        Backend::Gpu(_) | Backend::Cpu => 1e-3,
     }
 }
 
-/// The number of positions used for benchmarks and for comparing a GPU with the CPU.
-const POSITIONS: usize = 64;
+/// A resource that is used for at least this share of the time limits the speed.
+const SATURATED: f64 = 0.9;
 
-/// The number of positions for comparing the CPU with the reference implementation, which is about 100 times slower.
-const POSITIONS_DEFINED: usize = 16;
+/// A part of the measurement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    Product,
+    Difference,
+    Evaluation,
+    Training,
+    SelfPlay,
+}
 
 /// Options of `measure`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Checks each network on each board against a second implementation on the CPU (to within 0.001, or
-0.05 in mixed precision). Reports evaluations per second, also relative to the device's matrix
-product speed, training rows per second, self-play speed with device utilization, and memory use.
+Checks the device against the reference network: to within 0.001, or 0.01 on
+CUDA, whose tensor cores round to TF32, or 0.05 with :bf16. Then measures
+evaluations, runs real training and real self-play (on a GPU for a minute each),
+and says what limits them. A GPU first tunes its kernels, which takes minutes
+for each new board, shape and batch size.
 
 Examples:
   riftmesh measure --device cpu --seconds 1
-  riftmesh measure --device cuda:0 --shapes parity --batches 512,2048 --out h200.json
-  riftmesh measure --device cuda:0:bf16")]
+  riftmesh measure --device cuda:0:bf16 --out h200.json
+  riftmesh measure --device wgpu:0 --only difference --shapes tiny,parity")]
 pub struct MeasureArgs {
-    /// Device to measure: auto, cpu or cuda:<number>; append `:bf16` for mixed precision
+    /// Device to measure: auto, cpu, cuda:<number> (append `:bf16` for mixed precision) or wgpu:<number>
     #[arg(long, default_value = "auto")]
     device: DeviceChoice,
-    /// Boards and players [default: hex8_2p; on a GPU all four boards]
-    #[arg(long, value_delimiter = ',', value_parser = parse_configuration)]
+    /// Boards and players
+    #[arg(long, value_delimiter = ',', value_parser = parse_configuration, default_value = "hex8_2p")]
     configurations: Vec<ConfigurationName>,
-    /// Network shapes [default: tiny; on a GPU tiny, parity and large]
+    /// Network shapes [default: tiny; on a GPU parity]
     #[arg(long, value_delimiter = ',')]
     shapes: Vec<NetShape>,
-    /// Batch sizes for evaluation [default: 1, 32; on a GPU 128, 512 and 2048]
+    /// Batch sizes for evaluation [default: 1, 32; on a GPU 512]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=65_536))]
     batches: Vec<u32>,
     /// Batch size for training [default: 128; on a GPU 1024]
@@ -69,9 +81,12 @@ pub struct MeasureArgs {
     /// Simulations per decision in self-play
     #[arg(long, default_value_t = 64, value_parser = parse_budget)]
     simulations: u32,
-    /// Seconds per measurement; self-play runs five times as long
-    #[arg(long, default_value_t = 2.0, value_parser = parse_seconds)]
-    seconds: f64,
+    /// Seconds per measurement; training and self-play run five times as long [default: 2; on a GPU 12]
+    #[arg(long, value_parser = parse_seconds)]
+    seconds: Option<f64>,
+    /// Parts to measure [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "PARTS")]
+    only: Vec<Part>,
     /// File to write the results to, as JSON
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -89,7 +104,7 @@ struct Measured {
     model: Option<String>,
     threads: usize,
     figures: Vec<Figure>,
-    /// True if all results matched the CPU's.
+    /// True if all results matched the reference's.
     agrees: bool,
 }
 
@@ -104,6 +119,9 @@ struct Figure {
     /// The batch size, or the side length for the matrix product.
     batch: usize,
     numbers: BTreeMap<&'static str, f64>,
+    /// What keeps training or self-play from being faster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<&'static str>,
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
@@ -135,6 +153,7 @@ pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
     if let Some(file) = args.out.as_deref().filter(|path| !is_stream(path)) {
         check_output(file, EARLIER_RESULTS)?;
     }
+    backend.self_test()?;
     let measured = bench.measure()?;
     if let Some(path) = &args.out {
         let results = serde_json::to_vec_pretty(&measured)?;
@@ -160,126 +179,148 @@ struct Bench {
     training_batch: u32,
     simulations: u32,
     time: Duration,
-    /// The number of self-play threads.
-    threads: usize,
-    concurrent: usize,
+    parts: Vec<Part>,
     /// The side length of the matrices that are multiplied to measure peak speed.
     side: usize,
 }
 
 impl Bench {
     fn new(args: &MeasureArgs, backend: Backend) -> Self {
+        fn or<T: Clone>(given: &[T], default: &[T]) -> Vec<T> {
+            if given.is_empty() { default } else { given }.to_vec()
+        }
         let gpu = backend != Backend::Cpu;
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let boards = ["hex8_2p", "square8_2p", "hexagonal_2p", "square19_2p"];
-        let boards = boards.into_iter().take(if gpu { 4 } else { 1 });
-        let shapes = [NetShape::Tiny, NetShape::Parity, NetShape::Large];
-        let or = |given: &[u32], default: &[u32]| match given {
-            [] => default.to_vec(),
-            given => given.to_vec(),
-        };
         Self {
             backend,
-            configurations: match &args.configurations[..] {
-                [] => boards.filter_map(|name| name.parse().ok()).collect(),
-                given => given.to_vec(),
-            },
-            shapes: match &args.shapes[..] {
-                [] => shapes[..if gpu { 3 } else { 1 }].to_vec(),
-                given => given.to_vec(),
-            },
-            batches: or(
-                &args.batches,
-                if gpu { &[128, 512, 2_048] } else { &[1, 32] },
+            configurations: args.configurations.clone(),
+            shapes: or(
+                &args.shapes,
+                &[if gpu {
+                    NetShape::Parity
+                } else {
+                    NetShape::Tiny
+                }],
             ),
+            batches: or(&args.batches, if gpu { &[512] } else { &[1, 32] }),
             training_batch: args.training_batch.unwrap_or(if gpu { 1_024 } else { 128 }),
             simulations: args.simulations,
-            time: Duration::from_secs_f64(args.seconds),
-            threads: if gpu { cores } else { 1 },
-            concurrent: match gpu {
-                true => selfplay::games_per_gpu_thread(args.simulations),
-                false => CONCURRENT,
-            },
+            time: Duration::from_secs_f64(args.seconds.unwrap_or(if gpu { 12.0 } else { 2.0 })),
+            parts: or(&args.only, Part::value_variants()),
             side: if gpu { 4_096 } else { 1_024 },
         }
     }
 
+    /// True if `part` is wanted. Then says that it begins, because a GPU may be silent for minutes.
+    fn begins(&self, part: Part, what: &str) -> bool {
+        let is_wanted = self.parts.contains(&part);
+        if is_wanted {
+            eprint_line(&format!("{what} ..."));
+        }
+        is_wanted
+    }
+
     fn measure(&self) -> anyhow::Result<Measured> {
-        let peak = matrix_product(self.backend, self.side, self.time);
-        let mut figures = vec![Figure {
+        let mut measured = Measured {
+            program: REVISION,
+            device: self.backend.to_string(),
+            model: self.report().map(|device| device.model),
+            threads: 0,
+            figures: Vec::new(),
+            agrees: true,
+        };
+        let peak = self.begins(Part::Product, "matrix product");
+        let peak = peak
+            .then(|| matrix_product(self.backend, self.side, self.time))
+            .transpose()?;
+        measured.figures.extend(peak.map(|peak| Figure {
             what: "matrix product",
             configuration: None,
             shape: None,
             batch: self.side,
             numbers: BTreeMap::from([("gflops", peak / 1e9)]),
-        }];
+            limit: None,
+        }));
         for name in &self.configurations {
             for shape in &self.shapes {
-                eprint_line(&format!("{shape} on {name} ..."));
-                figures.extend(self.subject(name, *shape, peak)?);
+                self.subject(name, *shape, peak, &mut measured)?;
             }
         }
-        let agrees = |figure: &Figure| {
-            let numbers = figure.numbers.values();
-            let bound = disagreement_max(self.backend.precision());
-            // NaN counts as disagreement.
-            figure.what != "difference" || numbers.into_iter().all(|number| *number <= bound)
-        };
-        Ok(Measured {
-            program: REVISION,
-            device: self.backend.to_string(),
-            model: self.report().map(|device| device.model),
-            threads: self.threads,
-            agrees: figures.iter().all(agrees),
-            figures,
-        })
+        Ok(measured)
     }
 
-    /// Runs all measurements for one network shape on one board.
+    /// Runs the measurements of one network shape on one board.
     fn subject(
         &self,
         name: &ConfigurationName,
         shape: NetShape,
-        peak: f64,
-    ) -> anyhow::Result<Vec<Figure>> {
-        let configuration = Configuration::try_from(name)?;
-        let subject = NetBenchmark::new(configuration, shape, self.backend, POSITIONS);
-        let figure = |what, batch: usize, numbers: Vec<(&'static str, f64)>| Figure {
-            what,
-            configuration: Some(name.clone()),
-            shape: Some(shape),
-            batch,
-            numbers: numbers.into_iter().collect(),
+        peak: Option<f64>,
+        measured: &mut Measured,
+    ) -> anyhow::Result<()> {
+        let subject = NetBenchmark::new(Configuration::try_from(name)?, shape, self.backend);
+        let begins = |part, what| self.begins(part, &format!("{shape} on {name}: {what}"));
+        let mut add = |what, batch, numbers: Vec<(&'static str, f64)>, limit| {
+            measured.figures.push(Figure {
+                what,
+                configuration: Some(name.clone()),
+                shape: Some(shape),
+                batch,
+                numbers: numbers.into_iter().collect(),
+                limit,
+            });
         };
-        let compared = match self.backend {
-            Backend::Cpu => POSITIONS_DEFINED,
-            Backend::Gpu(_) => POSITIONS,
-        };
-        let apart = subject.disagreement(compared);
-        let mut figures = vec![figure(
-            "difference",
-            compared,
-            vec![
-                ("logits", apart.logits.into()),
-                ("values", apart.values.into()),
-                ("gradient", apart.gradient.into()),
-            ],
-        )];
-        for batch in self.batches.iter().map(|batch| *batch as usize) {
-            let rate = subject.evaluations(batch, self.time);
-            let percent = 100.0 * rate * subject.operations() / peak;
-            let numbers = vec![("per_second", rate), ("percent_of_product", percent)];
-            figures.push(figure("evaluation", batch, numbers));
+        let training_batch = self.training_batch as usize;
+        if begins(Part::Difference, "difference from the reference") {
+            let apart = subject.disagreement(self.batches[0] as usize, training_batch)?;
+            let mut numbers = vec![
+                ("logits", apart.logits),
+                ("values", apart.values),
+                ("gradient", apart.gradient),
+            ];
+            numbers.extend(apart.steps.map(|steps| ("steps", steps)));
+            // NaN counts as disagreement.
+            let bound = disagreement_max(self.backend);
+            measured.agrees &= numbers.iter().all(|(_, number)| *number <= bound);
+            add("difference", apart.positions, numbers, None);
         }
-        let batch = self.training_batch as usize;
-        let rate = subject.training_rows(batch, self.time);
-        figures.push(figure("training", batch, vec![("per_second", rate)]));
-        let rate = subject.self_play(
-            self.simulations,
-            self.threads,
-            self.concurrent,
-            5 * self.time,
-        );
+        if begins(Part::Evaluation, "evaluation") {
+            for batch in self.batches.iter().map(|batch| *batch as usize) {
+                let rate = subject.evaluations(batch, self.time)?;
+                let mut numbers = vec![("per_second", rate)];
+                let percent = |peak| 100.0 * rate * subject.operations() / peak;
+                numbers.extend(peak.map(|peak: f64| ("percent_of_product", percent(peak))));
+                add("evaluation", batch, numbers, None);
+            }
+        }
+        if begins(Part::Training, "training") {
+            let scratch = tempfile::tempdir().context("cannot make a temporary folder")?;
+            let rate = subject.training(training_batch, 5 * self.time, scratch.path())?;
+            let numbers = vec![
+                ("per_second", rate.rows),
+                ("percent_waiting_for_rows", 100.0 * rate.waiting),
+            ];
+            add(
+                "training",
+                training_batch,
+                numbers,
+                Some(training_limit(&rate)),
+            );
+        }
+        if begins(Part::SelfPlay, "self-play") {
+            let rate = subject.self_play(self.simulations, 5 * self.time, processor_time)?;
+            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            let limit = self_play_limit(&rate, self.backend, cores);
+            add(
+                "self-play",
+                rate.concurrent,
+                self.self_play_numbers(&rate),
+                Some(limit),
+            );
+            measured.threads = rate.threads;
+        }
+        Ok(())
+    }
+
+    fn self_play_numbers(&self, rate: &SelfPlayRate) -> Vec<(&'static str, f64)> {
         let mut numbers = vec![
             ("per_second", rate.evaluator.evaluations_per_second),
             ("decisions_per_second", rate.decisions),
@@ -287,11 +328,15 @@ impl Bench {
             ("batch", rate.evaluator.batch),
             ("percent_filled", 100.0 * rate.evaluator.batch_fill),
             ("wait_ms", rate.evaluator.queue_wait_ms),
+            ("cores_used", rate.cores_used),
+            (
+                "processor_us_each",
+                1e6 * rate.cores_used / rate.evaluator.evaluations_per_second,
+            ),
         ];
         numbers.extend(rate.games.map(|games| ("games_per_second", games)));
         numbers.extend(self.memory_mib().map(|memory| ("memory_mib", memory)));
-        figures.push(figure("self-play", self.concurrent * self.threads, numbers));
-        Ok(figures)
+        numbers
     }
 
     /// Returns the driver's report on the GPU. It is looked up by PCI address, because NVML numbers GPUs differently
@@ -315,61 +360,145 @@ impl Bench {
     }
 }
 
+fn processor_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+fn training_limit(rate: &TrainingRate) -> &'static str {
+    match rate.waiting > 1.0 - SATURATED {
+        true => "drawing rows; more cores would help",
+        false => "the steps themselves; rows are ready in time",
+    }
+}
+
+fn self_play_limit(rate: &SelfPlayRate, backend: Backend, cores: usize) -> &'static str {
+    let EvaluatorStats {
+        busy, batch_fill, ..
+    } = rate.evaluator;
+    match backend {
+        Backend::Cpu if busy > 0.5 => "the network, on its one core",
+        Backend::Cpu => "the search, on its one core",
+        Backend::Gpu(_) if busy * batch_fill >= SATURATED * SATURATED => {
+            "the device, as it should be"
+        }
+        Backend::Gpu(_) if rate.cores_used >= SATURATED * cores as f64 => {
+            "the processor; more cores would help"
+        }
+        Backend::Gpu(_) if batch_fill < SATURATED => "the number of games; batches are not full",
+        Backend::Gpu(_) => "launching kernels; a larger network would use the device better",
+    }
+}
+
 impl Measured {
     fn print(&self) {
-        let rows = self.figures.iter().map(|figure| {
+        // One number to a line keeps the table within 80 columns.
+        let rows = self.figures.iter().flat_map(|figure| {
             let or = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-            vec![
+            let mut head = [
                 figure.what.to_owned(),
                 or(figure.configuration.as_ref().map(ToString::to_string)),
                 or(figure.shape.map(|shape| shape.to_string())),
                 figure.batch.to_string(),
-                numbers(&figure.numbers),
-            ]
+            ];
+            figure.numbers.iter().map(move |(name, value)| {
+                let mut row = std::mem::take(&mut head).to_vec();
+                row.push(format!("{} {}", name.replace('_', " "), number(*value)));
+                row
+            })
         });
         table(
             &["WHAT", "CONFIGURATION", "NETWORK", "BATCH", "FIGURES"],
             rows,
         );
-        let (device, threads) = (&self.device, self.threads);
-        let model = self.model.as_ref();
-        let model = model.map_or_else(String::new, |model| format!(" ({model})"));
-        let verdict = if self.agrees { "agrees" } else { "DISAGREES" };
-        eprint_line(&format!(
-            "{device}{model}, threads in self-play: {threads}; it {verdict} with a second computation on the CPU"
-        ));
+        for figure in &self.figures {
+            if let (Some(limit), Some(name), Some(shape)) =
+                (figure.limit, &figure.configuration, figure.shape)
+            {
+                eprint_line(&format!(
+                    "{shape} on {name}: {} is limited by\n  {limit}",
+                    figure.what
+                ));
+            }
+        }
+        if self
+            .figures
+            .iter()
+            .any(|figure| figure.what == "difference")
+        {
+            let model = self.model.as_ref();
+            let model = model.map_or_else(String::new, |model| format!(" ({model})"));
+            let verdict = if self.agrees { "agrees" } else { "DISAGREES" };
+            eprint_line(&format!(
+                "{}{model} {verdict} with the reference network",
+                self.device
+            ));
+        }
     }
 }
 
-fn numbers(numbers: &BTreeMap<&'static str, f64>) -> String {
-    let text = |(name, number): (&&str, &f64)| match number.abs() {
-        small if small < 0.01 && small > 0.0 => format!("{name} {number:.1e}"),
-        large if large >= 100.0 => format!("{name} {number:.0}"),
-        _ => format!("{name} {number:.2}"),
-    };
-    let texts: Vec<_> = numbers.iter().map(text).collect();
-    texts.join(", ").replace('_', " ")
+fn number(value: f64) -> String {
+    match value.abs() {
+        small if small < 0.01 && small > 0.0 => format!("{value:.1e}"),
+        large if large >= 100.0 => format!("{value:.0}"),
+        _ => format!("{value:.2}"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_learning::device::Gpu;
+
     use super::*;
 
-    /// A minimal run on the CPU passes the comparison and produces every measurement.
     #[test]
-    fn the_cpu_is_measured() {
+    fn self_play_names_its_limit() {
+        let limit = |busy, batch_fill, cores_used| {
+            let evaluator = EvaluatorStats {
+                busy,
+                batch_fill,
+                ..EvaluatorStats::default()
+            };
+            let rate = SelfPlayRate {
+                threads: 4,
+                concurrent: 512,
+                decisions: 1.0,
+                games: None,
+                cores_used,
+                evaluator,
+            };
+            self_play_limit(&rate, Backend::Gpu(Gpu::first(GpuKind::Cuda)), 4)
+        };
+        assert!(limit(0.97, 0.95, 3.9).starts_with("the device"));
+        assert!(limit(0.99, 0.4, 3.9).starts_with("the processor"));
+        assert!(limit(0.99, 0.4, 1.0).starts_with("the number of games"));
+        assert!(limit(0.5, 1.0, 2.0).starts_with("launching"));
+    }
+
+    /// A minimal run passes the comparison and produces every measurement.
+    #[test]
+    fn the_cpu_and_a_simulated_gpu_are_measured() {
+        measure_briefly(Backend::Cpu);
+        measure_briefly(Backend::Gpu(Gpu::first(GpuKind::Simulated)));
+    }
+
+    fn measure_briefly(backend: Backend) {
         let args = MeasureArgs {
             device: DeviceChoice::Cpu,
-            configurations: Vec::new(),
-            shapes: Vec::new(),
+            configurations: vec!["hex8_2p".parse().unwrap()],
+            shapes: vec![NetShape::Tiny],
             batches: vec![8],
             training_batch: Some(8),
             simulations: 4,
-            seconds: 0.0,
+            seconds: Some(0.0),
+            only: Vec::new(),
             out: None,
             json: false,
         };
-        let measured = Bench::new(&args, Backend::Cpu).measure().unwrap();
+        let bench = Bench {
+            side: 64,
+            ..Bench::new(&args, backend)
+        };
+        let measured = bench.measure().unwrap();
         assert!(measured.agrees, "{measured:?}");
         let parts: Vec<_> = measured.figures.iter().map(|figure| figure.what).collect();
         let expected = [

@@ -1,0 +1,167 @@
+//! Compares a device with [`ReferenceNet`], the plain definition of the network.
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_base::Seed;
+
+use super::NetBenchmark;
+use crate::device::Backend;
+use crate::gpu::DeviceFault;
+use crate::infer::Inference;
+use crate::loss::LossWeights;
+use crate::optimizer::OptimizerSettings;
+use crate::reference::ReferenceNet;
+use crate::rows::TrainingRow;
+use crate::trainer::{TrainerState, first_gradient, trainer};
+use crate::weights::Weights;
+
+/// The most positions that are compared. The reference is about 100 times slower than the CPU's network.
+const POSITIONS_MAX: usize = 16;
+/// Large networks are compared on fewer positions, which together take about this many operations.
+const OPERATIONS: f64 = 4e8;
+/// The number of optimiser steps that are compared.
+const STEPS: usize = 20;
+
+/// The differences between a device and the reference.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Disagreement {
+    /// The number of positions compared.
+    pub positions: usize,
+    /// The largest logit difference, relative to the largest logit magnitude.
+    pub logits: f64,
+    /// The largest difference in win probability.
+    pub values: f64,
+    /// The norm of the gradient difference, relative to the norm of the gradient.
+    pub gradient: f64,
+    /// For a GPU: the relative difference from the CPU in the loss after 20 optimiser steps.
+    pub steps: Option<f64>,
+}
+
+impl NetBenchmark {
+    /// Compares the device with the reference. A GPU picks its kernels by size, so it gets the positions among others in a
+    /// batch of `batch`, and repeated to fill `training_batch`.
+    ///
+    /// # Errors
+    /// The device fails.
+    pub fn disagreement(
+        &self,
+        batch: usize,
+        training_batch: usize,
+    ) -> Result<Disagreement, DeviceFault> {
+        let most = ((OPERATIONS / self.operations()) as usize).clamp(2, POSITIONS_MAX);
+        let is_gpu = self.backend != Backend::Cpu;
+        // Repeating every row equally often leaves the mean loss as it is.
+        let fits = |count: &usize| !is_gpu || training_batch.is_multiple_of(*count);
+        let positions = (1..=most).rfind(fits).unwrap_or(1);
+        let (batch, repeats) = match is_gpu {
+            true => (batch, training_batch / positions),
+            false => (positions, 1),
+        };
+        let inputs = self.inputs(batch);
+        let expected =
+            ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions.min(batch)]);
+        let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
+        for (found, expected) in self.network()?(&inputs)?.iter().zip(expected) {
+            logits = max_difference(&found.logits, &expected.logits).max(logits);
+            largest =
+                max_difference(&expected.logits, &vec![0.0; expected.logits.len()]).max(largest);
+            values = max_difference(&found.values, &expected.values).max(values);
+        }
+        let (rows, loss) = (&self.rows[..positions], LossWeights::default());
+        let repeated = vec![rows; repeats].concat();
+        let mut device = trainer(self.backend, TrainerState::fresh(&self.weights), self.frame)?;
+        let (_, gradient) = first_gradient(device.as_mut(), &repeated, &loss)?;
+        let steps = is_gpu.then(|| self.steps_difference(rows, &repeated, &loss));
+        Ok(Disagreement {
+            positions,
+            logits: (logits / largest).into(),
+            values: values.into(),
+            gradient: self.estimate_gradient_error(&gradient, rows, &loss) / norm(gradient),
+            steps: steps.transpose()?,
+        })
+    }
+
+    /// Trains on the CPU and on the device, and lets the reference judge both results. The device's own measurement of
+    /// its result must agree too.
+    fn steps_difference(
+        &self,
+        rows: &[TrainingRow],
+        repeated: &[TrainingRow],
+        loss: &LossWeights,
+    ) -> Result<f64, DeviceFault> {
+        // Fast enough to lower the loss by far more than any tolerance, and slow enough not to amplify rounding.
+        let settings = OptimizerSettings {
+            rate: 3e-4,
+            warmup_steps: 5,
+            ..OptimizerSettings::default()
+        };
+        let train = |backend, rows: &[TrainingRow]| -> Result<(Weights, f64), DeviceFault> {
+            let mut trainer = trainer(backend, TrainerState::fresh(&self.weights), self.frame)?;
+            (0..STEPS).try_for_each(|_| trainer.step(rows, loss, &settings))?;
+            let own = trainer.validate(rows, loss)?.total(loss);
+            Ok((trainer.state()?.average, own.into()))
+        };
+        let judge = |weights: &Weights| {
+            let nowhere = vec![0.0; weights.values.len()];
+            ReferenceNet::new(weights, self.frame)
+                .derivative(rows, loss, &nowhere)
+                .loss
+        };
+        let expected = judge(&train(Backend::Cpu, rows)?.0);
+        let (weights, own) = train(self.backend, repeated)?;
+        // A sum keeps a NaN, which `max` would drop.
+        Ok(((judge(&weights) - expected).abs() + (own - expected).abs()) / expected)
+    }
+
+    /// Estimates the distance between `gradient` and the true gradient from directional derivatives. For a random
+    /// direction of +1 and -1 entries, the expected squared dot product with the error equals the error's squared norm.
+    fn estimate_gradient_error(
+        &self,
+        gradient: &[f32],
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+    ) -> f64 {
+        const DIRECTIONS: usize = 2;
+        let reference = ReferenceNet::new(&self.weights, self.frame);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("directions", 0).0);
+        let mut squares = 0.0;
+        for _ in 0..DIRECTIONS {
+            let sign = |_| if rng.random::<bool>() { 1.0 } else { -1.0 };
+            let direction: Vec<f32> = (0..gradient.len()).map(sign).collect();
+            let expected = reference.derivative(rows, loss, &direction).derivative;
+            let terms = gradient.iter().zip(&direction);
+            let found: f64 = terms.map(|(a, b)| f64::from(a * b)).sum();
+            squares += (found - expected).powi(2);
+        }
+        (squares / DIRECTIONS as f64).sqrt()
+    }
+}
+
+fn max_difference(a: &[f32], b: &[f32]) -> f32 {
+    let distances = a.iter().zip(b).map(|(a, b)| (a - b).abs());
+    // `f32::max` ignores NaN, which would let a broken device look exact.
+    distances
+        .map(|distance| {
+            if distance.is_nan() {
+                f32::INFINITY
+            } else {
+                distance
+            }
+        })
+        .fold(0.0, f32::max)
+}
+
+fn norm(values: impl IntoIterator<Item = f32>) -> f64 {
+    let squares = values.into_iter().map(|value| f64::from(value).powi(2));
+    squares.sum::<f64>().sqrt()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nan_is_an_infinite_difference() {
+        assert_eq!(max_difference(&[1.0, f32::NAN], &[1.0, 2.0]), f32::INFINITY);
+    }
+}

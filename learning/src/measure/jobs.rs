@@ -1,0 +1,209 @@
+//! Runs self-play and training as jobs do, for a given time.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use riftmesh_base::{JobId, Seed};
+use riftmesh_search::SearchSettings;
+
+use super::NetBenchmark;
+use crate::device::Backend;
+use crate::evaluator::NetEvaluator;
+use crate::gpu::networks::BatchSizes;
+use crate::gpu::{DeviceFault, catch_fault};
+use crate::heuristic_evaluator::HeuristicEvaluator;
+use crate::infer::load;
+use crate::load::{EvaluatorStats, LoadMeter};
+use crate::optimizer::OptimizerSettings;
+use crate::resume::TrainResumeState;
+use crate::segment::{SegmentError, SegmentWriter};
+use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu};
+use crate::train::{
+    TrainControl, TrainError, TrainJob, TrainObserver, TrainProgress, TrainSettings,
+    train_resumable,
+};
+
+/// The number of games whose rows are trained on.
+const TRAINING_GAMES: u64 = 16;
+
+/// End-to-end self-play throughput.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct SelfPlayRate {
+    /// The number of threads that play.
+    pub threads: usize,
+    /// The number of games in play at a time.
+    pub concurrent: usize,
+    /// Decisions per second.
+    pub decisions: f64,
+    /// Games per second, estimated from the mean length of finished games. `None` if no game finished.
+    pub games: Option<f64>,
+    /// The processor time of the whole process, divided by the time that passed.
+    pub cores_used: f64,
+    /// The device's throughput and utilisation.
+    pub evaluator: EvaluatorStats,
+}
+
+/// End-to-end training throughput.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct TrainingRate {
+    /// Rows trained on per second.
+    pub rows: f64,
+    /// The fraction of the time for which the steps waited for their rows.
+    pub waiting: f64,
+}
+
+impl NetBenchmark {
+    /// Lets the network play against itself. `processor_time` reads this process's.
+    ///
+    /// # Errors
+    /// The device fails.
+    pub fn self_play(
+        &self,
+        simulations: u32,
+        time: Duration,
+        processor_time: impl Fn() -> Duration,
+    ) -> Result<SelfPlayRate, DeviceFault> {
+        // More games than any device can finish, so the time limit ends the run.
+        let job = self.selfplay_job(1 << 20, simulations);
+        let net = || load(&self.weights, self.frame, self.backend);
+        let (job, threads) = match self.backend {
+            Backend::Cpu => (job, 1),
+            Backend::Gpu(_) => {
+                for size in [1, BatchSizes::of(self.frame).full] {
+                    catch_fault(|| net().infer(&self.inputs(size)))?;
+                }
+                spread_for_gpu(job, 0)
+            }
+        };
+        let (stop, meter) = (AtomicBool::new(false), LoadMeter::start(self.backend));
+        let (mut ended, mut lengths, mut decisions) = (0_u64, 0_u64, 0);
+        let (begin, used) = (Instant::now(), processor_time());
+        let played = catch_fault(|| {
+            play_on_threads(
+                &job,
+                Vec::new(),
+                threads,
+                || NetEvaluator::with_inference(meter.on(net()), self.configuration),
+                &mut |game| {
+                    (ended, lengths) = (ended + 1, lengths + game.decisions.len() as u64);
+                    Ok(())
+                },
+                &mut |progress| {
+                    decisions = progress.decisions;
+                    stop.store(begin.elapsed() >= time, Ordering::Relaxed);
+                },
+                &stop,
+            )
+        })?;
+        debug_assert!(played.is_ok(), "the games are only counted");
+        let seconds = begin.elapsed().as_secs_f64();
+        let decisions = decisions as f64 / seconds;
+        Ok(SelfPlayRate {
+            threads,
+            concurrent: threads * job.settings.concurrent,
+            decisions,
+            games: (ended > 0).then(|| decisions * ended as f64 / lengths as f64),
+            cores_used: (processor_time() - used).as_secs_f64() / seconds,
+            evaluator: meter.figures(),
+        })
+    }
+
+    /// Trains in batches of `batch` on a few games, which it writes into the folder `scratch`.
+    ///
+    /// # Errors
+    /// The device fails, or the games cannot be written.
+    pub fn training(
+        &self,
+        batch: usize,
+        time: Duration,
+        scratch: &Path,
+    ) -> Result<TrainingRate, TrainError> {
+        let segment = scratch.join("games.segment");
+        self.write_games(&segment).map_err(TrainError::Segment)?;
+        let job = TrainJob {
+            configuration: self.configuration,
+            shape: self.shape,
+            segments: vec![segment],
+            parent: None,
+            optimizer: None,
+            seed: Seed(1),
+            settings: TrainSettings {
+                batch,
+                steps_max: u32::MAX.into(),
+                reuse_max: None,
+                optimizer: OptimizerSettings::of(self.shape),
+                validation_share: 0.2,
+                patience: u32::MAX,
+                ..TrainSettings::default()
+            },
+            revision: String::new(),
+        };
+        let run = |time| {
+            let mut timer = Timer { time, begin: None };
+            let outcome = train_resumable(&job, None, self.backend, &mut timer)?;
+            let seconds = timer
+                .begin
+                .map_or(0.0, |begin| begin.elapsed().as_secs_f64());
+            Ok(TrainingRate {
+                rows: outcome.steps as f64 * batch as f64 / seconds,
+                waiting: outcome.waited_for_rows.as_secs_f64() / seconds,
+            })
+        };
+        if self.backend != Backend::Cpu {
+            run(Duration::ZERO)?;
+        }
+        run(time)
+    }
+
+    fn write_games(&self, path: &Path) -> Result<(), SegmentError> {
+        let job = self.selfplay_job(TRAINING_GAMES, 2);
+        let mut writer = SegmentWriter::create(path, &job.header())?;
+        let (mut player, stop) = (HeuristicEvaluator::default(), AtomicBool::new(false));
+        play(
+            &job,
+            &mut player,
+            &mut |game| writer.push(&game),
+            &mut |_| {},
+            &stop,
+        )?;
+        writer.finish().map(drop)
+    }
+
+    fn selfplay_job(&self, games: u64, simulations: u32) -> SelfPlayJob {
+        SelfPlayJob {
+            configuration: self.configuration,
+            job: JobId(1),
+            seed: Seed(1),
+            model: None,
+            settings: SelfPlaySettings {
+                games,
+                // As in the learning loop.
+                full_share: 0.25,
+                play: SearchSettings::gumbel(simulations).into(),
+                ..SelfPlaySettings::default()
+            },
+        }
+    }
+}
+
+/// Stops a training run `time` after its first step began, and after that step at the earliest.
+struct Timer {
+    time: Duration,
+    begin: Option<Instant>,
+}
+
+impl TrainObserver for Timer {
+    fn progress(&mut self, _progress: TrainProgress) {}
+
+    fn control(&mut self) -> TrainControl {
+        let is_over = self.begin.is_some_and(|begin| begin.elapsed() >= self.time);
+        self.begin.get_or_insert_with(Instant::now);
+        match is_over {
+            true => TrainControl::Stop,
+            false => TrainControl::Continue,
+        }
+    }
+
+    fn save(&mut self, _pause: TrainResumeState) {}
+}
